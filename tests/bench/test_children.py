@@ -22,7 +22,7 @@ def test_a_child_and_its_parent_tell_each_other_values() -> None:
             child.stream.receive()
 
 
-def test_a_child_that_waits_ends_with_its_parents_interest() -> None:
+def test_a_waiting_child_ends_when_its_parent_closes_it() -> None:
     def main(stream: Stream) -> None:
         with pytest.raises(EOFError):
             stream.receive()

@@ -73,7 +73,7 @@ def test_another_write_is_compared_with_the_set_of_its_round_server_and_clients(
     assert [line[6] for line in table.cells(measured)] == ["", "", "", "1.20", "0.50", ""]
 
 
-def test_commands_that_failed_are_told() -> None:
+def test_failed_commands_are_reported() -> None:
     failed = RUN._replace(errors=3, first_error="TIMEOUT")
     measured = [Measured(ROWS[0], "rafter", (RUN, failed))]
     assert f"{ROWS[0].title}: 3 commands failed at rafter: TIMEOUT" in table.notes(measured)
@@ -88,7 +88,7 @@ def test_a_table_can_be_markdown(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.parametrize("line", ["sync=1", "storage.sync=inline", "storage", "[storage]"])
-def test_what_is_no_line_of_a_configuration_is_refused(line: str) -> None:
+def test_an_invalid_configuration_line_is_refused(line: str) -> None:
     with pytest.raises(ValueError, match=r"."):
         check_config([line])
     check_config(['storage.sync="inline"', "cluster.groups=3"])

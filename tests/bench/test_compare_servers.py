@@ -76,7 +76,7 @@ def test_the_command_prints_a_line_for_each_server(
 @pytest.mark.parametrize(
     "words", ["--row set-50x16 --only etcd", "--row failover --only redis", "--storage --only etcd"]
 )
-def test_who_cannot_take_part_is_not_measured(monkeypatch: pytest.MonkeyPatch, words: str) -> None:
+def test_an_unsupported_server_is_not_measured(monkeypatch: pytest.MonkeyPatch, words: str) -> None:
     monkeypatch.setattr(sys, "argv", ["compare", *words.split()])
     with pytest.raises(SystemExit, match="cannot take part in that"):
         main()

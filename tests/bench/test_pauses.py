@@ -27,7 +27,7 @@ def seen_while(step: str) -> Pauses:
     return uvloop.run(main())
 
 
-def test_what_holds_the_loop_is_seen_as_held() -> None:
+def test_a_blocked_loop_is_detected() -> None:
     pauses = seen_while("hold")
     assert pauses.max_ms >= pauses.held_max_ms >= HOLD_SECONDS * 1e3 * 0.9
     assert pauses.max_ms >= pauses.p99_ms
@@ -44,7 +44,7 @@ def test_an_idle_process_is_watched_meanwhile() -> None:
     assert found["control"].max_ms >= found["control"].p99_ms >= 0
 
 
-def test_turns_are_joined_to_medians_and_the_least_that_was_held() -> None:
+def test_rounds_are_summarised_by_medians_and_the_shortest_block() -> None:
     seen = [Pauses(1, 9, 4), Pauses(2, 8, 6), Pauses(3, 7, 5)]
     assert joined(seen) == Pauses(2, 8, 4)
     assert [figure.name for figure in joined(seen).figures("x")] == [

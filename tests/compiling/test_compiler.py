@@ -38,7 +38,7 @@ def test_all_that_is_to_be_compiled_exists() -> None:
             assert (ROOT / compiler.module_path(package, module)).is_file(), f"{package}.{module}"
 
 
-def test_the_core_is_compiled_but_for_what_no_command_needs() -> None:
+def test_the_core_is_compiled_except_for_modules_that_no_command_needs() -> None:
     core = ROOT / "rafter_core"
     modules = {".".join(path.relative_to(core).parts)[:-3] for path in core.rglob("*.py")}
     assert (

@@ -64,7 +64,7 @@ def test_what_was_not_compiled_is_left_to_others(installed: Installed) -> None:
     [lambda path: path.write_text(""), lambda path: path.unlink()],
     ids=["edit", "removal"],
 )
-def test_after_a_change_of_any_source_all_are_interpreted(
+def test_a_change_of_any_source_disables_all_compiled_modules(
     installed: Installed, name: str, change: Callable[[Path], object]
 ) -> None:
     change(installed.source(name))
@@ -82,7 +82,7 @@ def test_a_source_that_is_changed_back_is_compiled_again(installed: Installed) -
     assert installed.find("rafter_core.raft")[0] is not None
 
 
-def test_a_copy_of_a_package_elsewhere_has_all_interpreted(
+def test_a_package_from_another_path_disables_all_compiled_modules(
     installed: Installed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     copy = tmp_path / "copy" / "rafter_core"

@@ -173,7 +173,7 @@ def test_leaving_keeps_learners_that_were_there_before() -> None:
         (JOINT, ConfChange(context=b"x"), Membership((1, 2), learners=(3,))),
     ],
 )
-def test_a_proposal_takes_the_way_it_asks_for(
+def test_a_proposal_uses_the_transition_that_it_requests(
     before: Membership, proposal: ConfChange, after: Membership
 ) -> None:
     assert change_membership(before, proposal).membership == after
@@ -369,7 +369,7 @@ def test_any_joint_configuration_can_be_left(membership: Membership) -> None:
     assert not fresh
 
 
-def test_a_membership_has_room_for_so_many_nodes_and_no_more() -> None:
+def test_the_size_of_a_membership_is_limited() -> None:
     membership = Membership((1,))
     learners = [Change(ChangeKind.ADD_LEARNER, node) for node in range(2, MEMBERS_MAX + 1)]
     assert len(simple(membership, learners).membership.nodes) == MEMBERS_MAX

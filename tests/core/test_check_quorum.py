@@ -304,7 +304,7 @@ def test_any_topology_of_three_has_a_stable_leader_if_two_can_talk() -> None:
     assert stable == 64 - 27
 
 
-def test_a_leader_that_is_heard_but_hears_nobody_gives_way() -> None:
+def test_a_leader_that_can_send_but_not_receive_is_replaced() -> None:
     """All links to it are broken, all from it work: the followers must not wait forever."""
     network = Network(count=3)
     network.campaign(1)

@@ -56,7 +56,7 @@ def test_kinds_and_transitions_have_the_numbers_that_are_on_disks() -> None:
         (ConfChange((ADD_2,), Transition.JOINT_EXPLICIT), False, True, False),
     ],
 )
-def test_the_way_a_change_takes(
+def test_each_change_selects_the_right_transition(
     change: ConfChange, leaves: bool, enters: bool, auto_leave: bool
 ) -> None:
     assert change.leaves_joint is leaves
@@ -186,7 +186,7 @@ def test_the_first_version_holds_one_change_that_goes_the_simple_way(change: Con
         b"\x91" * 5000 + b"\xc0",
     ],
 )
-def test_what_is_not_such_msgpack_is_refused(payload: bytes) -> None:
+def test_invalid_msgpack_is_refused(payload: bytes) -> None:
     with pytest.raises(DecodeError, match="a configuration change is not msgpack"):
         decode(V2, payload)
 

@@ -213,7 +213,7 @@ def test_a_demoted_voter_becomes_a_learner_when_the_joint_configuration_is_left(
     assert memberships(net) == [Membership((1, 2), learners=(3,))] * 3
 
 
-def test_a_leader_that_dies_in_the_middle_is_relieved_of_leaving() -> None:
+def test_the_next_leader_completes_a_joint_change() -> None:
     """The joint configuration was entered by a leader that is gone: the next one leaves it."""
     net = led()
     empty_host(net, 4)

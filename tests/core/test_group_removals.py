@@ -123,7 +123,7 @@ def test_a_majority_that_is_being_removed_elects_itself_and_removes_itself() -> 
 
 
 @pytest.mark.parametrize("text", ["r1", "l1"])
-def test_a_pair_that_loses_its_leader_may_be_dead(text: str) -> None:
+def test_a_pair_that_loses_its_leader_may_be_unavailable(text: str) -> None:
     """The documented limit of changes that count once applied.
 
     Node 1 holds more than node 2 and leads no more; node 2 does not know that the change is

@@ -65,7 +65,7 @@ def voter() -> Driven:
         ),
     ],
 )
-def test_a_broken_promise_stops_the_next_input(
+def test_a_broken_invariant_stops_the_next_input(
     damage: Callable[[RawNode], None], text: str
 ) -> None:
     node = voter().node
@@ -96,7 +96,7 @@ INPUTS: list[Callable[[RawNode], object]] = [
 
 
 @pytest.mark.parametrize("number", range(len(INPUTS)))
-def test_every_input_looks_after_the_promises(number: int) -> None:
+def test_every_input_checks_the_invariants(number: int) -> None:
     driven = Driven()
     driven.lead_replicating()
     driven.node._raft.log.committed = 0

@@ -167,7 +167,7 @@ def test_no_driver_has_leases_longer_than_four_fifths_of_an_election_timeout() -
     assert not answers_at_once(driven)
 
 
-def test_leases_of_no_ticks_are_none() -> None:
+def test_a_lease_of_zero_ticks_is_disabled() -> None:
     driven = leader(lease_ticks_max=0)
     echo(driven, beat(driven))
     assert not answers_at_once(driven)

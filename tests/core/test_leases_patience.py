@@ -139,7 +139,7 @@ def test_without_leases_a_higher_term_frees_the_vote() -> None:
     assert [m.reject for m in driven.step(VOTE, 2, term=6)] == [False]
 
 
-def test_the_order_to_take_over_ends_the_patience_of_the_others() -> None:
+def test_a_transfer_lets_followers_vote_despite_a_lease() -> None:
     driven = Driven(election_timeout_ticks=T, read_mode=ReadMode.LEASE)
     driven.step(HEARTBEAT, 3, term=4, context=b"\x01" + bytes(7))
     assert [m.reject for m in driven.step(VOTE, 2, term=5, context=CAMPAIGN_TRANSFER)] == [False]
@@ -147,7 +147,7 @@ def test_the_order_to_take_over_ends_the_patience_of_the_others() -> None:
 
 @pytest.mark.parametrize("kind", [VOTE, PRE_VOTE])
 @pytest.mark.parametrize("same_term", [False, True])
-def test_a_higher_term_does_not_end_the_patience_of_a_follower(
+def test_a_higher_term_does_not_let_a_follower_break_a_lease(
     same_term: bool, kind: MessageKind
 ) -> None:
     """An old heartbeat of this node, from when it led, reaches a candidate of a higher term. Its
@@ -164,7 +164,7 @@ def test_a_higher_term_does_not_end_the_patience_of_a_follower(
     assert [m.reject for m in driven.step(kind, 2, term=term)] == [False]
 
 
-def test_patience_for_a_lease_lasts_one_election_timeout_from_the_last_heartbeat() -> None:
+def test_a_follower_guards_a_lease_for_one_election_timeout_after_a_heartbeat() -> None:
     driven = Driven(read_mode=ReadMode.LEASE)
     for number in (1, 2):
         driven.tick(4)

@@ -79,7 +79,7 @@ def test_memory_that_was_not_written_is_never_handed_out(added: bytes) -> None:
         assembly.whole()
 
 
-def test_pieces_are_read_across_their_borders_and_a_look_takes_nothing() -> None:
+def test_reads_cross_chunk_borders_and_a_peek_consumes_nothing() -> None:
     reader = ChunkReader([b"ab", b"", b"cde", memoryview(b"fg")])
     assert reader.peek(4) == b"abcd"
     assert b"".join(reader.take(3)) == b"abc"

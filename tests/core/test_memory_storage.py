@@ -96,7 +96,7 @@ def test_what_was_returned_is_not_changed_by_later_appends() -> None:
     assert before == log_of(1, 1)
 
 
-def test_what_is_asked_for_in_vain_is_named() -> None:
+def test_a_request_for_a_missing_entry_names_it() -> None:
     item = storage_behind(3, 4, 5)
     with pytest.raises(Unavailable, match="index 7 is beyond the last index 5"):
         item.entries(4, 8, 1 << 20)

@@ -75,7 +75,7 @@ def test_messages_survive_the_round_trip(batch: list[tuple[int, Message]]) -> No
 
 
 @given(fuzz.batches(), fuzz.junk)
-def test_one_foreign_part_makes_messages_or_is_refused(
+def test_one_altered_part_decodes_or_is_refused(
     batch: list[tuple[int, Message]], value: object
 ) -> None:
     item = messages_to_wire(batch)
@@ -84,7 +84,7 @@ def test_one_foreign_part_makes_messages_or_is_refused(
 
 
 @given(fuzz.batches(), st.binary(min_size=1, max_size=1))
-def test_one_foreign_byte_of_a_head_makes_messages_or_is_refused(
+def test_one_altered_header_byte_decodes_or_is_refused(
     batch: list[tuple[int, Message]], byte: bytes
 ) -> None:
     item = messages_to_wire(batch)
@@ -355,12 +355,12 @@ def message(kind: MessageKind = MessageKind.APPEND, **fields: Any) -> Message:
 
 
 @pytest.mark.parametrize("kind", LOCAL_KINDS)
-def test_local_kinds_cannot_leave(kind: MessageKind) -> None:
+def test_local_kinds_cannot_be_encoded(kind: MessageKind) -> None:
     with pytest.raises(InvariantError, match=f"kind {kind.name} was to leave"):
         messages_to_wire([(1, message()), (1, message(kind))])
 
 
-def test_a_snapshot_message_cannot_leave_without_its_snapshot() -> None:
+def test_a_snapshot_message_cannot_be_encoded_without_its_snapshot() -> None:
     with pytest.raises(InvariantError, match="without its snapshot"):
         messages_to_wire([(1, message(MessageKind.SNAPSHOT))])
 
@@ -373,7 +373,7 @@ def test_messages_between_other_nodes_cannot_go_along(fields: dict[str, Any]) ->
 
 @pytest.mark.parametrize("name", ["term", "log_term", "index", "commit", "reject_hint"])
 @pytest.mark.parametrize("value", [NUMBER_MAX + 1, -NUMBER_MAX - 2])
-def test_a_number_beyond_its_field_cannot_leave(name: str, value: Any) -> None:
+def test_a_number_too_large_for_its_field_cannot_be_encoded(name: str, value: Any) -> None:
     with pytest.raises(InvariantError, match="group 7"):
         messages_to_wire([(7, message(**{name: value}))])
 
@@ -390,7 +390,7 @@ def test_entries_leave_only_where_they_follow_the_index_of_an_append() -> None:
             messages_to_wire([(1, wrong)])
 
 
-def test_local_fields_stay_behind() -> None:
+def test_local_fields_are_not_encoded() -> None:
     sent = message(
         MessageKind.APPEND_RESPONSE,
         vote=3,

@@ -132,7 +132,7 @@ def test_late_answers_to_heartbeats_do_not_wake_a_leader() -> None:
     assert driven.node.is_quiesced
 
 
-def test_a_no_of_a_follower_wakes_a_leader() -> None:
+def test_a_rejection_by_a_follower_wakes_a_leader() -> None:
     driven = sleeping_leader()
     beats = driven.step(HEARTBEAT_RESPONSE, 2, reject=True)
     assert [(m.kind, m.to) for m in beats] == [(HEARTBEAT, 2), (HEARTBEAT, 3)]
@@ -380,7 +380,7 @@ def test_a_group_sleeps_without_a_silent_node_which_catches_up_when_it_is_back()
     assert sleepers(network) == [1, 2, 3]
 
 
-def test_a_node_that_answers_is_waited_for_whatever_was_said_of_it() -> None:
+def test_a_node_that_answers_is_waited_for_despite_a_report_of_silence() -> None:
     driven = leader()
     driven.node.report_silence(3, TIMEOUT)
     driven.propose()

@@ -206,7 +206,7 @@ def test_a_membership_of_impossible_nodes_is_not_encoded(nodes: tuple[int, ...])
         membership_to_wire(Membership(nodes))
 
 
-def test_an_endless_complaint_is_cut() -> None:
+def test_a_long_error_message_is_truncated() -> None:
     nodes = list(range(1 << 60, (1 << 60) + MEMBERS_MAX))
     with pytest.raises(DecodeError) as caught:
         membership_from_wire([nodes, [], nodes, [], False, []])

@@ -98,7 +98,7 @@ def test_nothing_goes_on_once_it_is_closed() -> None:
     assert len(done) == count
 
 
-def test_large_things_are_let_go_of_part_by_part() -> None:
+def test_large_objects_are_freed_incrementally() -> None:
     class Part(list[int]):
         pass
 
@@ -194,7 +194,7 @@ def test_the_collector_takes_its_time_from_that_of_a_turn() -> None:
 
 
 @pytest.mark.parametrize("kind", [list, tuple, dict.fromkeys, lambda each: dict(enumerate(each))])
-def test_few_objects_are_freed_between_two_looks_at_the_clock(kind: Any) -> None:
+def test_few_objects_are_freed_between_two_clock_checks(kind: Any) -> None:
     class Member:
         pass
 

@@ -359,7 +359,7 @@ def test_a_snapshot_of_an_older_term_is_not_even_looked_at() -> None:
 
 
 @pytest.mark.parametrize("pre_vote", [False, True])
-def test_a_candidate_concedes_to_who_sends_a_snapshot(pre_vote: bool) -> None:
+def test_a_candidate_follows_the_sender_of_a_snapshot(pre_vote: bool) -> None:
     driven = Driven(pre_vote=pre_vote, hard_state=HardState(11, 0, 0))
     driven.node.campaign()
     driven.pump()

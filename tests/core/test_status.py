@@ -92,7 +92,7 @@ def test_a_pending_change_and_sleep_are_shown() -> None:
     assert driven.node.is_quiesced
 
 
-def test_a_picture_stays_as_it_was_taken() -> None:
+def test_a_status_is_immutable() -> None:
     driven = Driven()
     driven.lead_replicating()
     before = driven.node.status()
@@ -102,7 +102,7 @@ def test_a_picture_stays_as_it_was_taken() -> None:
     assert (driven.node.status().last_index, driven.node.status().progress[2].match) == (2, 2)
 
 
-def test_taking_a_status_is_no_work() -> None:
+def test_taking_a_status_produces_no_ready() -> None:
     driven = Driven()
     driven.node.status()
     assert not driven.node.has_ready()

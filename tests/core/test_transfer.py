@@ -113,7 +113,7 @@ def test_a_follower_that_needs_a_snapshot_gets_it_first() -> None:
 
 
 @pytest.mark.parametrize("role", [Role.PRE_CANDIDATE, Role.CANDIDATE, Role.LEADER])
-def test_the_order_means_nothing_to_a_node_that_follows_nobody(role: Role) -> None:
+def test_timeout_now_is_ignored_without_a_leader(role: Role) -> None:
     driven = Driven(pre_vote=role is Role.PRE_CANDIDATE, hard_state=HardState(1, 0, 0))
     if role is Role.LEADER:
         driven.lead()
@@ -129,7 +129,7 @@ def test_the_order_means_nothing_to_a_node_that_follows_nobody(role: Role) -> No
     "membership",
     [Membership((2, 3, 4)), Membership((2, 3), learners=(1,)), Membership((1, 2), witnesses=(1,))],
 )
-def test_the_order_means_nothing_to_a_node_that_cannot_lead(membership: Membership) -> None:
+def test_timeout_now_is_ignored_by_a_node_that_cannot_lead(membership: Membership) -> None:
     driven = Driven(membership=membership, hard_state=HardState(2, 0, 0))
     assert driven.step(TIMEOUT_NOW, 2) == []
     assert (driven.node.role, driven.node.term) == (Role.FOLLOWER, 2)
@@ -172,7 +172,7 @@ def test_the_own_id_is_no_transfer() -> None:
     assert driven.node.propose(b"x") == 2
 
 
-def test_a_follower_passes_the_wish_on_with_its_term() -> None:
+def test_a_follower_forwards_a_transfer_request_with_its_term() -> None:
     driven = Driven()
     driven.step(MessageKind.HEARTBEAT, 3, term=4)
     driven.node.transfer_leadership(2)
@@ -190,7 +190,7 @@ def test_without_a_leader_there_is_nothing_to_hand_over() -> None:
         driven.node.transfer_leadership(2)
 
 
-def test_a_forwarded_wish_that_finds_no_leader_is_dropped() -> None:
+def test_a_forwarded_transfer_request_without_a_leader_is_dropped() -> None:
     driven = Driven(hard_state=HardState(3, 0, 0))
     assert driven.step(TRANSFER_LEADER, 2) == []
     assert driven.event_names()[-1] == "transfer_dropped"
@@ -218,7 +218,7 @@ def test_proposals_are_dropped_until_it_ends() -> None:
 
 
 @pytest.mark.parametrize("elapsed", [0, 1, 9])
-def test_the_deadline_is_one_election_timeout_from_the_wish(elapsed: int) -> None:
+def test_a_transfer_times_out_one_election_timeout_after_the_request(elapsed: int) -> None:
     driven = leader()
     driven.tick(elapsed)
     driven.node.transfer_leadership(2)
@@ -263,7 +263,7 @@ def test_the_own_id_ends_a_transfer() -> None:
     assert driven.node.propose(b"x") == 2
 
 
-def test_the_order_may_come_after_the_deadline() -> None:
+def test_timeout_now_may_arrive_after_the_deadline() -> None:
     """A late order costs a leadership, nothing more: what was committed meanwhile stays."""
     net = led()
     net.lose(TIMEOUT_NOW)

@@ -96,7 +96,7 @@ def test_in_any_role_a_vote_for_a_higher_term_is_granted(role: Role, kind: Messa
 
 
 @pytest.mark.parametrize("kind", [VOTE, PRE_VOTE])
-def test_who_knows_the_leader_of_a_term_votes_for_nobody_in_it(kind: MessageKind) -> None:
+def test_a_node_that_knows_the_leader_grants_no_vote_in_that_term(kind: MessageKind) -> None:
     driven = Driven(terms=[1])
     driven.step(HEARTBEAT, 2)
     assert driven.node.vote == 0

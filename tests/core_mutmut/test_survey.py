@@ -44,7 +44,7 @@ def test_outcomes_of_mutmut_are_read() -> None:
 
 
 @pytest.mark.parametrize("line", ["", "x", "rafter_core.log.x_f__mutmut_1: not checked"])
-def test_whatever_is_no_outcome_is_refused(line: str) -> None:
+def test_an_invalid_outcome_is_refused(line: str) -> None:
     with pytest.raises(ValueError, match="not the outcome"):
         Mutant.of_line(line)
 

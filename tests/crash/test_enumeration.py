@@ -196,7 +196,7 @@ def test_the_last_line_counts_what_was_found(capsys: pytest.CaptureFixture[str])
 # ---- known faults --------------------------------------------------------------------------------
 
 
-def test_no_term_that_was_spoken_of_is_forgotten() -> None:
+def test_no_announced_term_is_forgotten() -> None:
     """A term was raised in memory, and not persisted before votes were asked for."""
     spoken = HardState()
 

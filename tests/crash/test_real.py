@@ -256,7 +256,7 @@ def test_a_site_is_the_same_for_all_files_of_a_kind() -> None:
         assert Strike(1, "fsync", path).site == f"fsync {stem}"
 
 
-def test_a_second_try_after_a_failed_sync_is_a_complaint() -> None:
+def test_a_retry_after_a_failed_sync_is_reported() -> None:
     failed = f"7 fdatasync(5<{LOG}>) = -1 EIO (Input/output error) (INJECTED)"
     assert _trace(failed, "7 +++ exited with 1 +++", f"9 fdatasync(5<{LOG}>) = 0").complaints == []
     for again in (f"7 fdatasync(5<{LOG}>) = 0", _write(0, 10)):

@@ -107,7 +107,7 @@ def test_a_sorted_set_has_the_encoding_that_its_history_gives_it_in_redis(
         (b"PTTL", b":5000\r\n", b":4000\r\n"),
     ],
 )
-def test_what_redis_leaves_open_is_no_difference(
+def test_behaviour_that_redis_leaves_unspecified_is_not_a_difference(
     command: bytes, ours: bytes, theirs: bytes
 ) -> None:
     assert are_alike([command], ours, theirs)
@@ -128,7 +128,7 @@ def test_what_redis_leaves_open_is_no_difference(
         (b"GET", b"-ERR a\r\n", b"-ERR b\r\n"),
     ],
 )
-def test_anything_else_is_one(command: bytes, ours: bytes, theirs: bytes) -> None:
+def test_any_other_deviation_is_a_difference(command: bytes, ours: bytes, theirs: bytes) -> None:
     assert not are_alike([command], ours, theirs)
 
 

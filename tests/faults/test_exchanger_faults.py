@@ -165,7 +165,7 @@ def test_a_slow_network_loses_no_link_and_no_item(loop_kind: str, nuisance: str)
 
 @every_loop
 @pytest.mark.parametrize("wrecker", WRECKERS)
-def test_a_link_that_is_lost_is_told_comes_back_and_doubles_nothing(
+def test_a_lost_link_is_reported_and_reconnects_without_duplicates(
     loop_kind: str, wrecker: str
 ) -> None:
     async def main() -> None:

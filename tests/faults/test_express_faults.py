@@ -151,7 +151,7 @@ def test_a_snapshot_arrives_whole_once_the_network_is_well_again(
 
 
 @every_loop
-def test_without_an_end_of_the_trouble_the_sender_is_told_and_the_next_transfer_goes_on(
+def test_a_lasting_fault_is_reported_to_the_sender_and_the_next_transfer_resumes(
     loop_kind: str,
 ) -> None:
     async def main() -> None:

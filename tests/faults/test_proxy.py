@@ -223,7 +223,7 @@ def test_pieces_are_read_one_by_one() -> None:
 
 
 @pytest.mark.parametrize("is_framed", [False, True])
-def test_behind_so_many_bytes_a_connection_is_reset(is_framed: bool) -> None:
+def test_a_connection_is_reset_after_the_given_number_of_bytes(is_framed: bool) -> None:
     with ends(is_framed=is_framed) as both:
         dialler, target = both.dial()
         dialler.sendall(frame(b"before"))

@@ -206,7 +206,7 @@ def test_another_client_or_a_concurrent_operation_may_see_less() -> None:
         assert cheap.backward_reads(History([*operations, less])) == []
 
 
-def test_a_counter_that_is_made_less_may_go_back() -> None:
+def test_a_counter_with_decrements_may_decrease() -> None:
     operations = [known(1, 2, "add", 2, result=2), known(3, 4, "read", result=1)]
     assert len(cheap.backward_reads(History(operations))) == 1
     assert cheap.backward_reads(History([*operations, unknown(1, "add", -1)])) == []

@@ -63,7 +63,7 @@ def on_one_connection(*operations: Operation) -> tuple[Operation, ...]:
     return operations
 
 
-def test_what_one_connection_asked_and_was_told_happened_in_its_order() -> None:
+def test_the_operations_of_one_connection_keep_their_order() -> None:
     first, second, read = (
         known(1, 8, "add", 1, result=2),
         known(2, 9, "add", 1, result=1),
@@ -83,7 +83,7 @@ def test_what_was_asked_at_one_moment_has_no_order() -> None:
     assert verdict(*on_one_connection(*operations, third), model=Counter()) is Verdict.VIOLATION
 
 
-def test_what_a_connection_does_not_know_may_happen_after_what_it_asked_next() -> None:
+def test_an_operation_of_unknown_outcome_may_follow_the_next_one_of_its_connection() -> None:
     late, read = unknown(1, "write", b"a"), known(2, 3, "read")
     seen = known(5, 6, "read", result=b"a")
     assert verdict(*on_one_connection(late, read), seen) is Verdict.OK
@@ -126,7 +126,7 @@ def test_a_failed_operation_did_not_happen() -> None:
     assert verdict(*operations, known(5, 6, "read", result=b"b")) is Verdict.VIOLATION
 
 
-def test_unknown_additions_that_are_equal_are_no_burden() -> None:
+def test_equal_unknown_additions_do_not_slow_the_search() -> None:
     # There are 2 ** 60 choices of them; all that matters is how many.
     operations = [unknown(index, "add", 1) for index in range(1, 61)]
     operations += [known(70, 71, "read", result=30), known(72, 73, "read", result=60)]
@@ -136,7 +136,7 @@ def test_unknown_additions_that_are_equal_are_no_burden() -> None:
     )
 
 
-def test_unknown_operations_that_undo_each_other_are_no_burden() -> None:
+def test_unknown_operations_that_cancel_out_do_not_slow_the_search() -> None:
     # There are thousands of ways to write and delete that leave the same state.
     operations: list[Operation] = []
     for number in range(8):

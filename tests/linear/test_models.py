@@ -85,7 +85,7 @@ def test_a_batch_answers_as_one_copy_would() -> None:
     assert answers(Batch([(b"x", b"0")]), ("read", b"x")) == [b"0"]
 
 
-def test_an_answer_that_was_not_told_need_not_fit() -> None:
+def test_an_unknown_answer_need_not_match() -> None:
     assert Register().observed(unknown("write", b"a")) is UNTOLD
     assert Register().observed(known("delete")) is UNTOLD
     assert Register().observed(known("delete", result=True)) is True
@@ -108,7 +108,7 @@ def test_a_list_does_not_become_what_its_longest_read_contradicts() -> None:
     assert model.apply(b"abc", "append", (b"d",)) == (b"abcd", 4)
 
 
-def test_an_answer_below_a_counter_that_only_grows_is_past() -> None:
+def test_an_answer_below_a_growing_counter_is_stale() -> None:
     add, read = known("add", 2, result=5), known("read", result=4)
     growing = Counter().for_history([add, read])
     assert [growing.is_past(state, add) for state in (3, 4)] == [False, True]
@@ -117,7 +117,7 @@ def test_an_answer_below_a_counter_that_only_grows_is_past() -> None:
     assert not Counter().for_history([add, unknown("add", -1)]).is_past(9, add)
 
 
-def test_an_answer_shorter_than_a_list_is_past() -> None:
+def test_an_answer_shorter_than_the_list_is_stale() -> None:
     append, read = known("append", b"ab", result=5), known("read", result=b"1234")
     assert [AppendList().is_past(b"x" * size, append) for size in (3, 4)] == [False, True]
     assert [AppendList().is_past(b"x" * size, read) for size in (4, 5)] == [False, True]

@@ -52,7 +52,7 @@ def test_a_value_is_given_once_or_stays(operations: list[Operation]) -> None:
         ([put(b"a", 1), read(at=3), lost_take(4)], "1 values are gone, and 0"),
     ],
 )
-def test_what_no_pool_does_is_reported(operations: list[Operation], text: str) -> None:
+def test_impossible_pool_behaviour_is_reported(operations: list[Operation], text: str) -> None:
     found = given_once(History(operations))
     assert len(found) == 1
     assert text in str(found[0])

@@ -182,9 +182,7 @@ MUTANTS = (
                 "True",
             ),
         ),
-        Script(
-            (LEASES + "test_a_leader_that_stood_still_does_not_answer_with_what_was_true_before",)
-        ),
+        Script((LEASES + "test_a_paused_leader_serves_no_stale_read",)),
     ),
     Mutant(
         "sessions-not-in-snapshot",

@@ -53,7 +53,7 @@ def test_a_mutant_that_nobody_finds_is_a_failure(
     ]
 
 
-def test_what_is_seen_without_the_bug_too_does_not_find_it(
+def test_a_failure_that_also_occurs_without_the_mutant_does_not_count(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert survey(monkeypatch, {"first": SEEN, "second": SEEN}, sound_again=SEEN) == 1
@@ -62,7 +62,7 @@ def test_what_is_seen_without_the_bug_too_does_not_find_it(
     assert "the same is seen without the bug: two leaders" in lines[0]
 
 
-def test_nothing_is_judged_by_a_judge_that_condemns_the_sound_product(
+def test_a_check_that_fails_on_the_unchanged_product_stops_the_survey(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert survey(monkeypatch, {}, sound=SEEN) == 1

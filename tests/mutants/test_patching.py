@@ -95,7 +95,7 @@ def test_tracebacks_show_the_lines_of_the_file() -> None:
     ],
     ids=["text that is gone", "text that is there twice", "no function", "a class", "a closure"],
 )
-def test_what_the_product_has_not_got_is_outdated(target: str, old: str) -> None:
+def test_a_patch_of_missing_code_is_outdated(target: str, old: str) -> None:
     with pytest.raises(Outdated), changed([Change(f"{HERE}:{target}", old, "1")]):
         pass
 

@@ -41,11 +41,11 @@ def test_only_what_is_shipped_is_changed(mutant: Mutant) -> None:
         assert change.target.partition(".")[0] in rooms
 
 
-def test_there_are_enough_of_them() -> None:
+def test_there_are_enough_mutants() -> None:
     assert len(MUTANTS) >= 20
 
 
-def test_most_of_them_are_for_the_simulator_to_find() -> None:
+def test_the_simulator_finds_most_mutants() -> None:
     assert sum(map(is_for_the_simulator, MUTANTS.values())) > len(MUTANTS) / 2
 
 
@@ -56,7 +56,7 @@ def is_for_the_simulator(mutant: Mutant) -> bool:
 
 
 @each_mutant
-def test_its_judge_is_there(mutant: Mutant) -> None:
+def test_the_check_of_each_mutant_exists(mutant: Mutant) -> None:
     judge = mutant.judge
     if isinstance(judge, Sim):
         assert set(judge.kinds) <= set(KINDS)

@@ -197,7 +197,7 @@ def test_a_server_that_stays_silent_is_lost_after_a_while() -> None:
     asyncio.run(serving(lambda _: b"", work))
 
 
-def test_nobody_there_is_a_lost_connection() -> None:
+def test_a_refused_connection_counts_as_lost() -> None:
     with pytest.raises(LostError):
         asyncio.run(Connection.open(("127.0.0.1", 1)))
 

@@ -23,7 +23,7 @@ def is_cut(proxy: Proxy, node: int) -> bool:
     return all(proxy.faults(way, node).is_cut for way in Way)
 
 
-def test_a_cut_strikes_what_one_says_to_the_other_and_nothing_else() -> None:
+def test_a_cut_affects_one_direction_of_one_pair() -> None:
     with Proxy(("127.0.0.1", 1)) as one, Proxy(("127.0.0.1", 1)) as two:
         cuts = Cuts(Network({1: [one], 2: [two]}))
         cuts.cut([(1, 2)])

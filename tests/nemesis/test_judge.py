@@ -75,7 +75,7 @@ def test_a_lost_write_is_found_and_counted_as_one() -> None:
     assert linear.keys == ["k"]
 
 
-def test_what_is_there_twice_is_no_loss_and_what_is_missing_is() -> None:
+def test_a_missing_value_counts_as_lost_and_a_duplicate_does_not() -> None:
     assert is_loss(Violation("lost write", "key 'k' ends as None"))
     assert is_loss(Violation("miscount", "list 'k': b'1;' is missing: at the end None"))
     assert not is_loss(Violation("miscount", "list 'k': b'1;' is there 2 times: at the end None"))

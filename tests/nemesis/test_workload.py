@@ -131,7 +131,7 @@ def test_a_transaction_whose_replies_are_lost_in_part_is_unknown() -> None:
         judge_reply(step("mirror", "append"), [2, Exception("WRONGTYPE"), 2])
 
 
-def test_who_counts_by_hand_goes_on_from_what_is_there_unless_another_was_quicker() -> None:
+def test_an_optimistic_increment_succeeds_unless_another_client_was_first() -> None:
     add = step("tally", "add")
     assert add.before == ((b"WATCH", b"k.a", b"k.b", b"k.c"),)
     assert add.go_on is not None
@@ -183,7 +183,7 @@ def test_objects_of_several_groups_have_two_to_five_keys() -> None:
     assert {len(keys_of(each.sort, each.name)) for each in objects} == {2, 3, 4, 5}
 
 
-def test_objects_are_let_go_before_a_checker_has_too_much_of_them() -> None:
+def test_keys_are_retired_before_their_histories_grow_too_long() -> None:
     team = Team(0, random.Random(3))
     for _ in range(len(SORTS) * OPERATIONS_MAX):
         team.next_step()

@@ -130,7 +130,7 @@ def test_a_target_that_did_not_win_loses_nothing() -> None:
     assert [host.payloads for host in cluster.hosts.values()] == [[b"x"]] * 3
 
 
-def test_a_follower_passes_the_wish_on() -> None:
+def test_a_follower_forwards_a_transfer_request() -> None:
     """Thesis 3.10: anybody may ask; the leader acts."""
     cluster = led_cluster()
     cluster[2].node.transfer_leadership(2)

@@ -193,7 +193,7 @@ def test_a_leader_that_commits_an_older_term_by_counting(checks: Any) -> None:
     assert is_violated(checks)
 
 
-def test_an_entry_that_is_another_elsewhere(checks: Any) -> None:
+def test_different_entries_with_the_same_index_and_term_are_a_violation(checks: Any) -> None:
     first = Entry(3, 7, EntryKind.NORMAL, b"a")
     checks.saw_message(1, message(MessageKind.APPEND, log_term=2, entries=[first]))
     checks.saw_message(1, message(MessageKind.APPEND, log_term=2, entries=[first]))
@@ -203,7 +203,7 @@ def test_an_entry_that_is_another_elsewhere(checks: Any) -> None:
     assert is_violated(checks)
 
 
-def test_an_entry_behind_another_than_elsewhere(checks: Any) -> None:
+def test_different_predecessors_of_one_entry_are_a_violation(checks: Any) -> None:
     entry = Entry(3, 7, EntryKind.NORMAL, b"a")
     checks.saw_message(1, message(MessageKind.APPEND, log_term=2, entries=[entry]))
     checks.saw_message(1, message(MessageKind.APPEND, log_term=1, entries=[entry]))
@@ -220,7 +220,7 @@ def test_a_term_that_is_forgotten(checks: Any) -> None:
     assert is_violated(checks)
 
 
-def test_who_has_lost_its_disk_may_forget_what_it_said_before_and_nothing_else(
+def test_a_node_that_lost_its_disk_may_forget_only_its_earlier_promises(
     checks: Any,
 ) -> None:
     checks.restarted(2, FakeReplica(term=3))

@@ -95,7 +95,7 @@ def test_keys_live_as_long_as_they_were_given_while_all_clocks_leap(seed: int) -
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_and_while_nodes_are_started_one_of_which_has_a_wrong_clock(seed: int) -> None:
+def test_ttls_hold_when_a_node_starts_with_a_wrong_clock(seed: int) -> None:
     world = World(seed)
 
     def set_wrong() -> None:
@@ -114,7 +114,7 @@ def test_and_while_nodes_are_started_one_of_which_has_a_wrong_clock(seed: int) -
         assert wrong_lives(cluster) == []
 
 
-def test_and_on_a_single_node_whose_clock_leaps() -> None:
+def test_ttls_hold_on_a_single_node_whose_clock_jumps() -> None:
     world = World(1)
     with determined_by(world):
         assert wrong_lives(make_cluster(world, 1, ("clock jump", "pause"))) == []

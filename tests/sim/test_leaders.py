@@ -41,7 +41,7 @@ def test_groups_go_back_to_a_node_that_was_away_and_sleep_on() -> None:
         assert terms(cluster) == settled
 
 
-def test_groups_stay_with_whom_they_have_unless_they_are_to_spread() -> None:
+def test_leaders_stay_unless_balancing_is_on() -> None:
     for rule in ("none", "self"):
         with running(2, first_leader=rule) as cluster:
             kill(cluster, cluster.nodes[2])
@@ -53,7 +53,7 @@ def test_groups_stay_with_whom_they_have_unless_they_are_to_spread() -> None:
 
 
 @pytest.mark.long
-def test_groups_follow_a_node_that_keeps_failing_less_and_less() -> None:
+def test_leadership_returns_less_often_to_a_node_that_keeps_failing() -> None:
     """Each return costs them their leader once more."""
     with running(3) as cluster:
         node = cluster.nodes[3]
@@ -92,7 +92,7 @@ def test_a_group_that_was_moved_by_hand_stays_there() -> None:
         assert leaders(cluster) == HOMES | {group: 2}
 
 
-def test_shards_that_all_are_not_to_lead_keep_what_they_have() -> None:
+def test_shards_keep_their_groups_if_none_of_them_should_lead() -> None:
     """They passed each group on once a second while the disks of all were full."""
     with running(6) as cluster:
         before = terms(cluster)

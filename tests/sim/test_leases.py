@@ -131,7 +131,7 @@ def test_without_leases_a_leader_needs_the_others() -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_leader_that_stood_still_does_not_answer_with_what_was_true_before(seed: int) -> None:
+def test_a_paused_leader_serves_no_stale_read(seed: int) -> None:
     with scene(seed) as found:
         found.unplug()
         for loop in found.leader.loops:
@@ -152,7 +152,7 @@ def test_a_leader_that_stood_still_does_not_answer_with_what_was_true_before(see
         assert found.answers() == [NEW]
 
 
-def test_a_stop_shorter_than_the_patience_of_the_others_costs_no_leadership() -> None:
+def test_a_pause_shorter_than_the_election_timeout_costs_no_leadership() -> None:
     with scene(1) as found:
         for loop in found.leader.loops:
             loop.pause(1e6)

@@ -75,7 +75,7 @@ def test_a_node_is_lost_only_if_all_others_know_it() -> None:
     assert not bench.operator.can_lose(bench.nodes[2]), "one would let in whoever comes"
 
 
-def test_it_asks_here_and_there_until_the_map_shows_it() -> None:
+def test_the_operator_retries_at_other_nodes_until_the_map_changes() -> None:
     bench = Bench()
     assert bench.operator.is_done()
     bench.operator.replace(bench.nodes[2])
@@ -96,7 +96,7 @@ def test_it_asks_here_and_there_until_the_map_shows_it() -> None:
     assert bench.operator.is_done()
 
 
-def test_a_map_from_before_proves_nothing() -> None:
+def test_an_outdated_map_proves_nothing() -> None:
     """A node that has just started shows an old one, without the incarnation that is lost."""
     bench = Bench()
     bench.operator.replace(bench.nodes[2])

@@ -71,18 +71,18 @@ def test_a_history_that_no_order_explains_is_a_violation(monkeypatch: pytest.Mon
     [(seed, tuple(KINDS)) for seed in FAILED_ONCE]
     + [(seed, BEFORE_LOST_DISKS) for seed in FAILED_BEFORE_LOST_DISKS],
 )
-def test_what_failed_once_does_not_fail_again(seed: int, kinds: tuple[str, ...]) -> None:
+def test_regression_seeds_pass(seed: int, kinds: tuple[str, ...]) -> None:
     assert Simulation(seed, kinds=kinds).run().violation == ""
 
 
 @pytest.mark.parametrize("seed", FAILED_WHEN_QUICK)
-def test_what_failed_when_quick_does_not_fail_again(seed: int) -> None:
+def test_quick_regression_seeds_pass(seed: int) -> None:
     assert Simulation(seed, change=quick).run().violation == ""
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", FAILED_WITH_LESS_AT_ONCE)
-def test_what_failed_with_less_at_once_does_not_fail_again(
+def test_regression_seeds_with_less_concurrency_pass(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(workload, "KEY_CONCURRENCY", 2)

@@ -193,7 +193,7 @@ class ScarceMemory(FragmentPool):
         return super().acquire()
 
 
-def test_want_of_memory_loses_and_repeats_nothing() -> None:
+def test_a_memory_error_loses_and_repeats_nothing() -> None:
     pool = ScarceMemory(PAGE, 8)
     buffer = FragmentedBuffer(PAGE, pool)
     buffer.append(b"a" * PAGE + b"b")
@@ -218,7 +218,7 @@ def build(pool: FragmentPool, data: bytes) -> FragmentedBuffer:
     return buffer
 
 
-def test_fragments_are_used_again_and_show_nothing_of_their_past() -> None:
+def test_reused_fragments_hold_no_old_data() -> None:
     pool = FragmentPool(PAGE, 4)
     first = build(pool, b"a" * PAGE)
     place = address(first.buffers()[0])

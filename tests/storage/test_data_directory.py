@@ -129,7 +129,7 @@ def test_directory_that_is_a_link_is_for_the_caller_to_resolve(tmp_path: Path) -
     DataDirectory.acquire((tmp_path / "link").resolve()).release()
 
 
-def test_other_files_in_the_directory_are_none_of_our_business(tmp_path: Path) -> None:
+def test_other_files_in_the_directory_are_ignored(tmp_path: Path) -> None:
     path = prepared(tmp_path / "n1")
     (path / "lost+found").mkdir(mode=0o755)
     (path / "notes").touch(0o644)

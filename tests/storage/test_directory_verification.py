@@ -146,7 +146,7 @@ def test_every_flipped_byte_of_the_identity_is_found(node: Path) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"[]", b"{}", b"[" * 60_000, b"null", b"\xff"])
-def test_identity_that_is_none_is_damage(node: Path, data: bytes) -> None:
+def test_an_invalid_identity_is_damage(node: Path, data: bytes) -> None:
     (node / "identity").write_bytes(data)
     assert verify(node).damages[0][:2] == (node / "identity", 0)
 
@@ -263,7 +263,7 @@ def test_what_has_been_received_in_part_is_a_note(node: Path) -> None:
     assert report.notes == [f"{receiver.paths.temporary} is not a published snapshot"]
 
 
-def test_what_a_start_would_refuse_comes_last_and_says_what_cures_it(node: Path) -> None:
+def test_start_errors_are_listed_last_with_their_remedy(node: Path) -> None:
     path = segment_files(shard(node, 0))[0]
     path.chmod(0o400)
     # Open to others: the next start closes them.
@@ -281,7 +281,7 @@ def test_what_a_start_would_refuse_comes_last_and_says_what_cures_it(node: Path)
         assert "header" in verify(node).damages[0].reason
 
 
-def test_owner_is_held_against_that_of_the_data_directory(node: Path) -> None:
+def test_the_owner_is_compared_with_that_of_the_data_directory(node: Path) -> None:
     path = node / "identity"
 
     class Owned(RealFileSystem):
@@ -311,7 +311,7 @@ def test_disk_that_cannot_be_listed_is_an_error(node: Path) -> None:
 # ---- which directory is meant ----------------------------------------------------------------
 
 
-def test_directories_are_known_for_what_they_are(node: Path) -> None:
+def test_the_kind_of_a_directory_is_recognised(node: Path) -> None:
     assert kind_of(FILES, node) == DirectoryKind(is_node=True)
     assert kind_of(FILES, shard(node, 0)) == DirectoryKind(is_shard=True)
     assert kind_of(FILES, shard(node, 0) / "wal") == DirectoryKind(is_log=True)
@@ -325,7 +325,7 @@ def test_directories_are_known_for_what_they_are(node: Path) -> None:
     assert logs_below(FILES, shard(node, 1) / "wal") == logs[1:]
 
 
-def test_log_that_was_copied_away_is_nobodys_and_can_be_read(tmp_path: Path) -> None:
+def test_a_copied_log_has_no_owner_and_can_be_read(tmp_path: Path) -> None:
     make_small_log(tmp_path)
     (tmp_path / "wal").rename(tmp_path / "copy")
     assert kind_of(FILES, tmp_path / "copy") == DirectoryKind(is_log=True)

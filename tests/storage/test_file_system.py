@@ -81,14 +81,14 @@ def test_created_files_and_directories_are_private(volume: Volume) -> None:
     assert directory._replace(size=0) == FileStatus(True, False, 0o700, os.getuid(), 0)
 
 
-def test_nothing_has_no_status(volume: Volume) -> None:
+def test_a_missing_file_has_no_status(volume: Volume) -> None:
     volume.write("file")
     assert volume.files.status(volume.base / "gone") is None
     assert volume.files.status(volume.base / "gone" / "below") is None
     assert volume.files.status(volume.base / "file" / "below") is None
 
 
-def test_opening_takes_what_stands_there(volume: Volume) -> None:
+def test_opening_an_existing_file_keeps_its_contents(volume: Volume) -> None:
     volume.write("file", b"abc")
     volume.files.close(volume.files.open(volume.base / "file", NEW))
     assert volume.read("file") == b"abc"
@@ -112,7 +112,7 @@ def test_opening_takes_what_stands_there(volume: Volume) -> None:
         ("x" * 256, NEW, "ENAMETOOLONG"),
     ],
 )
-def test_what_cannot_be_opened(volume: Volume, name: str, flags: int, expected: str) -> None:
+def test_invalid_opens_fail(volume: Volume, name: str, flags: int, expected: str) -> None:
     volume.write("file", b"abc")
     volume.directory("directory")
     assert error_of(lambda: volume.files.open(volume.base / name, flags)) == expected
@@ -378,7 +378,7 @@ def test_directories_are_renamed_with_what_is_in_them(volume: Volume) -> None:
         ("full", "full/directory/below", "EINVAL"),
     ],
 )
-def test_what_cannot_be_renamed(volume: Volume, source: str, target: str, expected: str) -> None:
+def test_invalid_renames_fail(volume: Volume, source: str, target: str, expected: str) -> None:
     volume.write("file")
     volume.write("other")
     for name in ["directory", "full", "full/directory"]:
@@ -410,7 +410,7 @@ def test_a_link_is_the_same_file(volume: Volume) -> None:
     assert volume.read("other") == b"Xbc"
 
 
-def test_what_cannot_be_linked(volume: Volume) -> None:
+def test_invalid_links_fail(volume: Volume) -> None:
     files, base = volume.files, volume.base
     volume.write("file")
     volume.directory("directory")
@@ -435,7 +435,7 @@ def test_an_unlinked_file_lives_on_in_its_descriptors(volume: Volume) -> None:
     assert volume.read("file") == b"another"
 
 
-def test_what_cannot_be_unlinked(volume: Volume) -> None:
+def test_invalid_unlinks_fail(volume: Volume) -> None:
     volume.directory("directory")
     volume.write("file")
     assert error_of(lambda: volume.files.unlink(volume.base / "gone")) == "ENOENT"

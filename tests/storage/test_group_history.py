@@ -41,7 +41,7 @@ class Told:
         return [damage.reason for damage in self.history.damages()]
 
 
-def test_log_that_keeps_the_rules_is_not_complained_of() -> None:
+def test_a_valid_log_gets_no_complaint() -> None:
     told = Told().tell(ENTRIES, (1, 5, 1)).tell(ENTRIES, (4, 6, 2), (2, 1, 3))
     told.tell(GROUP, state=(2, 1, 3), metadata=GroupMetadata(2, 1, (), 3, 1))
     told.tell(COPY, (3, 3, 1), (2, 1, 3)).tell(state=(3, 2, 6))

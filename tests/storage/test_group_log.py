@@ -236,7 +236,7 @@ def test_founding_members_hold_until_a_configuration_is_recorded() -> None:
     manager.close()
 
 
-def test_who_knows_the_configuration_better_than_the_log_says_so() -> None:
+def test_the_caller_can_override_the_membership_of_the_log() -> None:
     """A snapshot does, that is durable while its record is not."""
     files = FakeFileSystem()
     manager = open_manager(files.base, files)

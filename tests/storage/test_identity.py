@@ -130,7 +130,7 @@ def test_other_format_is_refused_before_anything_else_is_read(tmp_path: Path, ve
 
 
 @pytest.mark.parametrize("text", ["[]", "{}", '{"format": "2"}', '{"format": 2}', "null"])
-def test_json_that_is_no_identity_is_refused(tmp_path: Path, text: str) -> None:
+def test_json_that_is_not_an_identity_is_refused(tmp_path: Path, text: str) -> None:
     load(tmp_path / "n1")
     (tmp_path / "n1/identity").write_text(text)
     with pytest.raises(IdentityError, match="damaged"):

@@ -69,7 +69,7 @@ def test_dump_lies_beside_its_segment_and_is_not_taken_for_one() -> None:
     assert sequence_of(path.name) is None
 
 
-def test_loaded_dump_says_what_the_index_said_by() -> None:
+def test_a_loaded_dump_equals_its_index() -> None:
     index = sample()
     found = decode_dump(encode_dump(index, HEADER, END), HEADER, END)
     assert found is not None
@@ -93,7 +93,7 @@ def test_dump_of_a_segment_without_records_is_a_dump() -> None:
 
 
 @given(STEPS)
-def test_dumps_of_any_history_say_what_its_indexes_said_by(steps: list[Step]) -> None:
+def test_dumps_of_any_history_equal_their_indexes(steps: list[Step]) -> None:
     for sequence, index in History(steps).indexes().items():
         header = HEADER._replace(sequence=sequence)
         found = decode_dump(encode_dump(index, header, END), header, END)
@@ -253,7 +253,7 @@ def test_missing_dump_is_no_error(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("method", ["open", "pread"])
-def test_dump_that_cannot_be_read_is_as_good_as_none(tmp_path: Path, method: str) -> None:
+def test_an_unreadable_dump_is_ignored(tmp_path: Path, method: str) -> None:
     files = FaultyFiles()
     write_dump(files, tmp_path, 3, encode_dump(sample(), HEADER, END))
     files.reset()

@@ -114,7 +114,7 @@ def test_what_a_manager_writes_is_sound_whenever_it_is_looked_at(
     assert verify(tmp_path).damages == []
 
 
-def test_those_lives_hold_records_of_every_kind(tmp_path: Path) -> None:
+def test_the_generated_histories_hold_records_of_every_kind(tmp_path: Path) -> None:
     kinds = set()
     for seed in range(3):
         (tmp_path / str(seed)).mkdir()
@@ -353,7 +353,7 @@ def test_leftovers_are_notes(small: Path) -> None:
     assert all(any(name in note for note in report.notes) for name in names)
 
 
-def test_index_that_is_whole_and_says_other_things_is_damage(small: Path) -> None:
+def test_an_intact_index_that_disagrees_with_its_segment_is_damage(small: Path) -> None:
     wal = small / "wal"
     header = header_of(segment_files(small)[0])
     end = header_of(segment_files(small)[1]).previous_end
@@ -369,7 +369,7 @@ def test_index_that_is_whole_and_says_other_things_is_damage(small: Path) -> Non
     assert reasons(verify(small)) == reasons(report)
 
 
-def test_missing_index_is_nothing(small: Path) -> None:
+def test_a_missing_index_is_not_damage(small: Path) -> None:
     dump_path(small / "wal", 1).unlink()
     assert verify(small).damages == []
 

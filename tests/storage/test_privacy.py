@@ -107,7 +107,7 @@ def test_what_a_mount_has_opened_to_a_group_is_closed_again(tmp_path: Path) -> N
     assert {mode_of(path) for path in everything if path.is_file()} == {0o600}
 
 
-def test_modes_of_what_others_keep_there_stay(tmp_path: Path) -> None:
+def test_the_modes_of_other_files_are_kept(tmp_path: Path) -> None:
     path = tmp_path / "home"
     path.mkdir(0o755)
     path.chmod(0o755)
@@ -144,9 +144,7 @@ def test_the_root_of_the_file_system_is_refused_without_a_chmod() -> None:
 
 
 @pytest.mark.parametrize("mode", [0o2770, 0o2775])
-def test_a_volume_of_roots_that_the_nodes_group_may_write_to_will_do(
-    tmp_path: Path, user: int, mode: int
-) -> None:
+def test_a_group_writable_volume_of_root_is_accepted(tmp_path: Path, user: int, mode: int) -> None:
     class Owned(Volume):
         def status(self, path: Path) -> FileStatus | None:
             found = super().status(path)
@@ -166,7 +164,7 @@ def test_a_volume_of_roots_that_the_nodes_group_may_write_to_will_do(
         (0o770, 4321, f"start it as that user, or {ELSEWHERE}"),
     ],
 )
-def test_a_directory_of_another_user_is_refused_with_what_cures_it(
+def test_a_directory_of_another_user_is_refused_with_the_remedy(
     tmp_path: Path, user: int, mode: int, owner: int, advice: str
 ) -> None:
     path = tmp_path / "n1"
@@ -177,9 +175,7 @@ def test_a_directory_of_another_user_is_refused_with_what_cures_it(
 
 
 @pytest.mark.parametrize("name", [".", "identity", "shards-00001"])
-def test_what_its_own_user_cannot_use_is_refused_with_what_cures_it(
-    tmp_path: Path, name: str
-) -> None:
+def test_an_inaccessible_directory_is_refused_with_the_remedy(tmp_path: Path, name: str) -> None:
     prepared(tmp_path / "n1")
     path = tmp_path / "n1" / name
     expected = 0o700 if path.is_dir() else 0o600
@@ -191,7 +187,7 @@ def test_what_its_own_user_cannot_use_is_refused_with_what_cures_it(
     acquire(tmp_path / "n1")
 
 
-def test_files_that_another_user_left_are_refused_with_what_cures_all_of_them(
+def test_files_of_another_user_are_refused_with_one_remedy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "n1"

@@ -114,7 +114,7 @@ def test_group_that_was_created_anew_has_nothing_of_the_one_before(tmp_path: Pat
     assert found[1].metadata == GroupMetadata()
 
 
-def test_segments_before_the_log_are_told_and_not_read(tmp_path: Path) -> None:
+def test_segments_before_the_log_are_reported_and_not_read(tmp_path: Path) -> None:
     history = History()
     history.append(1, back=0, count=3)
     history.roll()
@@ -252,7 +252,7 @@ def test_flipped_body_damages_its_group_alone_and_the_others_go_on(small: SmallL
     manager.close()
 
 
-def test_first_of_several_damages_of_a_group_is_the_one_that_is_told(small: SmallLog) -> None:
+def test_the_first_damage_of_a_group_is_reported(small: SmallLog) -> None:
     image = bytearray(small.image)
     for number in (0, 2):
         image[small.bounds[number][0] + PREFIX_BYTES + 2] ^= 1

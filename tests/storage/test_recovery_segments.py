@@ -161,7 +161,7 @@ def test_missing_segment_damages_the_shard_and_is_named(tmp_path: Path, which: i
     assert reason_of(tmp_path) == reason
 
 
-def test_first_of_several_damages_of_a_shard_is_the_one_that_is_told(tmp_path: Path) -> None:
+def test_the_first_damage_of_a_shard_is_reported(tmp_path: Path) -> None:
     paths = three_segments(tmp_path)
     paths[0].unlink()
     flip(paths[2], records(paths[2])[0][0] + 50)

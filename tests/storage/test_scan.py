@@ -218,9 +218,7 @@ def test_file_cut_short_is_cut_at_its_record(tmp_path: Path, jobs: TwoJobs) -> N
         )
 
 
-def test_bad_record_takes_the_whole_unproved_ones_behind_it_along(
-    tmp_path: Path, jobs: TwoJobs
-) -> None:
+def test_a_bad_record_cuts_the_unproved_records_after_it(tmp_path: Path, jobs: TwoJobs) -> None:
     for number in (3, 4, 5):
         record = jobs.records[number]
         for position in (8, 90, PREFIX_BYTES + 3):
@@ -291,7 +289,7 @@ def test_leftovers_of_a_cut_tail_never_continue_the_log(tmp_path: Path, jobs: Tw
 # Corruption.
 
 
-def test_damaged_prefix_that_is_proved_is_nobodys_and_stops_the_scan(
+def test_a_damaged_synced_prefix_belongs_to_no_group_and_stops_the_scan(
     tmp_path: Path, jobs: TwoJobs
 ) -> None:
     for number, record in enumerate(jobs.records[:3]):
@@ -303,7 +301,7 @@ def test_damaged_prefix_that_is_proved_is_nobodys_and_stops_the_scan(
             assert said_by(index) == jobs.said_after(number)
 
 
-def test_damaged_body_that_is_proved_is_its_groups_and_the_scan_goes_on(
+def test_a_damaged_synced_body_affects_its_group_and_the_scan_continues(
     tmp_path: Path, jobs: TwoJobs
 ) -> None:
     for record in jobs.records[:3]:

@@ -142,7 +142,7 @@ def test_removal_forgets_everything_and_whatever_follows_creates_the_group_anew(
         assert not section.is_removed
 
 
-def test_first_damage_is_the_one_that_is_told() -> None:
+def test_the_first_damage_is_reported() -> None:
     section = Section()
     section.damage("one")
     section.damage("two")

@@ -123,7 +123,7 @@ def try_chores(manager: SegmentManager) -> None:
         manager.complete_chore(chore, failure)
 
 
-def test_housekeeping_that_keeps_failing_is_told_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_repeated_housekeeping_failures_are_reported_once(caplog: pytest.LogCaptureFixture) -> None:
     """It is tried again each second."""
     files, manager = on_fake_disk()
     for count in (1, 2):

@@ -139,7 +139,7 @@ def test_a_session_is_known_to_be_forgotten_from_the_moment_it_would_be() -> Non
     assert sessions.forgets(7, 0)
 
 
-def test_not_all_that_was_forgotten_is_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_list_of_forgotten_sessions_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sessions_module, "FORGOTTEN_MAX", 2)
     sessions = Sessions()
     for who in range(3):
