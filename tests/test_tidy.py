@@ -416,7 +416,7 @@ def test_the_write_path_is_described_from_socket_to_disk_and_back() -> None:
     assert [name for name in named if name in ends] == ends
 
 
-def test_every_room_is_typed() -> None:
+def test_every_package_is_typed() -> None:
     assert [room for room in ROOMS if not (ROOT / room / "py.typed").is_file()] == []
 
 

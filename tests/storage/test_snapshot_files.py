@@ -78,7 +78,7 @@ def test_large_file_is_synced_while_it_is_written(monkeypatch: pytest.MonkeyPatc
     assert len(files.calls("sync_data")) == 4
 
 
-def test_a_file_that_was_left_is_gone_on_with_and_what_is_behind_is_cut_off() -> None:
+def test_a_resumed_file_is_truncated_to_its_valid_part() -> None:
     """Each chunk that is taken over is written again, so that the next sync covers it."""
     files = FakeFileSystem()
     path = write(files, "state", DATA[:32], b"?" * 100)
@@ -208,7 +208,7 @@ def make_link(path: Path) -> None:
     ("make", "message"),
     [(nothing, "missing"), (Path.mkdir, "ordinary"), (make_fifo, "ordinary"), (make_link, "ordi")],
 )
-def test_what_is_no_ordinary_file_is_not_opened(
+def test_only_regular_files_are_opened(
     tmp_path: Path, make: Callable[[Path], None], message: str
 ) -> None:
     files = RealFileSystem()
@@ -220,7 +220,7 @@ def test_what_is_no_ordinary_file_is_not_opened(
         read_manifest(files, tmp_path)
 
 
-def test_status_that_cannot_be_had_is_told_apart() -> None:
+def test_a_failed_stat_is_reported_separately() -> None:
     files = FakeFileSystem()
     files.fail("status", 1, errno.EIO)
     with pytest.raises(SnapshotCorrupted):

@@ -231,7 +231,7 @@ VALUES = st.recursive(
 
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=200) | VALUES.map(msgpack.packb))
-def test_no_body_is_a_crash(data: bytes) -> None:
+def test_arbitrary_bodies_cause_no_crash(data: bytes) -> None:
     try:
         manifest = decode_manifest(packed(data))
     except InvalidManifest:
@@ -245,7 +245,7 @@ CHANGES = st.tuples(st.integers(0, len(WHOLE_BODY) - 1), st.integers(0, 255))
 
 @settings(max_examples=200, deadline=None)
 @given(st.lists(CHANGES, min_size=1, max_size=3))
-def test_no_changed_body_is_a_crash(changes: list[tuple[int, int]]) -> None:
+def test_altered_bodies_cause_no_crash(changes: list[tuple[int, int]]) -> None:
     """Also with a checksum made to fit: what is accepted is sound, and comes back as it is."""
     changed = bytearray(WHOLE_BODY)
     for position, value in changes:
@@ -260,6 +260,6 @@ def test_no_changed_body_is_a_crash(changes: list[tuple[int, int]]) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.binary(max_size=300))
-def test_no_bytes_are_a_crash(data: bytes) -> None:
+def test_arbitrary_bytes_cause_no_crash(data: bytes) -> None:
     with pytest.raises(InvalidManifest):
         decode_manifest(data)

@@ -41,7 +41,7 @@ def test_info_tells_what_the_snapshot_is_of() -> None:
     assert info.snapshot == Snapshot(10, 3, MEMBERSHIP)
 
 
-def test_chunks_come_by_number_for_sending_that_goes_on() -> None:
+def test_chunks_can_be_read_by_number_to_resume_a_transfer() -> None:
     files, info = published()
     data = contents(10)
     with SnapshotReader(files, info) as reader:

@@ -206,7 +206,7 @@ def test_any_failure_ends_the_draft_and_leaves_nothing_behind(
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-def test_a_kept_draft_goes_on_behind_any_chunk(shape: str) -> None:
+def test_a_kept_draft_resumes_after_any_chunk(shape: str) -> None:
     """Only a last chunk that was still in memory comes again (logcabin#174)."""
     data = SHAPES[shape]
     chunks = sum(file.chunk_count for file in manifest_of(10, data).files)
@@ -325,7 +325,7 @@ def test_any_failure_to_recover_ends_the_draft(method: str, count: int, error: i
             receiver.recover(1000)
 
 
-def test_what_was_left_can_be_gone_on_with() -> None:
+def test_an_interrupted_draft_can_be_resumed() -> None:
     """At the end of a process that stops in order."""
     files = FakeFileSystem()
     receiver = receiver_on(files)
@@ -343,7 +343,7 @@ def test_what_was_left_can_be_gone_on_with() -> None:
     assert read_all(files, again.info) == contents(10)
 
 
-def test_a_draft_that_nobody_goes_on_with_can_be_aborted() -> None:
+def test_an_abandoned_draft_can_be_aborted() -> None:
     files = killed_after(2)
     receiver_on(files, is_kept=True).abort()
     assert names(files) == []
@@ -383,7 +383,7 @@ def go_on(files: FakeFileSystem) -> None:
     receiver.finish()
 
 
-def test_a_power_cut_in_the_second_life_leaves_what_the_third_ends() -> None:
+def test_a_transfer_completes_after_a_second_power_cut() -> None:
     """At every operation; and what the third publishes survives the next power cut."""
     step = 1
     while True:

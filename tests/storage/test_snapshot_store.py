@@ -259,7 +259,7 @@ def test_names_of_both_directories_above_are_made_durable() -> None:
     assert writer.paths.parents == (group_directory(store.root, GROUP), store.root)
 
 
-def test_temporary_names_are_none_that_exist() -> None:
+def test_temporary_names_are_unique() -> None:
     files, store = store_with(10)
     files.make_directory(group_directory(store.root, GROUP) / temporary_name(30, 9, "damaged"))
     store = open_store(files, files.base)

@@ -102,7 +102,7 @@ def test_an_offer_that_is_refused_leaves_what_is_kept() -> None:
     assert store.kept() == [manifest_of(20)]
 
 
-def test_one_that_nobody_resumes_is_dropped() -> None:
+def test_a_draft_that_is_not_resumed_is_dropped() -> None:
     files, store = restarted_after(2)
     store.drop_kept(GROUP + 1).run()
     removal = store.drop_kept(GROUP)
@@ -114,9 +114,7 @@ def test_one_that_nobody_resumes_is_dropped() -> None:
 
 
 @pytest.mark.parametrize(("index", "is_kept"), [(19, True), (20, False), (21, False)])
-def test_one_that_a_snapshot_has_passed_goes_with_the_next_retirement(
-    index: int, is_kept: bool
-) -> None:
+def test_a_superseded_draft_is_removed_with_the_next_retirement(index: int, is_kept: bool) -> None:
     files, store = restarted_after(2)
     take(store, index)
     store.retire(GROUP).run()
@@ -126,7 +124,7 @@ def test_one_that_a_snapshot_has_passed_goes_with_the_next_retirement(
     )
 
 
-def test_what_is_kept_stands_in_nobody_s_way() -> None:
+def test_a_kept_draft_blocks_no_other_snapshot() -> None:
     """Neither of a start, nor of a snapshot of its index, nor of the removal of its group."""
     files, store = restarted_after(2)
     store.open()
@@ -175,7 +173,7 @@ def receive_in_lives(files: FakeFileSystem) -> None:
     receive(open_store(files, files.base), 20)
 
 
-def test_a_power_cut_at_every_operation_of_three_lives_leaves_what_a_fourth_ends() -> None:
+def test_a_transfer_completes_after_power_cuts_in_three_attempts() -> None:
     """Before it 10 is there, and after it 20; what is between is of no account."""
     step = 1
     while True:

@@ -176,7 +176,7 @@ def test_a_lane_is_read_as_it_was_written_even_if_it_is_unknown() -> None:
         ({"node_id": 1}, "own-node"),
     ],
 )
-def test_what_two_ends_refuse_in_each_other(changes: dict[str, int], code: str | None) -> None:
+def test_incompatible_peers_refuse_each_other(changes: dict[str, int], code: str | None) -> None:
     refusal = check(make_hello(1), make_hello(2, **changes))
     assert (refusal and refusal.code) == code
 

@@ -67,7 +67,7 @@ def item_of(size: int) -> bytes:
 
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
-def test_the_length_of_a_frame_that_is_taken(loop_kind: str, edge: int) -> None:
+def test_received_frames_are_limited_in_length(loop_kind: str, edge: int) -> None:
     async def main() -> None:
         async with one(SMALL) as peer:
             raw = await shake_hands(peer)
@@ -92,7 +92,7 @@ def test_the_length_of_a_frame_that_is_taken(loop_kind: str, edge: int) -> None:
 
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
-def test_the_length_of_a_frame_of_the_handshake(loop_kind: str, edge: int) -> None:
+def test_handshake_frames_are_limited_in_length(loop_kind: str, edge: int) -> None:
     async def main() -> None:
         async with one(SMALL) as peer:
             raw = await RawPeer.dial(peer.port)
@@ -111,7 +111,7 @@ def test_the_length_of_a_frame_of_the_handshake(loop_kind: str, edge: int) -> No
 
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
-def test_the_length_of_an_item_that_is_posted(loop_kind: str, edge: int) -> None:
+def test_posted_items_are_limited_in_length(loop_kind: str, edge: int) -> None:
     async def main() -> None:
         async with two(SMALL) as (peer, others):
             item = item_of(SMALL.frame_bytes_max - ITEM_OVERHEAD_BYTES + edge)
@@ -127,7 +127,7 @@ def test_the_length_of_an_item_that_is_posted(loop_kind: str, edge: int) -> None
 
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
-def test_what_waits_for_one_destination(loop_kind: str, edge: int) -> None:
+def test_the_queue_for_one_destination_is_limited(loop_kind: str, edge: int) -> None:
     async def main() -> None:
         async with two(SMALL) as (peer, _):
             post = peer.exchanger.post
@@ -141,7 +141,7 @@ def test_what_waits_for_one_destination(loop_kind: str, edge: int) -> None:
 
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
-def test_what_waits_for_all_shards_of_a_node(loop_kind: str, edge: int) -> None:
+def test_the_queues_for_all_shards_of_a_node_are_limited(loop_kind: str, edge: int) -> None:
     async def main() -> None:
         async with two(SMALL, shards=4) as (peer, _):
             post, pending_bytes = peer.exchanger.post, peer.exchanger.pending_bytes
@@ -190,7 +190,7 @@ async def held(peer: Peer, node: int, size: int) -> None:
 
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
-def test_what_unfinished_frames_of_a_node_hold(loop_kind: str, edge: int) -> None:
+def test_the_unfinished_frames_of_a_node_are_limited(loop_kind: str, edge: int) -> None:
     async def main() -> None:
         async with one(SMALL) as peer:
             raws = [await shake_hands(peer, shard=shard) for shard in range(4)]
@@ -222,7 +222,7 @@ def test_what_unfinished_frames_of_a_node_hold(loop_kind: str, edge: int) -> Non
 
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
-def test_connections_that_have_not_finished_their_handshake(loop_kind: str, edge: int) -> None:
+def test_unfinished_handshakes_are_limited(loop_kind: str, edge: int) -> None:
     async def main() -> None:
         limits = SMALL._replace(handshaking_max=3)
         async with one(limits) as peer:
@@ -244,7 +244,7 @@ def test_connections_that_have_not_finished_their_handshake(loop_kind: str, edge
 
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
-def test_connections_in_all(loop_kind: str, edge: int) -> None:
+def test_the_total_of_connections_is_limited(loop_kind: str, edge: int) -> None:
     async def main() -> None:
         async with one(SMALL) as peer:
             count = SMALL.connections_max + edge

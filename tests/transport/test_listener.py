@@ -89,7 +89,7 @@ def test_a_peer_that_does_not_belong_here_is_told_why_counted_and_logged_once(
         (encode_hello(make_hello(2))[:-1], "undecodable payload"),
     ],
 )
-def test_what_is_no_hello_is_refused_as_malformed(
+def test_an_invalid_hello_is_refused_as_malformed(
     loop_kind: str, payload: bytes, reason: str
 ) -> None:
     async def main() -> None:

@@ -141,7 +141,7 @@ def test_a_stopped_watch_does_nothing() -> None:
     assert (link.pulses, link.error) == ([], None)
 
 
-def test_a_process_that_stood_still_itself_does_not_take_its_peers_for_gone() -> None:
+def test_a_paused_process_does_not_consider_its_peers_dead() -> None:
     clock, link, _ = watched()
     clock.go_to(clock.time() + 100 * IDLE_SECONDS, is_asleep=True)
     assert link.error is None

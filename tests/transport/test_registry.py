@@ -77,7 +77,7 @@ def test_a_hello_moves_a_node_and_the_older_places_are_remembered() -> None:
     assert registry.node_info(2).address == ("b1.example", 18000)
 
 
-def test_the_latest_news_holds_be_it_of_the_map_or_of_the_node() -> None:
+def test_the_latest_address_wins_whether_from_the_map_or_the_node() -> None:
     registry = Registry(1, NODES)
     assert registry.update([MAPPED]) == set()
     assert registry.node_info(2) == MAPPED
@@ -115,7 +115,7 @@ def test_the_incarnation_of_the_map_is_the_only_one_allowed() -> None:
     assert registry.check(make_hello(2)) is None
 
 
-def test_who_was_heard_before_the_map_spoke_against_it_is_disowned() -> None:
+def test_a_connected_node_is_dropped_when_the_map_rejects_it() -> None:
     registry = Registry(1, NODES)
     registry.learn(make_hello(2, incarnation=7, shards=2))
     assert registry.update([MAPPED]) == {2}

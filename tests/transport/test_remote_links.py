@@ -97,7 +97,7 @@ def test_a_node_that_is_not_where_it_is_said_to_be_is_looked_for_where_it_was(
 
 
 @every_loop
-def test_who_the_map_disowns_loses_its_links_and_gets_no_others(loop_kind: str) -> None:
+def test_a_node_that_the_map_rejects_loses_its_links_and_gets_no_others(loop_kind: str) -> None:
     async def main() -> None:
         nodes = addresses(1, 2)
         with LogRecorder() as log:

@@ -83,7 +83,7 @@ def test_a_whole_snapshot_is_finished_at_once() -> None:
         Accept(5, 0, 1), Refuse(5, "busy", ""), Cancel(6, ""),
     ],
 )  # fmt: skip
-def test_what_makes_no_sense_is_an_error_of_the_peer(message: Message) -> None:
+def test_an_invalid_message_is_a_peer_error(message: Message) -> None:
     with pytest.raises(ExpressError):
         receiving().receive(message, 0)
 
@@ -187,7 +187,7 @@ def test_cancel_from_both_sides() -> None:
     assert machine_of().cancel("no offer yet") is None
 
 
-def test_a_failure_is_a_refusal_before_chunks_flow_and_an_end_after() -> None:
+def test_a_failure_refuses_the_offer_or_ends_the_running_transfer() -> None:
     machine = machine_of()
     machine.receive(OFFER, 0)
     assert machine.fail("internal", "text") == Refuse(5, "internal", "text")

@@ -103,7 +103,7 @@ def test_an_end_other_than_ok_is_a_failure(code: str, is_retried: bool) -> None:
         Done(5, "ok", ""), OFFER,
     ],
 )  # fmt: skip
-def test_what_makes_no_sense_while_sending_is_an_error_of_the_peer(message: Message) -> None:
+def test_an_invalid_message_while_sending_is_a_peer_error(message: Message) -> None:
     machine = accepted()
     assert send_all(machine) == [0, 1, 2]
     with pytest.raises(ExpressError):
@@ -111,7 +111,7 @@ def test_what_makes_no_sense_while_sending_is_an_error_of_the_peer(message: Mess
 
 
 @pytest.mark.parametrize("message", [Ack(5, 1), Done(5, "ok", ""), Accept(5, 11, 1)])
-def test_what_makes_no_sense_as_an_answer_is_an_error_of_the_peer(message: Message) -> None:
+def test_an_invalid_answer_is_a_peer_error(message: Message) -> None:
     with pytest.raises(ExpressError):
         machine_of().receive(message, 0)
 

@@ -55,9 +55,7 @@ def test_a_snapshot_of_any_length_arrives_whole(
 
 
 @every_loop
-def test_a_snapshot_travels_over_tls_and_not_to_who_has_none(
-    loop_kind: str, tmp_path: Path
-) -> None:
+def test_a_snapshot_is_sent_over_tls_and_never_in_plaintext(loop_kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
 
     async def main() -> None:
@@ -100,7 +98,7 @@ class SlowSink(MemorySink):
 
 
 @every_loop
-def test_a_sender_that_loses_patience_finds_the_part_verified_at_its_next_try(
+def test_a_sender_that_times_out_finds_the_verified_part_on_retry(
     loop_kind: str,
 ) -> None:
     """What came before a restart is verified before the offer is accepted, however long it is."""
@@ -451,7 +449,7 @@ def test_all_sends_of_a_shard_share_one_rate(loop_kind: str) -> None:
 
 
 @every_loop
-def test_what_makes_no_sense_on_a_lane_costs_the_connection_alone(loop_kind: str) -> None:
+def test_invalid_data_on_a_lane_closes_only_that_connection(loop_kind: str) -> None:
     async def main() -> None:
         nodes = two_nodes()
         async with Station(1, nodes) as sender, Station(2, nodes) as receiver:

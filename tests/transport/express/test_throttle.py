@@ -42,7 +42,7 @@ def test_an_impossible_rate_is_refused() -> None:
     st.integers(1, 10**6),
     st.lists(st.tuples(st.integers(1, 10**6), st.floats(0, 5)), min_size=1, max_size=30),
 )
-def test_in_no_span_more_leaves_than_rate_and_bucket_allow(
+def test_no_interval_exceeds_the_rate_and_the_burst(
     rate: int, steps: list[tuple[int, float]]
 ) -> None:
     throttle = Throttle(rate, 0.0, burst_seconds=0.1)
