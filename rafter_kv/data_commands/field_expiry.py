@@ -217,10 +217,17 @@ class _Write:
                 self._expire(field)
             elif not options.expiry:
                 fields.persist(field)
-        self._keyspace.notify(b"hset", self._key)
-        self._keyspace.changed(self._key, self._fields, self._event)
-        if not (self._exists or len(self._fields)):
-            self._keyspace.notify(b"del", self._key)
+        keyspace, key = self._keyspace, self._key
+        if len(self._fields):
+            keyspace.changed(key, self._fields, b"hset")
+            if self._event:
+                keyspace.notify(self._event, key)
+            return 1
+        for event in [b"hset"] if self._exists else [b"new", b"hset"]:
+            keyspace.notify(event, key)
+        keyspace.changed(key, self._fields, self._event)
+        if not self._exists:
+            keyspace.notify(b"del", key)
         return 1
 
     def _persist(self, field: bytes) -> int:

@@ -52,7 +52,7 @@ def test_replies_and_events_are_those_of_redis(tmp_path: Path) -> None:
     group.run("SET text 1")
     events: list[bytes] = []
     group.machine.databases.first.events = EventSink(lambda _, name, _key: events.append(name), 0)
-    options = ("--notify-keyspace-events", "KA")
+    options = ("--notify-keyspace-events", "KAn")
     with (
         running_redis_port(tmp_path, *options, program=need_tool("redis-server")) as port,
         RawClient(port) as client,

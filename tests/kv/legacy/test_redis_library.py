@@ -21,7 +21,7 @@ def test_each_write_of_a_script_emits_its_event() -> None:
     sink = EventSink(lambda _database, event, _key: told.append(event), 0)
     group.machines[0].databases.first.events = sink
     group.eval("redis.call('set','a',1) redis.call('get','a') redis.call('del','a')")
-    assert told == [b"set", b"del"]
+    assert told == [b"new", b"set", b"del"]
 
 
 def test_numbers_are_arguments_in_the_digits_of_redis_7_2() -> None:
