@@ -64,10 +64,9 @@ def _distance_north(one: Place, other: Place) -> float:
 
 
 class Shape:
-    """A part of the Earth around a point. Lengths are in metres.
+    """An area around a point. Lengths are in metres.
 
-    What is in it follows from the `functions` alone, and so does how far away that is, unless
-    `is_rough` is set.
+    Membership depends only on `functions`. So do distances, unless `is_rough` is set.
     """
 
     __slots__ = ("center", "functions", "is_rough")
@@ -79,9 +78,9 @@ class Shape:
         """Whether only containment matters, which allows faster approximations."""
 
     def distance_up_to(self, one: Place, other: Place, limit: float) -> float:
-        """Return the distance between two points, or nearly that if it is over the limit.
+        """Return the distance between two points.
 
-        Nearly, too, if it is clearly below the limit and the shape is rough.
+        It is approximate above the limit, and well below it if the shape is rough.
         """
         length = distance(one, other, _QUICK)
         if self.functions is _QUICK or length > limit * _SURELY_MORE:

@@ -1,7 +1,7 @@
 """Points on the Earth as numbers of 52 bits: Redis's form of a geohash.
 
 Latitude and longitude are divided into 2**26 steps each, and their bits interleaved. So points that
-are near each other often have scores that are, and a square of the map is a range of scores.
+are near each other often have similar scores, and a square of the map is a range of scores.
 """
 
 from typing import Final

@@ -63,7 +63,7 @@ def listed_files(path: Path) -> list[Path]:
 class AppendOnly:
     """Has the attributes of an `RdbFile`, and can be read repeatedly. Raises RdbError and OSError.
 
-    The first file may begin with RDB data. What is appended later than this is made is ignored.
+    The first file may begin with RDB data. Data appended after construction is ignored.
     """
 
     def __init__(self, files: Sequence[BinaryIO]) -> None:

@@ -20,7 +20,7 @@ from rafter_kv.backup.timestamps import exact_text
 
 
 class Stretch(NamedTuple):
-    """Restore points one behind the other that can all be restored, or all not."""
+    """Consecutive restore points that are all intact, or all damaged."""
 
     first_ms: int
     last_ms: int
@@ -41,7 +41,7 @@ class Flush(NamedTuple):
 
 
 class _Ends(NamedTuple):
-    """Up to where the logs of groups can be followed from one full copy."""
+    """How far the log of each group continues from one full copy."""
 
     history: str
     positions: dict[int, Position]
@@ -63,7 +63,7 @@ def spans_text(spans: list[tuple[int, int]]) -> str:
 def open_restore_point(folder: ArchiveFolder, to_ms: int | None) -> RestorePoint:
     """Return the newest restore point, or the last one that is not after `to_ms`.
 
-    Damage in the newest copies before it makes older ones serve. Raises BackupError and OSError.
+    If the newest copies before it are damaged, older ones are used. Raises BackupError and OSError.
     """
     if not folder.chunks:
         raise BackupError(

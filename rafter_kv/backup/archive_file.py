@@ -48,7 +48,7 @@ class CopyHeader(msgspec.Struct, frozen=True, tag="copy"):
 
 
 class ChunkHeader(msgspec.Struct, frozen=True, tag="piece"):
-    """What a log chunk is."""
+    """The metadata of a log chunk."""
 
     moment_ms: int
     """Unix time of the restore point that it leads to."""

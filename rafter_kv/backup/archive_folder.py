@@ -33,7 +33,7 @@ class ArchiveFolder:
     def __init__(self, store: FileStore) -> None:
         self.store = store
         self.copies: dict[int, dict[int, str]] = {}
-        """By the time at which they began, in order: by group the name of its copy."""
+        """The file name of each copy, by start time in ascending order and by group."""
         self.chunks: dict[int, str] = {}
         """By restore point, in order."""
         self._identities: dict[int, set[str]] = {}

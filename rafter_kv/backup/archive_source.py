@@ -70,7 +70,7 @@ class Mark(NamedTuple):
 
     name: bytes
     moment_ms: int
-    """Unix time right after the barriers: what is later is not in front of them."""
+    """Unix time right after the barriers. No later write precedes them."""
     indexes: dict[int, int]
     """By group, the entry with the barrier."""
 

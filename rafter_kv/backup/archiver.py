@@ -197,7 +197,7 @@ class Archiver:
         self._add_copies(moment_ms, view, view.owners)
 
     def _add_copies(self, moment_ms: int, view: ClusterView, groups: Iterable[int]) -> None:
-        """Copy those of some groups that the full copies of a time lack."""
+        """Copy the given groups that are missing from a full copy."""
         for group in groups:
             if group not in self._folder.copies.get(moment_ms, ()):
                 # With all that is archived, so that nothing before these copies is needed.
@@ -318,7 +318,7 @@ class Archiver:
 
 
 def _changes_keys(payload: bytes) -> bool:
-    """Return whether an entry does more than to end transactions, or to let time pass."""
+    """Return whether an entry does more than end transactions or advance the time."""
     if not payload:
         return False
     items = unpack_payload(payload).items

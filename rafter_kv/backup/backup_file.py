@@ -26,7 +26,7 @@ class Header(msgspec.Struct, frozen=True):
     """The metadata at the start of a backup."""
 
     moment_ms: int
-    """Unix time of the restore point that the backup is of."""
+    """Unix time of the backup's restore point."""
     groups: int
     version: str
     format: int = 1
@@ -94,7 +94,7 @@ class BackupReader:
 
     @property
     def moment_ms(self) -> int:
-        """The restore point that the backup is of."""
+        """The backup's restore point."""
         return self.header.moment_ms
 
     @property

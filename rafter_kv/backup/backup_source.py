@@ -40,12 +40,12 @@ from rafter_kv.data_commands.images import PACKED_PREFIX, RELEASE_OFFSET
 PATIENCE_SECONDS: Final = 30.0
 """How long a cluster, or a node with a snapshot, may not answer before the backup ends."""
 RETRY_SECONDS: Final = 1.0
-"""Between two tries to have snapshots kept, each of which holds all groups."""
+"""The pause between attempts to take the snapshots. Each attempt locks all groups."""
 KEEP_SECONDS: Final = 10.0
 _SEARCH_SECONDS: Final = 3.0
 _PAUSE_SECONDS: Final = 0.1
 _MISCOUNTS_MAX: Final = 5
-"""After so many, with the same groups and no resharding, a shard's port is the explanation."""
+"""After this many wrong counts without a resharding, the endpoint must be a shard's port."""
 _PAST_THE_END: Final = (1 << 63) - 1
 """At this offset a snapshot has no bytes, but it counts as read."""
 
@@ -55,7 +55,7 @@ class SnapshotChunk(NamedTuple):
 
     data: bytes
     size_bytes: int
-    """Of the snapshot, as far as it is made."""
+    """The size of the snapshot so far."""
     is_complete: int
     ahead_ms: int
 
@@ -124,7 +124,7 @@ class BackupSource:
         self._release(group)
 
     def _release(self, group: int) -> None:
-        """Tell the node that keeps a snapshot that nobody needs it; it notices that anyway."""
+        """Release a snapshot at its node, before it would expire."""
         with contextlib.suppress(RafterError):
             self._ask(group, self._nodes.pop(group), RELEASE_OFFSET)
 
@@ -203,7 +203,7 @@ class BackupSource:
             ) from error
 
     def _keep_others(self) -> None:
-        """Read nothing of each snapshot, often enough that none is dropped."""
+        """Keep the other snapshots from expiring, with empty reads."""
         if time.monotonic() - self._kept_seconds > KEEP_SECONDS:
             for group in self._nodes:
                 self._part(group, _PAST_THE_END)

@@ -1,7 +1,7 @@
 """Execute commands in a cluster in order and exactly once, while its nodes may fail.
 
 Each batch is a transaction that also stores its number in a watched key. After a failure, that key
-returns whether the batch took effect, and the watch aborts a copy that arrives late.
+shows whether the batch took effect, and the watch aborts a copy that arrives late.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _Result = TypeVar("_Result")
 
 
 def patiently(action: Callable[[], _Result]) -> _Result:
-    """Repeat an action for up to PATIENCE_SECONDS while it fails for a reason that passes."""
+    """Retry an action for up to PATIENCE_SECONDS while it fails with a temporary error."""
     end = time.monotonic() + PATIENCE_SECONDS
     while True:
         try:

@@ -130,7 +130,7 @@ class _Sender:
 
 
 def is_to_be_repeated(error: RafterError) -> bool:
-    """Return whether a command was not executed, or may not have been, for a reason that passes."""
+    """Return whether an error is temporary, so that the command should be retried."""
     if isinstance(error, ServerError):
         return error.code == "BUSY"
     return isinstance(error, Unavailable | UnknownOutcome)

@@ -69,7 +69,7 @@ class CommandOrder:
         self._recorded += as_block(transaction)
 
     def fence(self) -> None:
-        """Have the next run wait for all earlier slots: one has a command that is in no run."""
+        """Make the next run wait for all earlier slots, since one has a command outside any run."""
         self._group = 0
 
     def end_run(self, slot: ReplySlot) -> None:

@@ -248,7 +248,7 @@ class BlockedCommand(KeyWaiter):
     # One try ----------------------------------------------------------------------------------
 
     def _ask(self) -> None:
-        """Register with the groups that have no state, until a try makes that needless."""
+        """Register with the remaining groups, unless an attempt has already succeeded."""
         for group in self._parts:
             if group not in self._states and not (self._is_trying or self._is_ended):
                 self._states[group] = _ASKED
@@ -358,7 +358,7 @@ class BlockedCommand(KeyWaiter):
             self.places[group] = self.places[group]._replace(seen=own)
 
     def _continue(self) -> None:
-        """Try again, wait on, or end."""
+        """Retry, keep waiting, or finish."""
         if self._found:
             self._try()
             if not self._is_trying:

@@ -344,7 +344,7 @@ class RedisLibrary:
         return b"ERR internal error", True
 
     def seed(self) -> int:
-        """Return a number at random: the same at all replicas."""
+        """Return a random seed that is the same at all replicas."""
         if self._seed is None:
             assert self._context is not None
             keyspace = self._context.keyspace

@@ -200,7 +200,7 @@ class MachineState(KeyedMachine):
         return any(left)
 
     def free_with(self, lazy_free: Callable[[list[Sized]], None]) -> None:
-        """Hand the parts of what is large to `lazy_free`, which drops one after the other."""
+        """Set the function that frees large values incrementally."""
         self._databases.free_with(lazy_free)
         self._sessions.lazy_free = lazy_free
 

@@ -1,8 +1,8 @@
 """Wall-clock times in commands and results, where a group's own time differs from the clock.
 
-Deadlines are points in the group's time. While that is ahead of the clock of its leader, or
-behind it, the leader moves the times that clients name, before it proposes the commands, and those
-that results tell. So all replicas apply the same commands, whatever their version.
+Deadlines are points in the group's time. While that is ahead of the clock of its leader, or behind
+it, the leader moves the times that clients name, before it proposes the commands, and those in
+results. So all replicas apply the same commands, whatever their version.
 """
 
 from collections.abc import Sequence
@@ -33,7 +33,7 @@ def with_group_times(batch: Batch, ahead_ms: int) -> Batch:
 def with_wall_times(
     commands: Sequence[Sequence[bytes]], results: Sequence[Result], ahead_ms: int
 ) -> list[Result]:
-    """Return results in which the deadlines of keys and of hash fields are times of day."""
+    """Return results in which the deadlines of keys and of hash fields are wall-clock times."""
     moved = list(results)
     for position, command in enumerate(commands):
         unit_ms = unit_of_result(command)

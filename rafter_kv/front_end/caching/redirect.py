@@ -28,7 +28,7 @@ class Receiver(Protocol):
 
 
 class Redirect:
-    """The way to a target. It is broken once the target is known to be gone."""
+    """The route to a target. It is broken once the target is known to be gone."""
 
     def __init__(self, client_id: int) -> None:
         self.client_id = client_id

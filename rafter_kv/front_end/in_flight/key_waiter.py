@@ -81,7 +81,7 @@ class KeyWaiter:
         raise NotImplementedError
 
     def stop(self, give_up: Callable[[], None]) -> None:
-        """Call `give_up` instead of waiting on. A try in progress may still answer the command."""
+        """Call `give_up` and stop waiting. An attempt in flight may still answer the command."""
         raise NotImplementedError
 
     def abandon(self) -> None:
