@@ -15,6 +15,7 @@ def test_the_table_of_the_readme_equals_that_of_the_performance_page() -> None:
         "large-group",
         "migration",
         "several-groups",
+        "feeds",
     ]
     assert all("| --- |" in table for table in page.values())
 

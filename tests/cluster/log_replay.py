@@ -2,9 +2,9 @@
 
 import pickle
 import sys
+from importlib.util import find_spec
 from typing import Any
 
-from rafter_core.features import FEATURE_LEVEL
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import LongResult, finish
@@ -41,6 +41,6 @@ def load(snapshot: bytes) -> tuple[int, int]:
 
 
 if __name__ == "__main__":
-    assert FEATURE_LEVEL < 3, "PYTHONPATH must name the old version"
+    assert find_spec("rafter_core.features") is None, "PYTHONPATH must name the old version"
     log, data = pickle.load(sys.stdin.buffer)
     pickle.dump((replay(log), load(data)), sys.stdout.buffer)

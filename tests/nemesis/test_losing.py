@@ -38,6 +38,7 @@ class FakeGround:
 @pytest.fixture(autouse=True)
 def _cluster_that_agrees(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(losing, "_known_to_all", lambda others, lost: b"1")
+    monkeypatch.setattr(losing, "_update_peers", lambda others, lost: True)
     monkeypatch.setattr(losing, "_give_up", lambda others, lost, incarnation: True)
     monkeypatch.setattr(losing, "is_in_its_place", lambda node, lost: lost.is_running)
     monkeypatch.setattr(losing, "ANSWER_SECONDS", 1.0)

@@ -206,7 +206,10 @@ def make_link(path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("make", "message"),
-    [(nothing, "missing"), (Path.mkdir, "ordinary"), (make_fifo, "ordinary"), (make_link, "ordi")],
+    [
+        (nothing, "missing"),
+        *[(make, "not a regular file") for make in (Path.mkdir, make_fifo, make_link)],
+    ],
 )
 def test_only_regular_files_are_opened(
     tmp_path: Path, make: Callable[[Path], None], message: str
