@@ -9,14 +9,14 @@ from collections.abc import Callable
 from threading import Thread
 from typing import Final
 
-from rafter_kv.lua_runtime.calls import ScriptCalls as ScriptCalls  # noqa: PLC0414
+from rafter_kv.lua_runtime.calls import ScriptCalls as ScriptCalls  # noqa: PLC0414 - public
 from rafter_kv.lua_runtime.compiler import compile_source
 from rafter_kv.lua_runtime.interpreter import Interpreter
 from rafter_kv.lua_runtime.program import SOURCE_BYTES_MAX, CompileError, Function
-from rafter_kv.lua_runtime.program import Program as Program  # noqa: PLC0414
+from rafter_kv.lua_runtime.program import Program as Program  # noqa: PLC0414 - public
 from rafter_kv.lua_runtime.source_cache import SourceCache
 from rafter_kv.lua_runtime.sources import read_script
-from rafter_kv.lua_runtime.stopped import ScriptStopped as ScriptStopped  # noqa: PLC0414
+from rafter_kv.lua_runtime.stopped import ScriptStopped as ScriptStopped  # noqa: PLC0414 - public
 from rafter_kv.results import CommandError, Result, printable
 from rafter_kv.state.scripts import script_name
 

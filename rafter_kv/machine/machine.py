@@ -85,7 +85,6 @@ class KeyValueMachine(MachineState):
         """Takes each PUBLISH and SPUBLISH of scripts, in entries that this replica has proposed."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
-        self._emits_events = False
         self._feed_writer: FeedWriter | None = None
         self._replies = ReplyBudget()
         self._stores = StoreBudget()
@@ -203,12 +202,10 @@ class KeyValueMachine(MachineState):
         if databases.feeds.feeds:
             self._feed_writer = FeedWriter(databases, now_ms, paused or [], deliver)
             deliver = self._feed_writer.record
-        if deliver is None and not self._emits_events:
-            return
-        self._emits_events = deliver is not None
-        sink = None if deliver is None else EventSink(deliver, now_ms)
-        for keyspace in databases.used():
-            keyspace.events = sink
+        if deliver is not None:
+            sink = EventSink(deliver, now_ms)
+            for keyspace in databases.used():
+                keyspace.events = sink
 
     def _append_to_feeds(self, before: Arguments | None = None) -> bool:
         """Append some recorded changes; return whether the next command may run.
@@ -227,8 +224,8 @@ class KeyValueMachine(MachineState):
 
     def _end_entry(self, batches: list[Batch] | None) -> None:
         self._is_mid_entry = False
-        if self._feed_writer is not None:
-            self._feed_writer = None
+        self._feed_writer = None
+        if self._databases.first.events is not None:
             for keyspace in self._databases.used():
                 keyspace.events = None
         if self._watch is not None:
