@@ -20,7 +20,8 @@ from rafter_kv.server_commands.table import commands_with
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection, Groups
 
-_PROTOCOL_CHANGERS: Final = commands_with(Trait.SETS_PROTOCOL)
+_UNSUBSCRIBES: Final = frozenset((b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"))
+_FIRST_IN_SLOT: Final = commands_with(Trait.SETS_PROTOCOL) | _UNSUBSCRIBES
 _INDEPENDENT: Final = commands_with(Trait.INDEPENDENT)
 _SMALL_BYTES_MAX: Final = 32 << 10
 _ARGUMENTS_MAX: Final = {Routing.KEY: ARGUMENTS_PER_PART_MAX, Routing.SPLIT_SUM: 2}
@@ -54,10 +55,10 @@ def needs_own_slot(
 ) -> bool:
     """Return whether a command must start a new reply slot.
 
-    Earlier replies must not wait for it or use its new protocol, and a transaction may have to wait
-    for the `unanswered` commands before it.
+    Earlier replies and messages must not wait for it or use its new protocol, and a transaction may
+    have to wait for the `unanswered` commands before it.
     """
-    if spec.blocking is not None or spec.name in _PROTOCOL_CHANGERS:
+    if spec.blocking is not None or spec.name in _FIRST_IN_SLOT:
         return True
     return unanswered > 0 and (spec.name == b"EXEC" or is_across(groups, spec, command))
 

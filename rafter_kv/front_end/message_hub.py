@@ -14,7 +14,7 @@ from rafter_kv.front_end.in_flight.reply_slot import CommandSource
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.caching.client_tracking import ClientTracking
-    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import Replies
     from rafter_kv.results import Result
 
 CHANNEL: Final = 0
@@ -96,7 +96,7 @@ class MessageHub:
         """End all subscriptions of a connection."""
         raise NotImplementedError
 
-    def confirm(self, reply: Result, slot: ReplySlot, position: int) -> Result:
+    def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
         """Answer `reply` when all shards that can be reached know the subscriptions made so far."""
         raise NotImplementedError
 
@@ -105,21 +105,21 @@ class MessageHub:
         raise NotImplementedError
 
     def publish(
-        self, kind: int, channel: bytes, message: bytes, slot: ReplySlot, position: int
+        self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
     ) -> Result:
         """Publish a message, and reply with the number of receivers."""
         raise NotImplementedError
 
-    def find_names(self, kind: int, pattern: bytes, slot: ReplySlot, position: int) -> Result:
+    def find_names(self, kind: int, pattern: bytes, slot: Replies, position: int) -> Result:
         """Answer the names of a kind with at least one subscriber that match a pattern."""
         raise NotImplementedError
 
-    def count_names(self, kind: int, slot: ReplySlot, position: int) -> Result:
+    def count_names(self, kind: int, slot: Replies, position: int) -> Result:
         """Answer how many names of a kind have a subscriber."""
         raise NotImplementedError
 
     def count_subscribers(
-        self, kind: int, names: list[bytes], slot: ReplySlot, position: int
+        self, kind: int, names: list[bytes], slot: Replies, position: int
     ) -> Result:
         """Answer each of the names, followed by the number of its subscribers."""
         raise NotImplementedError

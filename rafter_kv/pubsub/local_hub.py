@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_core.slices import Slices, Work
-    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import Replies
     from rafter_kv.front_end.message_hub import Subscriber
     from rafter_kv.results import Result
 
@@ -71,7 +71,7 @@ class LocalHub(MessageHub):
         if own is not None and own.total:
             self.slices.begin(self._forget(connection, own))
 
-    def confirm(self, reply: Result, _slot: ReplySlot, _position: int) -> Result:
+    def confirm(self, reply: Result, _slot: Replies, _position: int) -> Result:
         """Answer `reply`: nobody else has to know."""
         return reply
 
@@ -79,12 +79,12 @@ class LocalHub(MessageHub):
         self.subscriptions.deliver(kind, channel, message)
 
     def publish(
-        self, kind: int, channel: bytes, message: bytes, _slot: ReplySlot, _position: int
+        self, kind: int, channel: bytes, message: bytes, _slot: Replies, _position: int
     ) -> Result:
         """Send a message to the connections of this shard; answer how many these are."""
         return self.subscriptions.deliver(kind, channel, message)
 
-    def find_names(self, kind: int, pattern: bytes, slot: ReplySlot, position: int) -> Result:
+    def find_names(self, kind: int, pattern: bytes, slot: Replies, position: int) -> Result:
         found: dict[bytes, None] = {}
         self.slices.begin(
             self.search(
@@ -96,11 +96,11 @@ class LocalHub(MessageHub):
         )
         return PENDING
 
-    def count_names(self, kind: int, _slot: ReplySlot, _position: int) -> Result:
+    def count_names(self, kind: int, _slot: Replies, _position: int) -> Result:
         return self.subscriptions.name_count(kind)
 
     def count_subscribers(
-        self, kind: int, names: list[bytes], _slot: ReplySlot, _position: int
+        self, kind: int, names: list[bytes], _slot: Replies, _position: int
     ) -> Result:
         count = self.subscriptions.subscriber_count
         return counted_names(names, [count(kind, name) for name in names])

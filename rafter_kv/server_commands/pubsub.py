@@ -1,28 +1,36 @@
-"""SUBSCRIBE, PUBLISH and their relatives.
+"""SUBSCRIBE, PUBLISH and related commands.
 
-A subscription holds from when its command is executed. It is confirmed when all shards that can be
-reached know of it, so a message that is published after the confirmation is heard.
+A subscription is confirmed once all reachable shards know of it, so it receives every message that
+is published after the confirmation.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from itertools import chain
+from typing import TYPE_CHECKING, Final, cast
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import EACH, ONE
-from rafter_kv.front_end.in_flight.reply_slot import SilentSlot
+from rafter_kv.front_end.connection_state import Stage
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, Gather, SilentSlot
 from rafter_kv.front_end.message_hub import CHANNEL, CHANNEL_KINDS, PATTERN, SHARD_CHANNEL
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.push_encoding import encode_push
 from rafter_kv.results import unfit_subcommand
-from rafter_kv.server_commands.local_command import MANY, server_commands
+from rafter_kv.server_commands.local_command import UNLIMITED, server_commands
+from rafter_kv.server_commands.revocation import recheck
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable
 
+    from rafter_core.slices import Work
     from rafter_kv.front_end.front_end import ClientConnection
+    from rafter_kv.front_end.in_flight.reply_slot import Combine, Replies
     from rafter_kv.results import Result
 
+_NAMES_PER_PAGE: Final = 1024
 _KINDS: Final = {b"": CHANNEL, b"P": PATTERN, b"S": SHARD_CHANNEL}
 """By the prefix of SUBSCRIBE or UNSUBSCRIBE."""
 _SUBSCRIPTION: Final = ("pubsub", "noscript", "loading", "stale")
@@ -35,68 +43,111 @@ local: Final = server_commands(group="pubsub")
 
 
 @local(b"SUBSCRIBE", -2, _SUBSCRIPTION, "2.0.0", "Subscribes to channels.", _PER_CHANNEL,
-       traits=Trait.SUBSCRIBES, arguments_max=MANY)  # fmt: skip
+       traits=Trait.SUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
 @local(b"PSUBSCRIBE", -2, _SUBSCRIPTION, "2.0.0", "Subscribes to channel patterns.", _PER_CHANNEL,
-       traits=Trait.SUBSCRIBES, arguments_max=MANY)  # fmt: skip
+       traits=Trait.SUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
 @local(b"SSUBSCRIBE", -2, _SUBSCRIPTION, "7.0.0", "Subscribes to shard channels.", _PER_CHANNEL,
-       positions=EACH, traits=Trait.SUBSCRIBES, arguments_max=MANY)  # fmt: skip
+       positions=EACH, traits=Trait.SUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
 def _subscribe(connection: ClientConnection, command: list[bytes]) -> Result:
     kind = _KINDS[command[0].removesuffix(b"SUBSCRIBE")]
-    confirmation = command[0].lower()
-    names = command[1:]
-    refusal = _refuse(connection, kind, names)
-    if refusal is not None:
-        return refusal
-    hub, slot = connection.front_end.messages, connection.own_slot()
-    reply = bytearray()
-    for name in names:
-        hub.subscribe(connection, kind, name)
-        reply += _confirm(connection, kind, confirmation, name)
+    names, user, is_silent = command[1:], connection.user, _is_silent(connection)
+    hub = connection.front_end.messages
+
+    def subscribe(page: list[bytes], slot: Replies, position: int) -> Result:
+        if connection.user is not user and (forbidden := recheck(connection, [command[0], *page])):
+            connection.kill()  # like any subscriber that loses a permission
+            return f"-NOPERM {forbidden.text}"
+        reply = bytearray()
+        for name in page:
+            hub.subscribe(connection, kind, name)
+            reply += _confirm(connection, kind, command[0], name)
+        return hub.confirm(_as_reply(connection, bytes(reply), is_silent), slot, position)
+
     connection.hold_pushes()
-    connection.choose_commands()
-    return hub.confirm(_as_reply(connection, bytes(reply)), slot, connection.current_position)
+    return _refuse(connection, kind, names) or _by_page(connection, names, subscribe, _concatenate)
 
 
 @local(b"UNSUBSCRIBE", -1, _SUBSCRIPTION, "2.0.0", "Unsubscribes from channels.", _PER_CHANNEL,
-       traits=Trait.WHILE_SUBSCRIBED, arguments_max=MANY)  # fmt: skip
+       traits=Trait.WHILE_SUBSCRIBED, arguments_max=UNLIMITED)  # fmt: skip
 @local(b"PUNSUBSCRIBE", -1, _SUBSCRIPTION, "2.0.0", "Unsubscribes from channel patterns.",
-       _PER_CHANNEL, traits=Trait.WHILE_SUBSCRIBED, arguments_max=MANY)  # fmt: skip
+       _PER_CHANNEL, traits=Trait.WHILE_SUBSCRIBED, arguments_max=UNLIMITED)  # fmt: skip
 @local(b"SUNSUBSCRIBE", -1, _SUBSCRIPTION, "7.0.0", "Unsubscribes from shard channels.",
-       _PER_CHANNEL, positions=EACH, traits=Trait.WHILE_SUBSCRIBED, arguments_max=MANY)  # fmt: skip
+       _PER_CHANNEL, positions=EACH, traits=Trait.WHILE_SUBSCRIBED,
+       arguments_max=UNLIMITED)  # fmt: skip
 def _unsubscribe(connection: ClientConnection, command: list[bytes]) -> Result:
     kind = _KINDS[command[0].removesuffix(b"UNSUBSCRIBE")]
-    confirmation = command[0].lower()
-    hub, own = connection.front_end.messages, connection.subscriptions
-    names: Sequence[bytes | None] = command[1:]
-    if not names:
-        names = [None] if own is None else [*own.names[kind]] or [None]
-    reply = bytearray()
-    for name in names:
-        if name is not None:
-            hub.unsubscribe(connection, kind, name)
-        reply += _confirm(connection, kind, confirmation, name)
-    if own is not None:
+    own, is_silent = connection.subscriptions, _is_silent(connection)
+    names = command[1:] or ([] if own is None else [*own.names[kind]])
+
+    def unsubscribe(page: list[bytes], _slot: Replies, _position: int) -> Result:
+        reply = bytearray(b"" if page else _confirm(connection, kind, command[0], None))
+        for name in page:
+            connection.front_end.messages.unsubscribe(connection, kind, name)
+            reply += _confirm(connection, kind, command[0], name)
+        return _as_reply(connection, bytes(reply), is_silent)
+
+    result = _by_page(connection, names, unsubscribe, _concatenate)
+    if own is not None and result is not PENDING:  # else messages of later pages would be held
         connection.hold_pushes()
-        connection.choose_commands()
-    return _as_reply(connection, bytes(reply))
+    return result
 
 
-def _as_reply(connection: ClientConnection, confirmations: bytes) -> Result:
-    """Return confirmations as a reply. If CLIENT REPLY drops that, push them, as Redis does."""
+def _by_page(
+    connection: ClientConnection,
+    names: list[bytes],
+    run: Callable[[list[bytes], Replies, int], Result],
+    combine: Combine,
+) -> Result:
+    """Run a command on its names: in pages if they are many, except within a transaction."""
+    slot, position = connection.own_slot(), connection.current_position
+    if len(names) <= _NAMES_PER_PAGE or connection.state.is_held:
+        return run(names, slot, position)
+    starts = [*range(0, len(names), _NAMES_PER_PAGE)]
+    gather = Gather(slot, position, len(starts), combine, False)
+
+    def run_pages() -> Work:
+        for at, start in enumerate(starts):
+            if connection.state.stage is Stage.CLOSED:
+                return
+            result = run(names[start : start + _NAMES_PER_PAGE], gather, at)
+            if result is not PENDING:
+                deliver((gather,), (at,), (result,))
+            yield _NAMES_PER_PAGE
+        connection.release()
+
+    connection.hold()
+    connection.front_end.slices.begin_soon(run_pages())
+    return PENDING
+
+
+def _concatenate(pages: list[Result]) -> Result:
+    return Encoded(b"".join(cast("list[bytes]", pages)))
+
+
+def _flatten(pages: list[Result]) -> Result:
+    return [*chain.from_iterable(cast("list[list[Result]]", pages))]
+
+
+def _is_silent(connection: ClientConnection) -> bool:
     slot = connection.own_slot()
-    if isinstance(slot, SilentSlot) and connection.current_position < slot.silent_count:
+    return isinstance(slot, SilentSlot) and connection.current_position < slot.silent_count
+
+
+def _as_reply(connection: ClientConnection, confirmations: bytes, is_silent: bool) -> Result:
+    """Return confirmations as a reply. If CLIENT REPLY drops that, push them, as Redis does."""
+    connection.choose_commands()
+    if is_silent:
         connection.hold_pushes()
         connection.push(confirmations)
-        connection.pause_commands()  # later replies must not overtake the push
+        if not connection.state.is_held:
+            connection.pause_commands()  # later replies must not overtake the push
     return Encoded(confirmations)
 
 
-def _confirm(
-    connection: ClientConnection, kind: int, confirmation: bytes, name: bytes | None
-) -> bytes:
+def _confirm(connection: ClientConnection, kind: int, command: bytes, name: bytes | None) -> bytes:
     own = connection.subscriptions
     count = 0 if own is None else own.confirmed_count(kind)
-    return encode_push([confirmation, name, count], connection.protocol)
+    return encode_push([command.lower(), name, count], connection.protocol)
 
 
 def _refuse(connection: ClientConnection, kind: int, names: list[bytes]) -> str | None:
@@ -104,10 +155,10 @@ def _refuse(connection: ClientConnection, kind: int, names: list[bytes]) -> str 
     limits, own = connection.front_end.limits, connection.subscriptions
     if max(map(len, names)) > limits.key_bytes_max:
         return f"-ERR channel exceeds the limit of {limits.key_bytes_max} bytes"
-    if own is None:
-        total = len(set(names))
-    else:
-        total = own.total + len(set(names).difference(own.names[kind]))
+    total = 0 if own is None else own.total
+    if total + len(names) <= limits.subscriptions_max:
+        return None
+    total += len(set(names).difference(() if own is None else own.names[kind]))
     if total > limits.subscriptions_max:
         return f"-ERR too many subscriptions: the limit is {limits.subscriptions_max}"
     return None
@@ -142,14 +193,13 @@ def _list_names(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 @local(b"PUBSUB|NUMSUB", -2, _SURVEY, "2.8.0", "Counts the subscribers of channels.", _PER_CHANNEL,
-       arguments_max=MANY)  # fmt: skip
+       arguments_max=UNLIMITED)  # fmt: skip
 @local(b"PUBSUB|SHARDNUMSUB", -2, _SURVEY, "7.0.0", "Counts the subscribers of shard channels.",
-       _PER_CHANNEL, arguments_max=MANY)  # fmt: skip
+       _PER_CHANNEL, arguments_max=UNLIMITED)  # fmt: skip
 def _count_subscribers(connection: ClientConnection, command: list[bytes]) -> Result:
     kind = SHARD_CHANNEL if command[1].upper().startswith(b"SHARD") else CHANNEL
-    slot = connection.own_slot()
-    hub = connection.front_end.messages
-    return hub.count_subscribers(kind, command[2:], slot, connection.current_position)
+    count = partial(connection.front_end.messages.count_subscribers, kind)
+    return _by_page(connection, command[2:], count, _flatten)
 
 
 @local(b"PUBSUB|NUMPAT", 2, _SURVEY, "2.8.0", "Counts the patterns with subscribers.",

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, Replies
 from rafter_kv.results import Result
 from rafterd.pubsub.interest import OwnInterest, Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers
@@ -23,7 +23,7 @@ class _Announcement:
         self.version = 0
         self.deadline_seconds = 0.0
         self.unheard: set[Peer] = set()
-        self.slots: list[ReplySlot] = []
+        self.slots: list[Replies] = []
         self.positions: list[int] = []
         self.replies: list[Result] = []
 
@@ -52,7 +52,7 @@ class Announcements:
         self._silent: set[Peer] = set()  # let an announcement wait in vain, and are not waited for
         self._unacknowledged: dict[Peer, int] = {}  # what a link has not taken yet
 
-    def confirm(self, reply: Result, slot: ReplySlot, position: int) -> Result:
+    def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
         """Return the reply if all subscriptions are acknowledged, otherwise PENDING."""
         if self._next is None and self._interest.has_news:
             self._next = _Announcement()

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from rafter_core.slices import Slices
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import Replies
 from rafter_kv.front_end.message_hub import CHANNEL, KINDS
 from rafter_kv.pubsub.local_hub import LocalHub, counted_names
 from rafter_kv.results import Result
@@ -75,11 +75,11 @@ class MessageExchange(LocalHub):
         """Forget a name; its slot is withdrawn later."""
         self._interest.remove(kind, name)
 
-    def confirm(self, reply: Result, slot: ReplySlot, position: int) -> Result:
+    def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
         return self._announcements.confirm(reply, slot, position)
 
     def publish(
-        self, kind: int, channel: bytes, message: bytes, slot: ReplySlot, position: int
+        self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
     ) -> Result:
         count = self.subscriptions.deliver(kind, channel, message)
         peers = self._others.listeners(kind, channel)
@@ -92,18 +92,18 @@ class MessageExchange(LocalHub):
         for peer in self._others.listeners(kind, channel):
             self._publications.send(peer, [Item.MESSAGE, UNCOUNTED, kind, channel, message])
 
-    def find_names(self, kind: int, pattern: bytes, slot: ReplySlot, position: int) -> Result:
+    def find_names(self, kind: int, pattern: bytes, slot: Replies, position: int) -> Result:
         return self._surveys.find_names(
             self._others.subscribed(),
             kind, pattern, lambda found: [*found], slot, position,
         )  # fmt: skip
 
-    def count_names(self, kind: int, slot: ReplySlot, position: int) -> Result:
+    def count_names(self, kind: int, slot: Replies, position: int) -> Result:
         """Answer how many names of a kind have a subscriber, each counted once."""
         return self._surveys.find_names(self._others.subscribed(), kind, b"*", len, slot, position)
 
     def count_subscribers(
-        self, kind: int, names: list[bytes], slot: ReplySlot, position: int
+        self, kind: int, names: list[bytes], slot: Replies, position: int
     ) -> Result:
         if not names:
             return []

@@ -8,7 +8,7 @@ from typing import Final
 
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, Replies
 from rafter_kv.results import Result
 from rafter_transport.peer_log import PeerLog
 from rafterd.pubsub.interest import Peer
@@ -46,7 +46,7 @@ class Publications:
         peers: Iterable[Peer],
         message: tuple[int, bytes, bytes],
         count: int,
-        slot: ReplySlot,
+        slot: Replies,
         position: int,
     ) -> Result:
         """Send (kind, channel, message) to other shards; `count` connections have it already.
@@ -77,6 +77,6 @@ class Publications:
         self._late_until_seconds = self._now_seconds() + LATE_SECONDS
 
 
-def _reply(publish: tuple[ReplySlot, int, int], counts: Answers) -> None:
+def _reply(publish: tuple[Replies, int, int], counts: Answers) -> None:
     slot, position, local_count = publish
     deliver((slot,), (position,), (local_count + sum(counts.values()),))

@@ -11,7 +11,7 @@ from typing import Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
-from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, Replies
 from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.results import Result
 from rafter_transport.payload import PayloadError
@@ -27,7 +27,7 @@ Join = Callable[[dict[bytes, int]], Result]
 class _Survey:
     """`found` has a name's subscribers, or 1 for each name that was found."""
 
-    def __init__(self, slot: ReplySlot, position: int, join: Join) -> None:
+    def __init__(self, slot: Replies, position: int, join: Join) -> None:
         self.slot = slot
         self.position = position
         self.join = join
@@ -53,7 +53,7 @@ class Surveys:
         kind: int,
         pattern: bytes,
         join: Join,
-        slot: ReplySlot,
+        slot: Replies,
         position: int,
     ) -> Result:
         """Reply with `join` of the matching names in this shard and in `peers`."""
@@ -77,7 +77,7 @@ class Surveys:
         kind: int,
         names: list[bytes],
         join: Join,
-        slot: ReplySlot,
+        slot: Replies,
         position: int,
     ) -> Result:
         """Reply with `join` of the subscriber counts in this shard and in `peers`."""

@@ -4,9 +4,10 @@ from itertools import count, islice
 
 import pytest
 
+from rafter_kv.server_commands.local_command import UNLIMITED
 from rafter_kv.server_commands.table import COMMANDS
 from tests.cluster.kit import running_cluster
-from tests.support.raw_client import RawClient
+from tests.support.raw_client import RawClient, request
 
 SHAPES = {
     "ACL|DRYRUN": ["default MGET / #"],
@@ -24,7 +25,6 @@ SHAPES = {
     "HELLO": ["3 / SETNAME #", "3 / AUTH default #"],
     "INFO": ["/ all", "/ #"],
     "LATENCY|HISTOGRAM": ["/ client", "/ #"],
-    "PSUBSCRIBE": ["/ *#?*"],
     "RAFTER.RESHARD": ["MOVE 1 / 0-16383"],
     "REPLCONF": ["/ capa eof"],
 }
@@ -33,7 +33,7 @@ VARIADIC = [
     spec
     for each in COMMANDS.values()
     for spec in each.subcommands or [each]
-    if spec.handler is not None and spec.arity < 0 and spec.name != b"MIGRATE"  # it yields
+    if spec.handler is not None and spec.arity < 0 and spec.arguments_max < UNLIMITED
 ]
 
 
@@ -66,3 +66,27 @@ def test_script_exists_answers_for_each_of_many_names(node):
         assert (
             client.command(b"SCRIPT", b"EXISTS", *[b"x"] * 9000) == b"*9000\r\n" + b":0\r\n" * 9000
         )
+
+
+def test_channel_lists_are_limited_only_by_the_subscription_setting(tmp_path):
+    names = [b"%d" % number for number in range(70_000)]
+    extra = {"client": "subscriptions_max = 70000"}
+
+    def confirmations(kind, counts):
+        pairs = zip(names, counts, strict=True)
+        return b"".join(b"*3%b:%d\r\n" % (request(kind, name)[2:], n) for name, n in pairs)
+
+    with (
+        running_cluster(tmp_path, 2, extra=extra) as cluster,
+        RawClient(cluster[1].client_port, seconds=30) as client,
+        RawClient(cluster[2].client_port, seconds=30) as other,
+    ):
+        client.send(request(b"SUBSCRIBE", *names) + request(b"PING"))
+        expected = confirmations(b"subscribe", range(1, 70_001)) + request(b"pong", b"")
+        assert client.exactly(len(expected)) == expected
+        other.send(request(b"PUBSUB", b"NUMSUB", *names))
+        expected = b"*140000\r\n" + b"".join(request(name)[4:] + b":1\r\n" for name in names)
+        assert other.exactly(len(expected)) == expected
+        client.send(request(b"UNSUBSCRIBE") + request(b"PING"))
+        expected = confirmations(b"unsubscribe", reversed(range(70_000))) + b"+PONG\r\n"
+        assert client.exactly(len(expected)) == expected

@@ -133,3 +133,22 @@ def test_cluster_clients_learn_that_shard_channels_belong_to_slots() -> None:
     assert COMMANDS[b"SSUBSCRIBE"].keys(command) == [b"a", b"b"]
     assert COMMANDS[b"SPUBLISH"].keys([b"SPUBLISH", b"a", b"text"]) == [b"a"]
     assert COMMANDS[b"SUBSCRIBE"].keys(command) == []
+
+
+def test_a_long_subscribe_yields_and_leaves_nothing_if_its_client_is_lost():
+    with serving(FakeFrontEnd()) as server, RawClient(server.port) as client:
+        front_end, seen = server.front_end, []
+        count = front_end.messages.subscriptions.name_count
+
+        def disconnect():
+            while not count(0):
+                yield 1000
+            seen.append(count(0))
+            connection._flow.abort()
+
+        client.command(b"PING")
+        (connection,) = front_end.clients.connections.values()
+        server.call(lambda: front_end.slices.begin(disconnect()))
+        client.send(request(b"SUBSCRIBE", *(b"%d" % number for number in range(10_000))))
+        wait_for(lambda: seen and server.call(lambda: count(0)) == 0)
+        assert seen[0] < 10_000
