@@ -35,7 +35,7 @@ LIBRARY = f"{GROUP}__mypyc"
 """The name by which the compiled modules import what they have in common."""
 OUTPUT = Path("build", "compiled")
 MYPY_OPTIONS = (
-    # What is right is checked by `make lint`, with the types of all libraries. Here the result must
+    # `make lint` does the type checking, with the types of all libraries. Here the result must
     # not depend on which of them are installed: they count as untyped.
     "--config-file=",
     "--cache-dir=/dev/null",
@@ -76,13 +76,13 @@ class NotCompiled(Exception):
 
 
 class Compiled(NamedTuple):
-    """What was made, all of it in one directory."""
+    """The output of a compilation, all in one directory."""
 
     library: Path
     entries: dict[str, Path]
-    """Of each package the library with the entries of its modules."""
+    """The shared library with the module entry points, by package."""
     modules: dict[str, list[str]]
-    """Of each package the names of its compiled modules, below it."""
+    """The relative names of the compiled modules, by package."""
     sources: Path
     """For `compiling.finder`: what they were made of."""
 
@@ -92,7 +92,7 @@ class Compiled(NamedTuple):
 
 
 def missing_tool() -> str:
-    """Return what is missing for compiling, empty if nothing is."""
+    """Return the name of a missing build tool, or an empty string."""
     compiler = _compiler()[0]
     if not shutil.which(compiler):
         return f"there is no C compiler '{compiler}'"
@@ -130,7 +130,7 @@ def compile_packages(root: Path, say: Say) -> Compiled:
 
 
 def _plan(root: Path) -> tuple[Compiled, str, str]:
-    """Return what is to be made, of which sources, and the key that stands for all that matters."""
+    """Return the expected output, its sources, and a cache key that covers all inputs."""
     chosen = chosen_modules(root)
     output = root / OUTPUT
     suffix = sysconfig.get_config_var("EXT_SUFFIX")
@@ -187,10 +187,9 @@ def module_path(package: str, name: str) -> Path:
 
 
 def _describe_sources(root: Path, modules: Iterable[Path]) -> str:
-    """Return the text that `compiling.finder` reads: of what the C is made.
+    """Return the list of source files that `compiling.finder` checks.
 
-    That is the modules and all that they import, for mypyc writes constants and types of others
-    into the C as well.
+    It includes imported modules, since mypyc inlines their constants and types.
     """
     compiled = set(modules)
     lines = [str(root)]
@@ -203,10 +202,7 @@ def _describe_sources(root: Path, modules: Iterable[Path]) -> str:
 
 
 def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
-    """Compile the files of the library, but for those whose objects are there.
-
-    Returns what there is to link.
-    """
+    """Compile the C files that have no cached object, and return all objects to link."""
     files, include = json.loads((c_files / "files.json").read_bytes())
     kept.mkdir(exist_ok=True)
     headers = "".join(without_size(path.read_text()) for path in sorted(c_files.glob("*.h")))
@@ -218,7 +214,7 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
     texts: dict[Path, str] = {}
     for file in map(Path, files):
         text = file.read_text()
-        # The file of the group has the table itself; those of the runtime do not know it.
+        # The group's file defines the table, and the runtime's files do not use it.
         if file.stem.startswith("__native_") and file.stem != f"__native_{GROUP}":
             text, places = name_literals(text, file.stem)
             script += places

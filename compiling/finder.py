@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 
 PACKAGES = frozenset(("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv", "rafterd"))
 LIBRARY = "rafter__mypyc"
-"""What the compiled modules have in common; they import it by this name."""
+"""The import name of the library that all compiled modules share."""
 VARIABLE = "RAFTER_COMPILED"
-"""Of the environment: 0 has all modules run interpreted."""
+"""Set this environment variable to 0 to run interpreted."""
 
 
 class CompiledFinder:

@@ -23,7 +23,7 @@ FINDER = "_rafter_compiled"
 
 
 class CompilingHook(BuildHookInterface[Any]):
-    """Adds the compiled modules to what a wheel holds."""
+    """Adds the compiled modules to a wheel."""
 
     def dependencies(self) -> list[str]:
         """Return what pip has to install for this build."""
@@ -68,7 +68,7 @@ def _beside_sources(compiled: Compiled) -> dict[str, str]:
 
 
 def _among_sources(compiled: Compiled) -> dict[str, str]:
-    """Return what a wheel gets: an extension module beside each source."""
+    """Return the files for a wheel: an extension module beside each source file."""
     files = {str(compiled.library): compiled.library.name}
     directory = compiled.library.parent / "wheel"
     shutil.rmtree(directory, ignore_errors=True)

@@ -22,7 +22,7 @@ def with_imports(root: Path, modules: Iterable[Path]) -> set[Path]:
 
 
 def _imported_names(source: bytes) -> Iterator[str]:
-    """Yield the names of modules, and others: what is imported from one may be one."""
+    """Yield all imported names, since `from a import b` may also name a module."""
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)

@@ -1,8 +1,7 @@
-"""Lets the C of a module stay as it is when another module gets a new literal.
+"""Keeps a module's C code unchanged when another module gains a literal.
 
-mypyc keeps the literals of all modules in one table, `CPyStatics`, and writes their places into the
-C: one more string, and nearly all files differ. Here each file has names of its own for the places
-that it uses, and only the linker is told where they are.
+mypyc stores all literals in one table, `CPyStatics`, and inlines their indexes, so one new string
+changes nearly every file. Here each file uses symbols instead, which the linker resolves.
 """
 
 from __future__ import annotations

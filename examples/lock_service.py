@@ -1,8 +1,7 @@
 """Locks that expire, with fencing tokens, on three nodes: `python lock_service.py`.
 
-Whoever holds a lock may stand still longer than it lasts, and then write nevertheless. So each lock
-comes with a token that only grows: what is protected keeps the highest one that it has seen, and
-refuses lower ones.
+A lock holder may stall until its lock has expired, and then write anyway. So each lock has an
+increasing token. The protected resource remembers the highest token and rejects lower ones.
 """
 
 import asyncio
@@ -17,7 +16,7 @@ PEERS = {1: "127.0.0.1:22852", 2: "127.0.0.1:22862", 3: "127.0.0.1:22872"}
 
 
 class Locks:
-    """Knows who holds which lock until when. The time comes with commands, not from clocks."""
+    """Stores each lock's holder and deadline. Commands carry the time, so no clock is read."""
 
     def __init__(self):
         self.now = 0.0

@@ -1,6 +1,6 @@
 """rafter_core: the raft algorithm, without I/O, threads, clocks or randomness of its own.
 
-A driver owns one `RawNode` per group and turns this loop, all on one task:
+A driver owns one `RawNode` per group and runs this loop, all on one task:
 
 1. **Inputs.** Call `tick()` at a steady pace, `step(message)` for each message from a peer,
    `propose(payload)`, `read_index(context)` and so on. Inputs only change state in memory.
@@ -32,8 +32,8 @@ count only from then on. With `messages_wait_for_term` no message of a new term 
 term is durable. After a restart give a new RawNode the same storage and, in `Config.applied`, the
 last index that the state machine has applied. The log is applied from the next index on.
 
-There are two ways to found a group. Either call `bootstrap` on each of the first members: then the
-membership is in the log, and a node that joins later starts empty. Or start each of them with a
+There are two ways to bootstrap a group. Either call `bootstrap` on each of the first members: then
+the membership is in the log, and a node that joins later starts empty. Or start each of them with a
 storage that has the membership at index 0: then a node that joins later must start with the same
 membership too, or get a snapshot first.
 

@@ -1,4 +1,4 @@
-"""What a replica does when the driver has stored or applied something."""
+"""Handles the driver's reports that entries were stored or applied."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def snapshot_stored(raft: Raft, snapshot: Snapshot | None) -> None:
 
 
 def handle_storage_append_response(raft: Raft, message: Message) -> None:
-    """Record that what a STORAGE_APPEND of the present term held is durable."""
+    """Record that a STORAGE_APPEND of the current term is durable."""
     storage_done(raft, message.log_term, message.index, message.snapshot)
 
 

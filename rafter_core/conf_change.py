@@ -82,7 +82,7 @@ class ConfChange(NamedTuple):
 
     @property
     def auto_leave(self) -> bool:
-        """Return whether the leader is to leave the joint configuration by itself."""
+        """Return whether the leader leaves the joint configuration automatically."""
         return self.transition is not Transition.JOINT_EXPLICIT
 
 

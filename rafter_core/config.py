@@ -61,7 +61,7 @@ class Config:
     `lease_ticks_max` shortens leases, which last for four fifths of an election timeout at most:
     for a driver whose ticks may be late, or come several at a time.
 
-    `quiesce_after_ticks`: an idle group falls asleep after so many ticks, with 0 never.
+    `quiesce_after_ticks`: an idle group sleeps after this many ticks; 0 disables that.
     """
 
     node_id: int

@@ -90,7 +90,7 @@ def refuse_second_leader(raft: Raft, message: Message) -> None:
 
 
 def recognize_leader(raft: Raft, message: Message) -> None:
-    """Record that the leader of this term was heard from, and who it is.
+    """Record contact with the leader of this term.
 
     Raises StepError if another node leads this term.
     """

@@ -45,7 +45,7 @@ class RaftLog:
         *,
         is_unstable_applied: bool = False,
     ) -> None:
-        """Start from what is stored. Raises InvariantError if the indexes do not fit it."""
+        """Load the stored log. Raises InvariantError if the indexes are outside it."""
         first = storage.first_index()
         last = storage.last_index()
         # No sync waits for the commit index, so a state machine that is durable itself may be ahead
@@ -211,7 +211,7 @@ class RaftLog:
         self.unstable.truncate_and_append(entries, previous_term)
 
     def commit_to(self, index: int) -> None:
-        """Advance the commit index to `index`, unless it is there already."""
+        """Raise the commit index to at least `index`."""
         if index <= self.committed:
             return
         if index > self.last_index:

@@ -47,7 +47,7 @@ class Assembly:
     __slots__ = ("_file", "missing_bytes")
 
     def __init__(self, length: int) -> None:
-        # It writes into bytes that nobody else has, and hands them out as they are.
+        # It writes into a private bytes object, and returns that without copying.
         self._file = io.BytesIO(bytes(length))
         self.missing_bytes = length
 
@@ -89,7 +89,7 @@ class ChunkReader:
 
     def __init__(self, chunks: Iterable[Chunk]) -> None:
         self._chunks: Iterator[Chunk] = iter(chunks)
-        # What was taken from the chunks and not read, the next of it last.
+        # Unread data from the chunks, in reverse order.
         self._ahead: list[memoryview] = []
 
     def take(self, length: int) -> list[memoryview]:

@@ -69,7 +69,7 @@ class Progress:
         self.reset(0, next_index)
 
     def reset(self, match: int, next_index: int) -> None:
-        """Begin a term: forget what was learned in an earlier one."""
+        """Reset the progress for a new term."""
         self.match = match
         self.next = next_index
         self.mode = PROBE
@@ -146,7 +146,7 @@ class Progress:
             if count:
                 self.next += count
                 inflights.add(self.next - 1, size_bytes)
-            # What is sent with a full window is a probe: nothing more until there is a response.
+            # With a full window this is a probe, so pause until the response.
             self.flow_paused = inflights.is_full
         elif count:
             self.flow_paused = True

@@ -94,7 +94,7 @@ def wake(raft: Raft, sender: int = NO_NODE) -> None:
 
 
 def report_silence(raft: Raft, node: int, ticks: int) -> None:
-    """Act on a driver's report that nothing has come from a node, in any group, for so many ticks.
+    """Handle a report that a node has been silent in all groups for this many ticks.
 
     A follower of that node wakes, and counts these ticks as time without its leader. So it starts
     an election when it would have without the sleep. A sleeping leader wakes if no quorum is left,

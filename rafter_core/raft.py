@@ -137,10 +137,10 @@ class Raft:
         )
 
     def guards_leader(self) -> bool:
-        """Return whether requests for votes are to be ignored (thesis 4.2.3).
+        """Return whether to ignore vote requests (thesis 4.2.3).
 
-        So they are within an election timeout after the leader was heard from, or after this node
-        helped a leader to a lease.
+        They are ignored for an election timeout after contact with the leader, or after granting a
+        lease.
         """
         if self.ticks < self.no_vote_until_tick:
             return True
@@ -221,7 +221,7 @@ class Raft:
         own = self.tracker.own
         own.recent_active = True
         own.mode = REPLICATE
-        # What is in the log and not applied yet may include a change of the membership.
+        # Unapplied entries may include a membership change.
         self.pending_change_index = self.log.last_index
         self.term_start_index = self.log.last_index + 1
         self.trace_event("became_leader", f"no-op at {self.term_start_index}")

@@ -246,7 +246,7 @@ class RawNode:
         self._guard.check(raft)
 
     def report_silence(self, node: int, ticks: int) -> None:
-        """Say that nothing has come from a node for so many ticks, 0 if it has just gone.
+        """Report that a node has been silent for this many ticks; 0 if it just disconnected.
 
         Wakes this node if it follows that node, or if it leads and has lost its quorum.
         """

@@ -63,7 +63,7 @@ class ReadQueue:
         return len(self.held) + len(self.pending) >= self._count_max
 
     def clear(self) -> None:
-        """Drop every read, as a new term begins. The counter goes on."""
+        """Drop all reads at the start of a term. The counter is not reset."""
         self.held.clear()
         self.pending.clear()
         self.void_lease()

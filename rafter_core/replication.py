@@ -81,7 +81,7 @@ def handle_append_response(raft: Raft, message: Message) -> None:
 
 
 def send_to_witnesses(raft: Raft) -> None:
-    """Send the witnesses what has just become durable here. They never get more than that."""
+    """Send newly durable entries to the witnesses, which never get unsynced entries."""
     witnesses = raft.tracker.membership.witnesses
     if witnesses:
         for progress in raft.tracker.peers:
@@ -114,7 +114,7 @@ def report_unreachable(raft: Raft, node: int) -> None:
 
 
 def maybe_commit(raft: Raft) -> bool:
-    """Commit what a quorum has, if it is of this term (paper 5.4.2); return whether it did."""
+    """Commit the quorum's index if it is in this term (paper 5.4.2); return whether it did."""
     index = raft.tracker.committed_index()
     if index <= raft.log.committed or index < raft.term_start_index:
         return False

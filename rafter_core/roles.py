@@ -5,7 +5,7 @@ from typing import Final
 
 
 class Role(IntEnum):
-    """What a replica is in its term. The numbers are etcd's."""
+    """A replica's role in its term. The numbers are etcd's."""
 
     FOLLOWER = 0
     CANDIDATE = 1

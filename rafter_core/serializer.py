@@ -26,7 +26,7 @@ from rafter_core.membership import MEMBERS_MAX, Membership
 from rafter_core.snapshot import Snapshot
 
 MEMBERSHIP_FORMAT: Final = 1
-"""The version of the format, which comes first where a membership is stored by itself."""
+"""The format version that precedes a separately stored membership."""
 
 _MEMBERSHIP_BYTES_MAX: Final = 1 << 14
 """Five lists of MEMBERS_MAX numbers of nine bytes take 11.5 KiB."""
@@ -36,7 +36,7 @@ _STRIPPED: Final = EntryKind.STRIPPED
 
 _ROW_ITEMS: Final = 4
 _COLUMNS_MIN: Final = 8
-"""From so many entries on, encoding them by columns is faster."""
+"""Columnar encoding is faster for at least this many entries."""
 
 
 # -- entries

@@ -117,7 +117,7 @@ def step(raft: Raft, message: Message) -> None:
 
 
 def _admit(raft: Raft, message: Message) -> bool:
-    """Compare the terms, and adopt a higher one. Return whether the message is to be handled."""
+    """Compare terms, and adopt a higher one. Return whether to handle the message."""
     kind = message.kind
     if message.term < raft.term:
         _answer_lower_term(raft, message)

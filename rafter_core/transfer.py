@@ -32,7 +32,7 @@ def request_transfer(raft: Raft, to: int) -> None:
 
 
 def forward_transfer(raft: Raft, message: Message) -> None:
-    """As a follower: forward the request to the leader. Its sender is the node that is to lead."""
+    """As a follower, forward the request to the leader. Its sender is the transfer target."""
     if raft.leader == NO_NODE:
         raft.trace_event("transfer_dropped", "no leader is known")
         return

@@ -16,7 +16,7 @@ Incremental: TypeAlias = Generator[int, None, Item]
 """Work that yields its cost and returns an `Item`."""
 
 INLINE_BUDGET: Final = 2048
-"""What a command may spend before the scheduler takes it over: a few milliseconds."""
+"""The cost at which a command starts to run incrementally: a few milliseconds."""
 
 CHANGE_COST: Final = 4
 """To add, change or remove a member, or to deliver a stream entry."""

@@ -89,7 +89,7 @@ CROSS_GROUP: Final = "?cross-group"
 LOST: Final = "-RAFTER.LOST"
 """The leader has no such workspace: it is new in office, or the lease has expired."""
 KILLED: Final = "-RAFTER.KILLED"
-"""A KILL came for the long-running script of the coordinator."""
+"""The coordinator's long-running script was killed."""
 
 LOCKED_KEYS_MAX: Final = 8192
 """A transaction that needs more keys of a group locks the whole group."""

@@ -84,7 +84,7 @@ class SlotTable:
 
 @lru_cache(maxsize=4)
 def initial_table(groups: int) -> SlotTable:
-    """Return the table of a cluster that was founded with so many groups."""
+    """Return the table of a cluster that was bootstrapped with this many groups."""
     return SlotTable(0, slot_ranges(groups))
 
 

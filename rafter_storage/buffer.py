@@ -168,7 +168,7 @@ class FragmentedBuffer:
             )
 
     def _copy(self, chunks: list[Buffer], pool: FragmentPool) -> None:
-        """Copy chunks into the fragments, behind the bytes that are there."""
+        """Append chunks to the fragments."""
         position = self._parts_bytes
         for chunk in chunks:
             source = memoryview(chunk)

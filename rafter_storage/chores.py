@@ -30,7 +30,7 @@ class Chore(Protocol):
         """Whether `run` takes about as long as a sync. Chores may take longer: it is False."""
 
     def run(self) -> None:
-        """Do one step, on the flusher thread. Raises `OSError`; then the chore may run again."""
+        """Do one step, on the flusher thread. After an `OSError` it may be retried."""
 
 
 class DumpIndex:
@@ -115,7 +115,7 @@ class PrewriteSpare:
         return bool(self._written_bytes)
 
     def give_up(self) -> None:
-        """Remove the unfinished file. On the owner thread, while no chore runs."""
+        """Remove the unfinished file. Call it on the owner thread, while no task runs."""
         self._written_bytes = 0
         with contextlib.suppress(OSError):
             self._files.unlink(self.spare.with_suffix(".tmp"))

@@ -1,4 +1,4 @@
-"""Segment cleaning: copying what is needed of the oldest segment, so that it can be removed.
+"""Segment cleaning: copies the live records of the oldest segment, so that it can be removed.
 
 Segments leave a log oldest first, because a younger segment may hold the record that voids a record
 in an older one. So one idle group could keep every segment after its last record. To prevent that,
@@ -29,7 +29,7 @@ _SLOTS_MAX = 256
 
 
 class Cleaner:
-    """Copies what is needed of the oldest segment of a log. Owner thread."""
+    """Copies the live records of a log's oldest segment. Owner thread."""
 
     def __init__(self, reader: RecordReader) -> None:
         self._reader = reader

@@ -42,7 +42,7 @@ _PARENTS_MAX = 5
 
 
 class DirectoryKind(NamedTuple):
-    """What a directory is. At most one of these is true."""
+    """The kind of a directory. At most one field is true."""
 
     is_node: bool = False
     is_shard: bool = False
@@ -66,7 +66,7 @@ class NodeReport:
 
 
 def kind_of(files: FileSystem, path: Path) -> DirectoryKind:
-    """Tell what the directory `path` is. Raises `DataDirectoryError` for other directories."""
+    """Classify the directory `path`. Raises `DataDirectoryError` if it is not rafter's."""
     try:
         if not is_directory(files, path):
             status = files.status(path)
@@ -136,10 +136,10 @@ def logs_below(files: FileSystem, path: Path) -> list[ShardLog]:
 
 
 def verify_node(files: FileSystem, path: Path, shard_of: Callable[[int, int], int]) -> NodeReport:
-    """Verify a data directory: identity, logs, where groups lie, snapshots, modes, in this order.
+    """Verify a data directory's identity, logs, group placement, snapshots and modes, in order.
 
-    `shard_of(group, shards)` is the shard that owns a group. Of snapshots the manifests are
-    verified, and that the files are there. Raises `StorageError` if the disk cannot be read.
+    `shard_of(group, shards)` is the shard that owns a group. For snapshots, only the manifests and
+    the presence of files are checked. Raises `StorageError` if the disk cannot be read.
     """
     report = NodeReport()
     try:
@@ -228,9 +228,9 @@ def _missing_snapshots(
 def _privacy_faults(files: FileSystem, path: Path) -> Iterator[Damage]:
     """Yield the files that a start would refuse for their owner or mode.
 
-    Files that are open to others are no fault: a start closes them. An administrator may run this,
-    so the expected owner is that of the data directory, or that of the lock if the directory is a
-    volume that belongs to root.
+    Overly permissive modes are not reported, since startup corrects them. An administrator may run
+    this, so the expected owner is that of the data directory, or that of the lock if the directory
+    is a volume that belongs to root.
     """
     own = files.status(path)
     if own is not None and own.owner == 0:

@@ -27,7 +27,7 @@ _BUFFERS_MAX = 1024
 
 
 class FileStatus(NamedTuple):
-    """What is at a path. `mode` has only the permission bits."""
+    """File metadata. `mode` has only the permission bits."""
 
     is_directory: bool
     is_file: bool
@@ -85,7 +85,7 @@ class FileSystem(Protocol):
         """List the names in a directory, sorted."""
 
     def status(self, path: Path) -> FileStatus | None:
-        """Return what is at `path`, None if there is nothing. Links are not followed."""
+        """Return the status of `path`, or None if it does not exist. Links are not followed."""
 
     def change_mode(self, path: Path, mode: int) -> None:
         """Set the permission bits of a file or directory. Links are not followed."""

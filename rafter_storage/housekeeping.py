@@ -1,4 +1,4 @@
-"""Housekeeping of a log's directory: which chore is next, and whether the disk is full."""
+"""Schedules a log's maintenance tasks, and tracks whether the disk is full."""
 
 from __future__ import annotations
 
@@ -128,7 +128,7 @@ class Housekeeper:
         self.is_disk_full = self._must_have_space
 
     def complete(self, chore: Chore, error: Exception | None) -> None:
-        """Record that a step has run. After an error no chore is handed out until `resume`."""
+        """Record that a step has run. After an error, tasks are suspended until `resume`."""
         if error is not None:
             self._is_paused = True
             if isinstance(error, OSError) and error.errno in _FULL:
@@ -162,7 +162,7 @@ class Housekeeper:
     def note_no_space_to_write(self) -> None:
         """Record that there was no space for a write into an existing segment.
 
-        Removes all spares, for their space. No chore may be running.
+        Removes all spare files to free space. No maintenance task may be running.
         """
         self.note_no_space_for_segment(0)
         self._must_have_space = self._spares_max > 0
@@ -170,8 +170,7 @@ class Housekeeper:
     def note_no_space_for_segment(self, segment_bytes: int) -> Path | None:
         """Record that there was no space for the segment of a job; return a spare if one fits.
 
-        Without a spare of that size, all spares are removed for their space, also an unfinished
-        one. No chore may be running.
+        Otherwise all spares are removed, including an unfinished one. No task may be running.
         """
         self.is_disk_full = True
         self.is_stalled = True

@@ -66,7 +66,7 @@ class LogListing(NamedTuple):
 
 
 class FoundRecord(NamedTuple):
-    """What is at an offset where a record should begin.
+    """The result of reading a record at an offset.
 
     `prefix` is None if there is no valid prefix. `fault` is None, or one of `BAD_PREFIX`,
     `BAD_CHAIN` and `BAD_BODY`, or begins with `UNREADABLE`. `body` has the bytes on disk, also if
@@ -203,7 +203,7 @@ class SegmentWalk:
             self.end, chain = behind[0], None
 
     def _record(self, window: _Window, offset: int, chain: int | None) -> FoundRecord:
-        """Return what is at `offset`. Without `chain`, the record may follow any other."""
+        """Read the record at `offset`. Without `chain`, its predecessor is not checked."""
         prefix = decode_prefix(
             self._seed, window.read(offset, PREFIX_BYTES), 0, offset, self._offset_end
         )

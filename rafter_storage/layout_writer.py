@@ -26,7 +26,7 @@ _RECORD_BYTES = 256
 
 
 class ReshardingProgress(NamedTuple):
-    """How far the writing of a layout has come. The bytes are estimates."""
+    """Progress in writing a layout. The byte counts are estimates."""
 
     groups_done: int
     groups_total: int
@@ -48,7 +48,7 @@ class CopiedLog(Protocol):
 
 
 class GroupCopy(NamedTuple):
-    """What a new layout is to have of one group."""
+    """The data of one group to copy into a new layout."""
 
     group: int
     log: CopiedLog

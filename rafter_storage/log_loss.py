@@ -20,7 +20,7 @@ from rafter_storage.segment import segment_path, sequence_of
 
 
 def find_loss(files: FileSystem, directory: Path) -> Damage | None:
-    """Return what is missing of the log in `directory`, None if the names do not show a loss.
+    """Describe the missing log files in `directory`; None if their names show no loss.
 
     A segment that is missing before others, or between them, is found by recovery, which reads the
     segments. Raises `OSError`.

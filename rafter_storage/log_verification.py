@@ -182,7 +182,7 @@ class _Verification:
             self._verify_dump(segment, end, index if is_whole else None)
 
     def _verify_link(self, segment: SegmentFile) -> None:
-        """Check a header against that of the segment before."""
+        """Check a header against the previous segment's."""
         header = segment.header
         assert header is not None
         if segment.sequence == 1 and (header.previous_seed or header.previous_end):

@@ -47,7 +47,7 @@ class Tail(NamedTuple):
 
 
 class SealedIndex(NamedTuple):
-    """The index of a sealed segment whose dump is to be written."""
+    """The index of a sealed segment that still needs its dump file."""
 
     header: SegmentHeader
     end: int

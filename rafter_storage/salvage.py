@@ -1,7 +1,7 @@
-"""What a stopped node still has of a group, also if its log or its snapshots are damaged.
+"""Salvages a group from a stopped node whose log or snapshots may be damaged.
 
-A start takes a damaged group out of service, since the other replicas have all of it. If they are
-lost, the valid part of this one is what is left.
+Normally a damaged replica is taken out of service. If the other replicas are lost, its valid prefix
+is all that remains.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ def _newest_whole(manager: SegmentManager, store: SnapshotStore, group: int) -> 
                 return _snapshot_alone(info, hard_state, damages)
             return _log_part(log, end, hard_state, metadata, info, damages)
     if log is None or log.first_index() > 1:
-        # What is left of the log cannot be used without what was before it.
+        # The rest of the log is useless without the entries before it.
         return absent(group, damages)
     return _log_part(log, end, hard_state, metadata, None, damages)
 

@@ -434,7 +434,7 @@ class SegmentManager:
     def _oldest_needed(self) -> int:
         """Return the oldest segment with a record that is needed, as of the complete jobs."""
         if self.damaged:
-            # What a damaged group needs is not known.
+            # The live records of a damaged group are unknown.
             return self._space.first_sequence
         return self._space.oldest_needed(self._groups.values(), self._index.sequence)
 
@@ -465,7 +465,7 @@ class SegmentManager:
         return self._keeper.chore()
 
     def complete_chore(self, chore: Chore, error: Exception | None) -> None:
-        """Record that a chore has run. A chore that failed is tried again after `resume`."""
+        """Record that a maintenance task has run. A failed one is retried after `resume`."""
         self._keeper.complete(chore, error)
 
     def resume(self) -> None:

@@ -1,4 +1,4 @@
-"""The directories of snapshots: their names, and what a start does with them.
+"""Names snapshot directories, and cleans them up at startup.
 
 :
 

@@ -85,7 +85,7 @@ class ChunkWriter:
         return True
 
     def finish(self) -> SnapshotFile:
-        """Write the rest, sync, close, and return what the manifest says of the file."""
+        """Flush, sync and close the file, and return its manifest entry."""
         if self._pending:
             self._write_chunk(memoryview(self._pending))
         assert self._descriptor is not None

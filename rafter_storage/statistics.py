@@ -1,4 +1,4 @@
-"""Counts of what a log has written, and of what it holds."""
+"""Statistics on a log's writes and contents."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from rafter_storage.write_job import WriteJob
 
 
 class Statistics(NamedTuple):
-    """Counts since `open` of complete jobs, and what the log holds now.
+    """Totals of the jobs completed since `open`, and the log's current size.
 
     `disk_bytes` counts segments and spares as allocated, `live_bytes` the records that are needed.
     `oldest_group` is a group that needs the oldest segment, None if no group does. `tail_bytes` is
@@ -70,7 +70,7 @@ class JobCounters:
     def statistics(
         self, groups: dict[int, GroupLogState], space: LogSpace, keeper: Housekeeper
     ) -> Statistics:
-        """Return these sums, with what the log holds now."""
+        """Return these totals with the log's current size."""
         oldest_sequence = space.oldest_on_disk
         holders = [
             group

@@ -25,7 +25,7 @@ from rafter_storage.segment import HEADER_BYTES, SegmentHeader
 from rafter_storage.writer import DIRECT_BLOCK_BYTES, SegmentWriter
 
 SHORT_BYTES_MAX: Final = 64 << 10
-"""Up to this size the sync of a job hardly takes longer than that of one record."""
+"""Up to this size, syncing a job takes about as long as syncing one record."""
 
 _NO_STATE: Final = HardState()
 

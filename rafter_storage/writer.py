@@ -157,7 +157,7 @@ class SegmentWriter:
         return time.perf_counter() - started
 
     def roll(self, number: int, header: SegmentHeader, spare: Path | None) -> float:
-        """Sync the current segment, make the next one and go on there, for job `number`.
+        """Sync the current segment and switch to a new one, for job `number`.
 
         On return the old segment is durable to its end, and the new segment exists durably. Returns
         the seconds that the sync of the old segment took. Raises `DiskFull` if there is no space:

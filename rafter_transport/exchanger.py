@@ -245,10 +245,7 @@ class Exchanger:
             outbox.link.send(KEEPALIVE)
 
     def heard_seconds(self, node: int, shard: int) -> float:
-        """Return when the last byte came from a shard of another node, over its own connection.
-
-        In the time of the loop; 0.0 while there is no such connection.
-        """
+        """Return the loop time of the last byte on a remote shard's inbound connection, or 0.0."""
         return self._listener.heard_seconds(node, shard)
 
     def is_up(self, node: int, shard: int) -> bool:
@@ -305,7 +302,7 @@ class Exchanger:
         return self._registry.version_of(node)
 
     def take_map(self, nodes: Iterable[NodeInfo]) -> None:
-        """Store what the cluster's map says of nodes, before `start` or later.
+        """Update the nodes from the cluster map, before or after `start`.
 
         Links with an incarnation that the map does not have any more are closed at once.
         """

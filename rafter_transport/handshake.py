@@ -45,7 +45,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class Lane(IntEnum):
-    """What a connection between nodes is for."""
+    """The purpose of a connection between nodes."""
 
     EXCHANGE = 0
     EXPRESS = 1

@@ -9,7 +9,7 @@ HANDSHAKE_BYTES_MAX = 4096
 
 
 class Limits(NamedTuple):
-    """What one shard's transport may use, and how long it waits.
+    """Resource limits and timeouts for the transport of one shard.
 
     `pending_bytes_max` limits what waits for one shard: posted items, and sent bytes that the
     socket has not taken yet. `node_bytes_max` limits what waits for all shards of one node

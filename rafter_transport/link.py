@@ -49,7 +49,7 @@ class Link(Protocol):
         """Close once everything sent has left. Nothing is received from here on."""
 
     def abort(self) -> None:
-        """Close at once; what has not left is lost."""
+        """Close immediately, discarding unsent data."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -198,7 +198,7 @@ class SocketLink:
             self._transport.close()
 
     def abort(self, error: Exception | None = None) -> None:
-        """Close at once; what has not left is lost. `error` is kept as the reason."""
+        """Close immediately, discarding unsent data. `error` is kept as the reason."""
         if self.error is None:
             self.error = error
         self._is_closing = True
@@ -226,7 +226,7 @@ class SocketLink:
             self._write_outgoing(self._tls)
 
     def data_received(self, data: bytes) -> None:
-        """Deliver the frames of a short read, or begin with those of a long read."""
+        """Deliver the frames of a short read, or start delivering a long one."""
         if self._is_closing:
             return
         self.heard_seconds = self._loop.time()
@@ -324,7 +324,7 @@ class SocketLink:
     # TLS ------------------------------------------------------------------------------------------
 
     def _decrypt(self, tls: TlsSession, data: bytes) -> bytes:
-        """Decrypt data, and send what the TLS session has to answer."""
+        """Decrypt data, and send any response of the TLS session."""
         was_secure = tls.is_secure
         try:
             decrypted = tls.receive(data)

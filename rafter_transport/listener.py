@@ -276,7 +276,7 @@ class AcceptedConnection:
         open_lane = listener.lanes.get(remote.lane)
         refusal = self._check_hello(remote)
         if refusal is not None and remote.lane == Lane.PROBE and refusal.code == "cluster":
-            # Each founder of a new cluster gets this answer, so it is no cause for a warning.
+            # Each initial member of a new cluster gets this answer, so do not warn.
             self.link.send(encode_refused(refusal))
             self.link.close()
             return

@@ -1,4 +1,4 @@
-"""Liveness: closes a connection between nodes on which nothing has come for too long.
+"""Closes peer connections that have been silent for too long.
 
 Both ends send an empty frame, a keepalive, every second, or three times in `idle_seconds` if that
 is more often. So silence means that the connection is broken. The kernel detects a host that
@@ -16,11 +16,11 @@ KEEPALIVES_MIN = 3
 
 
 class IdleError(TimeoutError):
-    """Nothing has come on a connection for `idle_seconds`."""
+    """A connection has been silent for `idle_seconds`."""
 
 
 class WatchedLink(Protocol):
-    """A link to watch. `heard_seconds` is when the last byte came, in the time of the loop."""
+    """A link to watch. `heard_seconds` is the loop time of its last received byte."""
 
     heard_seconds: float
 
@@ -62,7 +62,7 @@ class Liveness:
         now_seconds = self._loop.time()
         link = self._link
         if now_seconds - self._due_seconds > self._interval_seconds:
-            # This process was stopped or blocked. What came meanwhile may not be read yet.
+            # This process was paused or blocked, so input may still be unread.
             link.heard_seconds = now_seconds
         end_seconds = link.heard_seconds + self._idle_seconds
         if now_seconds >= end_seconds:

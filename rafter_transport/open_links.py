@@ -45,7 +45,7 @@ class OpenLinks:
             link.close()
 
     async def wait_closed(self, close_seconds: float) -> None:
-        """Wait for the end of all tasks, and then at most `close_seconds` for that of the links.
+        """Wait for all tasks to end, then up to `close_seconds` for the links to close.
 
         Links that are open after that are aborted. On return no task and no link is left.
         """

@@ -49,7 +49,7 @@ class Outbox:
         self._frames: list[bytes] = []
         self._channels: dict[int, list[bytes]] = {}
         self._frame_bytes = PAYLOAD_OVERHEAD_BYTES
-        # Chunks and what waits behind them: the frames of each item, and what the item counts.
+        # Chunks and the items queued behind them: the frames and the size of each.
         self._paced: deque[tuple[Iterator[bytes], int]] = deque()
         self._paced_bytes = 0
         self._paced_channels: set[int] = set()
@@ -60,11 +60,11 @@ class Outbox:
         return self.queued_bytes + self._paced_bytes + self.link.pending_bytes
 
     def fits(self, size: int) -> bool:
-        """Whether a frame can hold an item of so many bytes, its long strings included."""
+        """Whether a frame can hold an item of this size, including its long strings."""
         return size + ITEM_OVERHEAD_BYTES <= self._frame_bytes_max
 
     def should_pace(self, size: int) -> bool:
-        """Whether an item of so many bytes is better left to `add_long`, since the link is behind.
+        """Whether an item of this size should use `add_long`, because the link has a backlog.
 
         A link writes its whole backlog in one turn of the loop, if the peer reads fast enough.
         """
@@ -133,7 +133,7 @@ class Outbox:
             self._send_next()
 
     def flush(self) -> None:
-        """Send what is not behind chunks: in one frame, or in more if the limit requires it."""
+        """Send the items that are not queued behind chunks, in as few frames as possible."""
         if self._channels:
             self._finish_frame()
         frames = self._frames

@@ -37,7 +37,7 @@ CHANNEL_OVERHEAD_BYTES: Final = 1 + 1 + 5
 """Array of two, channel number, and the longest header of an array of items."""
 
 ITEM_OVERHEAD_BYTES: Final = PAYLOAD_OVERHEAD_BYTES + CHANNEL_OVERHEAD_BYTES
-"""What a frame with a single item has beside the item."""
+"""The overhead of a frame with a single item."""
 
 _FIXED_ARRAY: Final = 0x90
 

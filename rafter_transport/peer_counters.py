@@ -1,4 +1,4 @@
-"""What the exchanger counts and measures for each node; the own node stands for sister shards."""
+"""Per-node statistics of the exchanger. The local node's entry covers its other shards."""
 
 import socket
 import struct

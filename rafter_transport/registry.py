@@ -20,9 +20,9 @@ class UnknownNodeError(LookupError):
 
 
 class NodeInfo(NamedTuple):
-    """What is known of one node; None for what is not known yet.
+    """Information about one node. Unknown fields are None.
 
-    `given_up` is an incarnation that has left the cluster for good.
+    `given_up` is an incarnation that has permanently left the cluster.
     """
 
     node: int
@@ -60,7 +60,7 @@ class _NodeRecord:
 
     @property
     def given_up(self) -> int | None:
-        """The incarnation that is refused for good, None if there is none."""
+        """The incarnation that is permanently refused, or None."""
         return None if self.map_info is None else self.map_info.given_up
 
     def addresses(self) -> list[tuple[str, int]]:
@@ -109,7 +109,7 @@ class Registry:
         return tuple(self._nodes)
 
     def node_info(self, node: int) -> NodeInfo:
-        """Return what is known of a node. Raises UnknownNodeError."""
+        """Return the information about a node. Raises UnknownNodeError."""
         return self._record(node).info
 
     def shard_count(self, node: int) -> int | None:
@@ -226,7 +226,7 @@ class Registry:
         return record.info.address != before.address
 
     def update(self, nodes: Iterable[NodeInfo]) -> set[int]:
-        """Store what the cluster's map says of nodes; some of them may be new.
+        """Add and update nodes from the cluster map.
 
         For a node without an incarnation the map has only the id yet. This node itself is left out:
         it knows its own facts better. Returns the nodes whose links must be closed, because their

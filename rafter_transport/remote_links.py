@@ -64,13 +64,13 @@ class RemoteLinks:
         self.dial_new_nodes()
 
     def dial_new_nodes(self) -> None:
-        """Dial the nodes that have come to the registry; does nothing before `start`."""
+        """Dial newly registered nodes. Does nothing before `start`."""
         if self._is_started:
             for node in self._registry.nodes():
                 self._dial_node(node)
 
     def dial_known_shard(self, node: int, shard: int) -> None:
-        """Dial a shard that something is to be sent to, if it is known to exist."""
+        """Dial the destination of an item, if that shard is known to exist."""
         if node == self._hello.node_id:
             if shard == self._hello.shard:
                 raise ValueError("a shard does not post to itself")

@@ -280,7 +280,7 @@ class RingConsumer:
 
     @property
     def taken_bytes(self) -> int:
-        """The bytes ever taken, with those of unfinished frames: changes with each piece."""
+        """The total bytes consumed, including partial frames."""
         return self._head
 
     @property

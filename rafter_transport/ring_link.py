@@ -145,7 +145,7 @@ class RingLink:
             self._send_waiting()
 
     def abort(self, error: Exception | None = None) -> None:
-        """Close at once; what has not left is lost. `error` is kept as the reason."""
+        """Close immediately, discarding unsent data. `error` is kept as the reason."""
         if self.error is None:
             self.error = error
         self._release()

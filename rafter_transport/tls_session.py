@@ -86,7 +86,7 @@ class TlsSession:
             assert written == len(data), "a session in memory takes everything"
 
     def send_close_notify(self) -> None:
-        """Tell the peer that nothing follows, if the session has come that far."""
+        """Send close_notify, if the session is established."""
         try:
             self._object.unwrap()
         except (ssl.SSLError, ValueError):

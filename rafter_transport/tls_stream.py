@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 from rafter_transport.tls_session import TlsSession, describe
 
 _RECORD_BEGINNINGS: Final = (b"\x15", b"\x16")
-"""The first byte of TLS: that of an alert or of a hello."""
+"""The first byte of a TLS alert or handshake record."""
 
 _LINGER_SECONDS: Final = 1.0
 
@@ -136,7 +136,7 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
         self._plain.close()
 
     def abort(self) -> None:
-        """Close at once; what has not left is lost."""
+        """Close immediately, discarding unsent data."""
         self._is_receiving_over = self._is_sending_over = True
         self._plain.abort()
 

@@ -21,7 +21,7 @@ def __getattr__(name: str) -> Callable[[], None]:
         if error.name is None or error.name.startswith("rafter"):
             raise
         return _advice(error.name)
-    # Who looks for the options of an entry point, as generators of pages do, finds them here.
+    # The generators of the reference pages read an entry point's options here.
     globals()[f"{name}_group"] = getattr(module, group_name)
     run: Callable[[], None] = module.main
     return run

@@ -116,7 +116,7 @@ def _is_journal(environment: Mapping[str, str], descriptor: int) -> bool:
 
 
 def _module(record: logging.LogRecord) -> str:
-    """Return the name of a logger of ours as that of its module."""
+    """Return the module name for one of rafter's loggers."""
     return record.name.removeprefix("rafter.")
 
 

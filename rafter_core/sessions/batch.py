@@ -43,7 +43,7 @@ def _encode(value: object) -> bytes:
 
 
 class CommandRules(NamedTuple):
-    """What a state machine accepts from other processes."""
+    """Validates the commands that a state machine receives from other processes."""
 
     check: Callable[[Sequence[Sequence[bytes]], bool], None]
     """Raises BatchError for unexpected commands; the flag says that they are writes."""
@@ -70,7 +70,7 @@ class Payload(NamedTuple):
 
 
 class BatchOutcome(NamedTuple):
-    """What became of one batch.
+    """The outcome of one batch.
 
     With RUN and DUPLICATE, and a batch at hand, `results` has one value for each of its
     commands; without one it has those of the writes. Otherwise it is empty. The list may be the
@@ -285,7 +285,7 @@ def paused_in(payload: bytes) -> list[bytes]:
 
 
 def is_chunked(items: list[Any]) -> bool:
-    """Return whether the items of a payload are those of a chunk, or of the batch behind chunks."""
+    """Return whether a payload holds a chunk, or the batch that follows its chunks."""
     return len(items) == 4 and (items[0] is None or items[3] is None)
 
 

@@ -40,7 +40,7 @@ EVICTIONS_PER_UPDATE_MAX = 64
 
 
 ITEM_BYTES: Final = 8
-"""What a value of a list weighs besides its bytes: see `kept_bytes`."""
+"""The overhead of one list item; see `kept_bytes`."""
 _LONG_BYTES: Final = 32768
 _SLICE_BYTES: Final = 4096
 
@@ -51,7 +51,7 @@ class BatchStatus(IntEnum):
     RUN = 0
     """Applied now."""
     DUPLICATE = 1
-    """Applied before; the results are those of that time."""
+    """Already applied; the recorded results are returned."""
     GAP = 2
     """Not applied: an earlier batch of the session is missing. Send that first."""
     EXPIRED = 3
@@ -89,7 +89,7 @@ class Session:
         self.results: dict[int, list[Any]] = {}
         """Results of the writes of acknowledged_below … last_sequence."""
         self.result_bytes = 0
-        # What the results of a batch weigh, where it would take long to weigh them again.
+        # Cached sizes of the results that are slow to measure.
         self._long_bytes: dict[int, int] = {}
 
     @property
@@ -128,9 +128,9 @@ class Session:
             self._long_bytes[sequence] = size_bytes
 
     def acknowledge(self, below: int) -> list[Any]:
-        """Drop the results that the router has. Never goes back, never beyond what was run.
+        """Drop the results that the router has received. Out-of-range numbers are clamped.
 
-        Returns the arrays among them if they take long to be freed.
+        Returns the dropped arrays that are slow to free.
         """
         below = min(below, self.last_sequence + 1)
         dropped: list[Any] = []
@@ -154,7 +154,7 @@ class Sessions:
 
     def __init__(self) -> None:
         self.lazy_free: Callable[[list[Any]], None] = _free
-        """Takes large results that nobody needs any more."""
+        """Frees large unused results incrementally."""
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         # Nothing that is applied depends on it.
         self._forgotten: OrderedDict[int, None] = OrderedDict()
@@ -267,7 +267,7 @@ class Sessions:
 
 
 def _size(results: list[Any]) -> int:
-    """Sum up what the results of a batch weigh: bytes, also those in lists. The rest is small."""
+    """Estimate the size of a batch's results from their byte strings, including nested ones."""
     if results and type(results[-1]) is str and results.count(results[-1]) == len(results):
         return 0
     return kept_bytes(results) - ITEM_BYTES * len(results)

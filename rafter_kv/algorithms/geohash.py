@@ -114,7 +114,7 @@ def place_of(score: float) -> Place:
 
 
 def _even_bits(bits: i64) -> i64:
-    """Return bits 0, 2, … 62 side by side."""
+    """Return bits 0, 2, … 62, packed into 32 bits."""
     bits &= 0x5555555555555555
     bits = (bits | bits >> 1) & 0x3333333333333333
     bits = (bits | bits >> 2) & 0x0F0F0F0F0F0F0F0F

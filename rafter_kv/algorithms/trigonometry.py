@@ -69,7 +69,7 @@ def _exact_asin(value: float) -> float:
     guess = math.asin(value)
     if abs(value) == 1.0:
         return guess
-    # One step of Newton's method leaves nothing of what the guess depends on.
+    # One Newton step removes any dependence on the initial guess.
     angle = _fixed(guess)
     return _rounded(angle + (_fixed(value) - _sine(angle)) * _ONE // _cosine(angle))
 

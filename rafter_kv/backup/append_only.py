@@ -196,7 +196,7 @@ def _parts(value: collection.Value) -> Iterator[Value]:
 
 
 def _committed(file: BinaryIO, end: int) -> Iterator[list[bytes]]:
-    """Yield commands up to an offset, those of a transaction at its EXEC. Raises EOFError."""
+    """Yield commands up to an offset, deferring queued ones until EXEC. Raises EOFError."""
     queued: list[list[bytes]] = []
     while file.tell() < end:
         line = file.readline(_LINE_BYTES_MAX)

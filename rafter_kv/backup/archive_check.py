@@ -1,4 +1,4 @@
-"""Which restore points of an archive can be restored, and what is damaged."""
+"""Finds the usable restore points and the damaged files of an archive."""
 
 from __future__ import annotations
 

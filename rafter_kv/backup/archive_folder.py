@@ -108,7 +108,7 @@ class ArchiveFolder:
     def remove(self, copies_ms: int) -> None:
         """Remove a full copy and its log chunks, newest first, so the rest stays restorable."""
         for point_ms in reversed(self.points()[copies_ms]):
-            with suppress(FileNotFoundError):  # somebody else has removed it
+            with suppress(FileNotFoundError):  # removed concurrently
                 self.store.remove(self.chunks[point_ms])
             del self.chunks[point_ms]
         for name in self.copies[copies_ms].values():

@@ -1,8 +1,8 @@
 """Replays an archive to a restore point, which gives the same snapshots as a backup.
 
-What is archived of the logs is applied to the copies by the state machine itself, one group after
-the other. All files are read and checked before the first snapshot is made. The logs are kept in a
-temporary file meanwhile, compressed as they are, since a log chunk has some of each group.
+The state machine applies the archived logs to the copies, one group at a time. All files are read
+and checked before the first snapshot is made. The logs are kept in a temporary file meanwhile,
+still compressed, since a log chunk mixes all groups.
 """
 
 from __future__ import annotations

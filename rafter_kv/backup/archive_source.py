@@ -112,7 +112,7 @@ class ArchiveSource:
         return _patiently(partial(users_for_backup, self._client, warn))
 
     def mark(self, groups: int) -> Mark:
-        """Put a barrier into the log of each group with slots: so many, unless slots have moved."""
+        """Write a barrier to each group with slots. The count changes only if slots have moved."""
 
         def mark() -> tuple[bytes, object]:
             name = secrets.token_hex(8).encode()  # one may still be made that is in doubt

@@ -341,7 +341,7 @@ def _write_all(chunks: Generator[bytes, None, GroupEnd], writer: ArchiveWriter) 
 
 
 def _has_others(chunk: bytes) -> bool:
-    """Return whether the last entry, that of a barrier, may have commands after the barrier."""
+    """Return whether the barrier's entry may also hold later commands."""
     *_, (_, payload) = read_entries(Position(0, 0), [chunk])
     items = unpack_payload(payload).items
     if is_chunked(items):

@@ -1,4 +1,4 @@
-"""What is in the snapshot of a group: keys for an import, scripts and libraries of functions."""
+"""Extracts keys, scripts and function libraries from a group's snapshot."""
 
 from __future__ import annotations
 

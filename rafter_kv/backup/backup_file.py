@@ -39,14 +39,14 @@ class Header(msgspec.Struct, frozen=True):
 
 
 class GroupStart(msgspec.Struct, frozen=True):
-    """What is known of a group before its snapshot."""
+    """The metadata that precedes a group's snapshot."""
 
     ahead_ms: int
     """By how much the times in the snapshot are ahead of the wall-clock time."""
 
 
 class Totals(msgspec.Struct, frozen=True):
-    """What is known at the end."""
+    """The totals at the end of a backup."""
 
     keys: int
 

@@ -1,4 +1,4 @@
-"""A backup as a cluster gives it: snapshots of all groups, of one point in time.
+"""Reads a backup from a cluster: snapshots of all groups at one point in time.
 
 RAFTER.IMAGE in a transaction has each group keep a snapshot, at the node that leads it. The
 snapshots are then read in parts, through any node. One that nobody reads is dropped after a minute,

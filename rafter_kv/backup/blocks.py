@@ -30,7 +30,7 @@ Record = TypeVar("Record")
 
 
 class Kind(IntEnum):
-    """What the body of a block is."""
+    """The type of a block's body."""
 
     HEADER = 0
     GROUP = 1

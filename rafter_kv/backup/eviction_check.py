@@ -51,7 +51,7 @@ def wait_for_eviction() -> None:
 
 
 def absent_keys(client: Client, database: int, keys: list[bytes]) -> list[bytes]:
-    """Return those of the keys that do not exist. Raises RafterError."""
+    """Return the keys that do not exist. Raises RafterError."""
     found = ask(client, [b"SELECT", database], *([b"EXISTS", key] for key in keys))
     return [key for key, count in zip(keys, found[1:], strict=True) if not count]
 

@@ -42,7 +42,7 @@ from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.payload import load
 
 CHANGED_KEYS_KEPT: Final = 10_000
-"""So many of the most recently changed keys wait for the end. Hot keys stay among them."""
+"""This many recently changed keys are deferred to the end, which includes all hot keys."""
 CHANGED_KEYS_MAX: Final = 1_000_000
 """If more wait, they are forgotten and the walk starts again."""
 DIFFERENT_KEYS_MAX: Final = 10_000
@@ -51,7 +51,7 @@ _PAGE_BYTES: Final = 4 << 20
 _KEY_BYTES_MAX: Final = 64 << 10
 _WAIT_SECONDS: Final = 0.002
 _EXPIRING: Final = (b"DEL", b"UNLINK", b"HDEL")
-"""What a primary also propagates when no client writes."""
+"""Commands that a primary propagates even if no client writes."""
 
 
 class Follower:
@@ -106,7 +106,7 @@ class Follower:
                     if self._note(each)
                 ]
             if batch:
-                self._writer.write(batch)  # the comparison makes up for what is refused
+                self._writer.write(batch)  # the comparison repairs refused writes
             history.applied = history.taken
             self._tick()
 

@@ -21,7 +21,7 @@ BYTES_MAX: Final = 16 << 20
 
 
 class Dump(Protocol):
-    """An `RdbFile`, or what is read like one."""
+    """An `RdbFile`, or a reader with the same interface."""
 
     passed_over: Counter[str]
     unread_keys: list[bytes]
@@ -91,7 +91,7 @@ def _longest_member(value: Value) -> int:
 
 
 def name_omissions(dump: Dump) -> None:
-    """Print what a dump that was read holds besides keys and functions that can be imported."""
+    """Print the contents of a dump that cannot be imported."""
     for what, count in dump.passed_over.items():
         complain(f"not imported: {what} ({count:,})")
     for key in dump.unread_keys:

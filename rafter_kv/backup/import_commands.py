@@ -44,7 +44,7 @@ def whole_key(key: bytes, value: Value, expires_ms: int | None, replace: bool) -
 def commands_of(key: bytes, parts: Iterator[Value]) -> Iterator[Command]:
     """Yield the commands that build a value of any size in a key that does not exist.
 
-    They are to be executed in this order, each once.
+    Execute each once, in this order.
     """
     for part in parts:
         if isinstance(part, StreamData):

@@ -152,7 +152,7 @@ def _settle(outcome: Outcome, key: bytes, reply: object) -> None:
 
 
 class Importer:
-    """Takes entries one by one, and sends them meanwhile; to be used in a `with` block.
+    """A context manager that sends entries in the background as they are added.
 
     `connect` returns a new client for a database. Errors of earlier entries may be raised by any
     later call: RafterError when the import cannot go on. `outcome` is complete after `finish`.
@@ -164,7 +164,7 @@ class Importer:
         self._stopping = threading.Event()
         self._pool = ThreadPoolExecutor(CONNECTIONS)
         self._senders = [_Sender(connect, self._stopping) for _ in range(CONNECTIONS)]
-        # Whoever is free, with what became of the batch before.
+        # Idle workers, each with the outcome of its last batch.
         self._free: queue.SimpleQueue[tuple[_Sender, Outcome | BaseException]] = queue.SimpleQueue()
         for sender in self._senders:
             self._free.put((sender, Outcome()))

@@ -81,7 +81,7 @@ def _read_between_writes(
 
 
 def read_target(client: Client, database: int, keys: Sequence[bytes]) -> list[Copy]:
-    """Return keys that nobody writes meanwhile."""
+    """Read keys from the target. They must not be written meanwhile."""
     return _copies(ask(client, [b"SELECT", database], *_reads(keys, b"PEXPIRETIME"))[1:], 0)
 
 

@@ -93,7 +93,7 @@ class ReplicaLink:
 
     @property
     def history(self) -> History | None:
-        """The newest history whose RDB file is complete. Raises what has ended the link."""
+        """The newest history with a complete RDB file. Raises the error that ended the link."""
         if self._failure is not None:
             raise self._failure
         return self._history
@@ -172,7 +172,7 @@ class ReplicaLink:
         return line.rstrip()
 
     def _take(self, connection: Connection, size_max: int) -> bytes:
-        """Return at least one byte, and acknowledge what is applied meanwhile."""
+        """Wait for at least one byte, acknowledging the applied offset meanwhile."""
         deadline = time.monotonic() + SILENCE_SECONDS
         while not self._buffer:
             now = time.monotonic()

@@ -184,7 +184,7 @@ class _Upload(io.BufferedIOBase):
         return memoryview(data).nbytes
 
     def finish(self) -> None:
-        """Make the object from what was written."""
+        """Complete the upload."""
         if not self._id:
             self._bucket.ask("put_object", Key=self._key, **_with_checksum(self._gathered))
         else:
@@ -200,7 +200,7 @@ class _Upload(io.BufferedIOBase):
         self._thread.shutdown()
 
     def abort(self) -> None:
-        """Free what was sent, if the storage still answers."""
+        """Delete the uploaded parts, if the storage is reachable."""
         self._thread.shutdown(cancel_futures=True)
         if self._id:
             with suppress(OSError):
@@ -230,7 +230,7 @@ def _with_checksum(data: bytearray) -> dict[str, Any]:
 
 
 class _Download(io.RawIOBase):
-    """An object that is read from any position, and goes on where a connection broke."""
+    """A seekable reader of an object, which resumes after a broken connection."""
 
     def __init__(self, bucket: Bucket, key: str) -> None:
         super().__init__()
@@ -251,13 +251,13 @@ class _Download(io.RawIOBase):
         return True
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        """Go to another position; the next read asks for what is there."""
+        """Set the position for the next read."""
         start = {os.SEEK_SET: 0, os.SEEK_CUR: self._offset, os.SEEK_END: self._size_bytes}[whence]
         self._offset = max(0, start + offset)
         return self._offset
 
     def readinto(self, buffer: WriteableBuffer) -> int:
-        """Read what has come, up to the length of the buffer."""
+        """Read available bytes into the buffer."""
         view = memoryview(buffer).cast("B")
         wanted = min(len(view), self._size_bytes - self._offset)
         for _ in range(_TRIES):

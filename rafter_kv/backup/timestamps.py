@@ -41,7 +41,7 @@ class Timestamp(_TimestampType):
             if text.endswith(" UTC"):
                 # `timestamp_text` drops the milliseconds, so its text stands for the whole second.
                 text = text.removesuffix(" UTC") + (".999Z" if _SECOND.search(text) else "Z")
-            # Without an offset `timestamp` takes the time as that of this machine.
+            # Without an offset, `timestamp` assumes local time.
             return round(datetime.fromisoformat(text).timestamp() * 1000)
         except (ValueError, OverflowError):
             self.fail(

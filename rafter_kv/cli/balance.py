@@ -68,7 +68,7 @@ def balance(settings: Settings, nodes: bool) -> None:
 
 
 def _is_followed(status: ClusterStatus) -> bool:
-    """Whether the cluster moves replicas by itself; older versions do not say so."""
+    """Whether automatic rebalancing is on. Older versions do not report that."""
     return status.others.get("balanced") != 0
 
 

@@ -136,7 +136,7 @@ class _Following:
                 time.sleep(_IDLE_SECONDS)
 
     def _tick(self) -> None:
-        """Show the lag now and then. Raises _HistoryReplaced, or what has ended the link."""
+        """Print the lag periodically. Raises _HistoryReplaced, or the error that ended the link."""
         history, follower, arrivals = self._history, self._follower, self._arrivals
         if self._link.history is not history:
             raise _HistoryReplaced

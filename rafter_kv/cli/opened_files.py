@@ -40,7 +40,7 @@ def fail(message: str) -> NoReturn:
 
 
 def is_archive(name: str) -> bool:
-    """Return whether a name is that of a folder, and not of a file or a pipe."""
+    """Return whether a name refers to a directory, not a file or pipe."""
     try:
         return is_folder(name)
     except OSError as error:

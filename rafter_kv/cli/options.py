@@ -98,7 +98,7 @@ class Settings:
         if bool(self.tls_cert) != bool(self.tls_key):
             raise click.UsageError("--cert and --key must be used together")
         if self.tls_cacert:
-            # Only this authority, not also those of the machine.
+            # Trust only this authority, not the system's.
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             try:
                 context.load_verify_locations(self.tls_cacert)

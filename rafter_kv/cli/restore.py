@@ -33,7 +33,7 @@ _DATABASES: Final = 16
 
 
 class _Backup(Protocol):
-    """What is restored: a backup file, or a restore point of an archive."""
+    """The source of a restore: a backup file, or a restore point of an archive."""
 
     @property
     def moment_ms(self) -> int:

@@ -74,7 +74,7 @@ def write_status(status: ClusterStatus, output: Output) -> None:
 
 
 def _sharding(fields: Record) -> Iterator[str]:
-    """Yield who decides on the slots, and how often commands need several groups."""
+    """Yield lines on the sharding mode and the share of cross-group commands."""
     if "sharding" not in fields:
         return
     progress = ", slots are moving" if fields.get("resharding") else ""
@@ -118,7 +118,7 @@ def _troubles(status: ClusterStatus) -> Iterator[str]:
         yield f"Node {cell_text(node)}: its disk is full. It refuses writes until space is freed."
     for node, sickness in (_cells(row, ("id", "sick")) for row in status.nodes if row.get("sick")):
         yield f"Node {node} is {sickness}. Check its disk and CPU."
-    # Group 0, the cluster's map, is not among those of clients.
+    # Group 0 holds the cluster map, not client data.
     damaged = {cell_text(row.get("node")): ["0"] for row in status.shards if row.get("map_damaged")}
     for group in status.groups:
         replicas = group["replicas"]

@@ -199,7 +199,7 @@ class Client:
     def _exchange(
         self, exchange: Callable[[Connection, float], _Replies], read_only: bool
     ) -> _Replies:
-        """Exchange with endpoints in turn until a reply is there or repeating is unsafe."""
+        """Try the endpoints in turn, until one replies or a retry would be unsafe."""
         deadline = time.monotonic() + self._timeout_seconds
         count = len(self._endpoints)
         untried = [(self._preferred + step) % count for step in range(count)]
@@ -352,7 +352,7 @@ def _is_removed(reply: object) -> bool:
 
 
 def _outcome(error: ServerError, read_only: bool) -> RafterError:
-    """Return what the server's error says about the effect of a command."""
+    """Classify a server error by whether the command may have been executed."""
     if error.code in _UNAVAILABLE_CODES:
         return Unavailable(error.message)
     if error.code == "TIMEOUT":

@@ -75,6 +75,6 @@ def number_of(value: object) -> int:
 
 
 def members_of(group: Record) -> list[int]:
-    """Return the nodes that are to have a replica of a group."""
+    """Return the nodes that should have a replica of a group."""
     members = group.get("members")
     return [number_of(each) for each in members] if isinstance(members, list) else []

@@ -314,7 +314,7 @@ def _secured(
 
 
 def _seconds_until(deadline: float) -> float:
-    """Return what is left, raising DeadlineError rather than 0: 0 means 'do not block'."""
+    """Return the remaining time. Raises DeadlineError at 0, which would mean 'do not block'."""
     remaining_seconds = deadline - time.monotonic()
     if remaining_seconds <= 0:
         raise DeadlineError

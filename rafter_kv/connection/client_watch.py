@@ -47,7 +47,7 @@ class ClientWatch:
         self._linger_seconds = limits.linger_seconds
         self._taken_bytes = 0
         self._taken_seconds = 0.0  # when the client last received something
-        self._stalled_seconds = 0.0  # since when both ends wait for each other, if they do
+        self._stalled_seconds = 0.0  # when both ends began to wait for each other, or 0
         self._timer: asyncio.TimerHandle | None = None
         self._is_in_use = True  # neither stalled nor closing
         self.watch_for_idleness()

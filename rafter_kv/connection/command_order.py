@@ -73,7 +73,7 @@ class CommandOrder:
         self._group = 0
 
     def end_run(self, slot: ReplySlot) -> None:
-        """Execute what was added for a slot, now or in its turn."""
+        """Execute the commands that were added for a slot, once earlier runs allow it."""
         run = self._recorded
         if not run:
             return

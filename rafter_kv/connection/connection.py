@@ -217,7 +217,7 @@ class RespConnection(ClientConnection):
         state = self.state
         state.process(Event.END_OF_INPUT)
         if state.activity is Activity.BLOCKED:
-            # At once, as `connection_lost` comes later: what is taken until then would be lost.
+            # Do not wait for `connection_lost`: elements popped until then would be lost.
             self._abandon_blocked()
             return False
         if self._flow.has_backlog and state.is_open:

@@ -62,7 +62,7 @@ class DeferredMessages:
         return False
 
     def send(self) -> None:
-        """Send the messages whose turn has come. After an outage they are refused instead."""
+        """Send the messages whose preceding commands are done. After an outage, refuse them."""
         if self._is_sending or not self._positions:
             return
         due: list[ReplySlot] = []

@@ -159,7 +159,7 @@ class CommandDispatcher:
         return True
 
     def advance(self, connection: ClientConnection) -> None:
-        """Start what has waited for the slots that are complete now."""
+        """Start the commands and messages that waited for the completed slots."""
         order, messages = self.order, self._messages
         if messages is not None:
             messages.send()

@@ -122,7 +122,7 @@ def _spec_of(command: list[bytes]) -> CommandSpec:
 
 
 class _Execution(ReplySlot):
-    """The replies to the commands of one MULTI, which become that of EXEC."""
+    """Collects the replies to a MULTI's commands into the reply to EXEC."""
 
     __slots__ = ("_client", "_holds", "_messages", "_own", "_position", "_protocols", "_slot")
 
@@ -255,7 +255,7 @@ class _Execution(ReplySlot):
             self.waiting -= 1
 
     def complete(self) -> None:
-        """Answer EXEC, and count the commands as those of the connection."""
+        """Answer EXEC, and add its commands to the connection's statistics."""
         connection, results = self._client, self.replies
         is_flat = not self._own
         for position, result in enumerate(results):

@@ -48,7 +48,7 @@ class FlowControl:
 
     @property
     def has_backlog(self) -> bool:
-        """Whether new input has to wait for what was read before."""
+        """Whether new input must wait for earlier input."""
         return self._state.is_held or len(self.unparsed) > 0
 
     @property

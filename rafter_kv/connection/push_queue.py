@@ -34,7 +34,7 @@ class PushQueue:
         self._bytes_max = bytes_max
         self._items: deque[bytes | ReplySlot] = deque()
         self._barriers: deque[ReplySlot] = deque()  # the slots among the items
-        self._slow_seconds = 0.0  # since when much waits; 0.0 if little does
+        self._slow_seconds = 0.0  # when the backlog exceeded the soft limit, or 0
         self.waiting_bytes = 0
         self.is_watched = False
         """Whether `is_too_slow` will be asked when `SLOW_SECONDS_MAX` have passed."""
@@ -60,7 +60,7 @@ class PushQueue:
             barriers.popleft()
             # Pushes before it may be left, if they were too many for one write.
             while not self._take_next(parts):
-                """Go on up to the slot."""
+                """Continue up to the slot."""
             self.take(parts)
 
     def take(self, parts: list[bytes]) -> None:

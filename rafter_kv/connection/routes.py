@@ -88,7 +88,7 @@ def find_route_while_subscribed(name: bytes) -> Route | None:
 
 
 def counted_name(route: Route, command: list[bytes]) -> bytes:
-    """Return the name under which a command counts: that of the subcommand, if it has some."""
+    """Return a command's name for the statistics, including its subcommand."""
     name, subcommands = route[0], route[5].subcommands
     if not subcommands or len(command) == 1:
         return name

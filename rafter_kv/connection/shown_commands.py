@@ -46,7 +46,7 @@ def show_commands(connection: ClientConnection, slot: ReplySlot, now_seconds: fl
     if not (is_slow or is_late):
         return
     seen = {b""}
-    # They came together and share their time: one of each kind stands for all.
+    # They arrived together and have the same latency, so report one of each kind.
     for name, request in zip(slot.names(), requests, strict=False):
         if name in seen:
             continue

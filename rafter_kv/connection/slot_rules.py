@@ -30,8 +30,8 @@ _FITTING: Final[dict[bytes, tuple[int, bool]]] = {
     for name, spec in DATA_COMMANDS.items()
     if (spec.is_write or "fast" in spec.flags) and spec.routing in _ARGUMENTS_MAX
 }
-"""Writes, and reads that are short and the same at all replicas: the most arguments with which
-each has one key, and whether it writes."""
+"""For writes and short deterministic reads: the maximum arguments of the single-key form, and
+whether the command writes."""
 
 
 def is_small(queued: QueuedCommands) -> bool:

@@ -55,7 +55,7 @@ class SetOptions:
         self.condition = b""
         """NX, XX, one of VALUE_CONDITIONS, or empty."""
         self.expected = b""
-        """What a value is compared with."""
+        """The operand of the comparison."""
         self.expiry = b""
         """EX, PX, EXAT, PXAT, or empty."""
         self.expiry_value = b""

@@ -27,8 +27,8 @@ _ZERO_BLOCK: Final = bytes(BLOCK_BYTES)
 _BIT_COUNTS: Final = bytes([byte.bit_count() for byte in range(256)])
 _adler32: Final = adler32
 _SUMMED_BYTES: Final = 4096
-"""The low half of Adler-32 is the sum of the bytes modulo 65,521, which so many counts stay below.
-Up to 5 KiB, zlib also keeps the interpreter lock."""
+"""The low half of Adler-32 is the byte sum modulo 65,521, which this many bit counts cannot
+reach. Up to 5 KiB, zlib also keeps the interpreter lock."""
 _ALL_ONES: Final = int.from_bytes(b"\xff" * _STEP_BYTES, "big")
 
 command: Final = data_commands(group="bitmap")

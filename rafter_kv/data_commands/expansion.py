@@ -12,7 +12,7 @@ EXPANDED_BYTES_MAX: Final = 4 << 30
 
 
 def check_expansion(size_bytes: int) -> None:
-    """Raise CommandError if one command may not produce so much. Call it before any change."""
+    """Raise CommandError if a command's output would be too large. Call it before any change."""
     if size_bytes > EXPANDED_BYTES_MAX:
         raise CommandError(
             "-ERR the result would exceed 4 GiB; split the command into smaller ones"

@@ -69,12 +69,12 @@ class _Found:
         self.members = Strings([])
         self.scores = array("d")
         self.distances = array("d")
-        """In metres, negated for DESC, and rough if nobody asks for them."""
+        """In metres, negated for DESC. Approximate unless the command needs them."""
         self.order: list[Sequence[int]] = []
         """The indexes of the result, in pages."""
 
     def add(self, entries: list[tuple[Any, ...]], shape: Shape, sign: float) -> None:
-        """Add those of the entries that are in a shape."""
+        """Add the entries that lie within a shape."""
         scores: list[Any] = []
         distances: list[float] = []
         inside: list[Any] = []
@@ -207,7 +207,7 @@ def _for_reads(keyspace: KeySpace) -> Trigonometry:
 
 
 class _Search:
-    """What a command of the GEORADIUS and GEOSEARCH families asks for.
+    """The parsed arguments of GEORADIUS, GEOSEARCH and their variants.
 
     Arguments are parsed in the same order as in Redis, so the same error is reported first.
     """
@@ -332,7 +332,7 @@ class _Search:
             raise CommandError("-ERR the ANY argument requires COUNT argument")
 
     def run(self) -> Incremental[_Found]:
-        """Return what is in the shape, in the order that is asked for."""
+        """Return the points within the shape, in the requested order."""
         members, found = self._members, _Found()
         if members is None:
             return found
@@ -386,7 +386,7 @@ class _Search:
         return result
 
     def entries(self, found: _Found, page: Sequence[int]) -> list[Entry]:
-        """Return what a command stores of places."""
+        """Return the sorted set entries that STORE writes for these points."""
         if self.stores_distance:
             return [(abs(found.distances[at]) / self.unit, found.members.get(at)) for at in page]
         return [(found.scores[at], found.members.get(at)) for at in page]

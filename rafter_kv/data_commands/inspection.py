@@ -169,7 +169,7 @@ def _list_encoding(value: ListValue) -> Incremental[Result]:
 
 
 def _listpack_bytes(element: bytes) -> int:
-    """Return what an element takes in a listpack: a head, itself, and its length once more."""
+    """Return an element's size in a listpack, including its header and trailing length."""
     number = parse_integer(element)
     if number is None:
         size = len(element) + (1 if len(element) < 64 else 2 if len(element) < 4096 else 5)

@@ -51,11 +51,11 @@ def plain_stream(stream: Stream) -> StreamData:
 
 
 def keep_stream(parts: Iterator[StreamData]) -> Incremental[Stream]:
-    """Return a stream for the key space, in slices. Equal data become equal streams.
+    """Build a stream incrementally and deterministically.
 
-    The parts are such as `plain_parts_of_stream` yields. Raises RdbError if a name is there twice.
-    Counts are kept in the range that clients can set. Raises CommandError if the entries are too
-    large: a payload stores field names once for many entries, and a stream once for each.
+    The parts come from `plain_parts_of_stream`. Raises RdbError for a duplicate name. Counts are
+    kept in the range that clients can set. Raises CommandError if the entries are too large: a
+    payload stores field names once for many entries, and a stream once for each.
     """
     stream, data = Stream(), StreamData([])
     size_bytes = 0

@@ -52,7 +52,7 @@ def _plain_hash(value: HashValue, fields: dict[bytes, bytes]) -> plain.HashData:
 
 
 def with_moved_deadlines(data: plain.Value, by_ms: int) -> plain.Value:
-    """Return a value or a part in which the deadlines of hash fields are so much later."""
+    """Return a value or chunk with its hash field deadlines shifted by an offset."""
     if not by_ms or not isinstance(data, plain.HashData):
         return data
     return plain.HashData(

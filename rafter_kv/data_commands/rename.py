@@ -94,8 +94,8 @@ def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     target.look_at(destination, now_ms)  # an overlay learns of the key, in whichever database
     copied, deadline_ms = value, keyspace.deadline_ms(source)
     if isinstance(value, Collection):
-        # Both go on with what they share, and copy what they change.
-        value.readers += 1  # so that no fork takes anything for itself alone
+        # Both keys share the value, copy-on-write.
+        value.readers += 1  # so that no clone claims exclusive ownership
         copied = value.fork()
         keyspace.renew(source, value.fork())
         value.readers -= 1

@@ -164,7 +164,7 @@ def parse_range(kind: bytes, low: bytes, high: bytes) -> Range:
 
 
 class _Options:
-    """What a command of the ZRANGE family asks for."""
+    """The parsed options of ZRANGE and its variants."""
 
     __slots__ = ("count", "has_scores", "is_reverse", "kind", "offset")
 

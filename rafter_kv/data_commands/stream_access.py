@@ -101,7 +101,7 @@ def range_reply(
 def pages(ids: IdTable, first: int, count: int) -> Iterator[tuple[list[int], list[Any]]]:
     """Yield the IDs from `first` on with their values, `count` of them or all if that is 0.
 
-    What was yielded may be changed in between.
+    The caller may modify entries between pages.
     """
     left = count or len(ids)
     while left:

@@ -235,7 +235,7 @@ def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
     replies = PagedArray()
     left = count
     while left and first <= last:
-        # Those that are not idle for long enough do not count, so nobody knows how many to take.
+        # Entries below the idle time are skipped, so the number to scan is unknown.
         ids = pending_ids.between(first, last, min(left, CHANGES_PER_PAGE))[0]
         if not ids:
             break

@@ -63,7 +63,7 @@ class ReadRequest:
 
     def __init__(self, arguments: Arguments) -> None:
         self.block_ms = -1
-        """How long to wait for entries, 0 for ever, -1 not at all."""
+        """How long to block for entries: 0 means forever, and -1 means not to block."""
         self.count = 0
         """How many entries of each stream are wanted, 0 for all."""
         self.group = b""

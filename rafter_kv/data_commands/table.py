@@ -59,7 +59,7 @@ def names_with(traits: Trait) -> frozenset[bytes]:
 
 
 OPERATIONS: Final = {name: spec.operation for name, spec in DATA_COMMANDS.items() if spec.operation}
-"""What the apply loop calls, by canonical name."""
+"""The implementation of each command, by canonical name."""
 READ_OPERATIONS: Final = {
     name: operation for name, operation in OPERATIONS.items() if not DATA_COMMANDS[name].is_write
 }

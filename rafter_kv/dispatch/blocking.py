@@ -240,7 +240,7 @@ class BlockedCommand(KeyWaiter):
         return True
 
     def abandon(self) -> None:
-        """See `KeyWaiter`. What a try in flight brings is put back."""
+        """See `KeyWaiter`. Elements popped by an attempt in flight are pushed back."""
         if not self._is_ended:
             self._is_ended = True
             self._groups.key_waits.end(self)
@@ -310,7 +310,7 @@ class BlockedCommand(KeyWaiter):
             self._groups.submit(group, command, self._spec.is_write, attempt, 0)
 
     def take_result(self, result: Result) -> None:
-        """Take what a try has fetched."""
+        """Handle the result of an attempt."""
         self._is_trying = False
         group = self._tried
         values: list[Result] = result if type(result) is list and result else [None]
@@ -420,7 +420,7 @@ class _Attempt(Replies):
         return self._blocked is not None and self._blocked.is_write
 
     def replans(self) -> bool:
-        """See `Replies`. What is put back is rerouted like any other command."""
+        """See `Replies`. A push-back is rerouted like any other command."""
         return self._blocked is not None
 
     def complete(self) -> None:

@@ -120,7 +120,7 @@ def _by_members(
     step = division.step
     parts: list[list[bytes]] = []
     if not first or (len(command) - first) % step:
-        # The operation says what is wrong, and for that it needs no more than this.
+        # These arguments suffice for the operation to report the error.
         surplus = (ARGUMENTS_PER_PART_MAX - len(command)) % step
         parts = [command[: ARGUMENTS_PER_PART_MAX - surplus]]
     else:

@@ -204,7 +204,7 @@ class ClientConnection(Subscriber):
         raise NotImplementedError
 
     def flush_pushes(self) -> None:
-        """Send what was pushed. Called once for each `schedule_push`."""
+        """Send the queued push messages. Called once per `schedule_push`."""
         raise NotImplementedError
 
     def pause_commands(self) -> None:
@@ -224,7 +224,7 @@ class ClientConnection(Subscriber):
         raise NotImplementedError
 
     def flush_replies(self) -> None:
-        """Send all replies whose turn has come, in one write. Called once per `schedule_flush`."""
+        """Send all replies that are ready, in one write. Called once per `schedule_flush`."""
         raise NotImplementedError
 
     def refuse_requests(self) -> None:

@@ -85,7 +85,7 @@ _idle: list[Interpreter] = []
 
 
 def _register(text: bytes, _tick: Callable[[], None]) -> tuple[bytes, list[Function]]:
-    """Load a library in a new interpreter, so that limits are reached alike at all replicas."""
+    """Load a library in a new interpreter, so that all replicas hit limits at the same point."""
     interpreter = Interpreter(_LOAD_STEPS_MAX, _LOAD_BYTES_MAX)
     try:
         return text, interpreter.functions(text)

@@ -18,7 +18,7 @@ SLICE_STEPS: Final = 50_000
 
 
 class Abandoned(Exception):
-    """Nobody wants the result any more."""
+    """The result is no longer needed."""
 
 
 class LongRun:

@@ -1,8 +1,8 @@
-"""Results of commands as scripts see them, and what scripts return as results.
+"""Converts command results to Lua values, and script return values to results.
 
-Scalars go over as they are. Arrays are made by functions of the Lua side, `Tables`, some hundred
-values at a time. What a script returns comes as a shape, with a letter for each value, and the
-values: see `answer` in sandbox.lua.
+Scalars pass unchanged. The Lua functions in `Tables` build arrays, a few hundred values at a time.
+A return value arrives as a shape string, one letter per value, plus the values: see `answer` in
+sandbox.lua.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The `redis` library of a running script: commands, logging and random numbers.
 
-Steps are what a script is measured by: an instruction of Lua is one, a command some hundred. They
-are the same at all replicas.
+Work is measured in steps, equally on all replicas: one per Lua instruction, and a few hundred per
+command.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ VALUE_STEPS: Final = 50
 STEP_OF_SLICE: Final = 125
 """The cost of one unit of a long command's work, for scheduling pauses only."""
 WRITTEN_BYTES_MAX: Final = 512 << 20
-"""What a script may add to the data, as estimated from the arguments of its commands."""
+"""The limit on a script's writes, estimated from the arguments of its commands."""
 COLLECTED_BYTES_MAX: Final = 32 << 30
 """The sum of Lua's heap sizes over all garbage collections: about what a script has allocated."""
 
@@ -225,7 +225,7 @@ class RedisLibrary:
         self._string_bytes = {}
 
     def end(self) -> None:
-        """Release what the script has worked on, which may be gone before the next one comes."""
+        """Drop the references to the script's data, so that it can be freed."""
         self._context = self._keyspace = None
 
     def finish_command(self) -> Incremental[None]:
@@ -316,7 +316,7 @@ class RedisLibrary:
         return TOO_LONG.format(self.steps_max // 1_000_000)
 
     def check_memory(self, size: int) -> None:
-        """End the script unless Lua has space for so many more bytes."""
+        """Abort the script unless Lua can allocate this many more bytes."""
         if self._get_used_bytes() + size > self.bytes_max:
             raise ScriptEnded(self.memory_is_short())
 
@@ -432,7 +432,7 @@ class RedisLibrary:
         return self._whole(result)
 
     def _count_written(self, call: Call, command: list[bytes]) -> None:
-        """Add what a command may have added to the data. A string counts once for each key."""
+        """Count the bytes that a command may have written. A string counts once per key."""
         if not call.grows:
             return
         size = sum([len(word) for word in command])

@@ -75,7 +75,7 @@ def stays_in_group(command: Arguments) -> bool:
 def touches_only_keys(command: Arguments) -> bool:
     """Tell whether a script is known to touch no other keys than it declares."""
     if command[0] not in SCRIPTS:
-        return False  # nobody has looked at functions
+        return False  # functions are not analyzed
     script = _script_of(command)
     found = _known.get(script)
     if found is None:

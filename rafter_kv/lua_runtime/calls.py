@@ -1,4 +1,4 @@
-"""What a running script asks of the server."""
+"""The interface through which a running script calls the server."""
 
 from __future__ import annotations
 

@@ -63,7 +63,7 @@ class Codecs:
             return None
 
     def escape(self, text: bytes, quotes: int) -> bytes | None:
-        """Finish a JSON text with unescaped strings, which has so many `_QUOTE`s around them."""
+        """Escape the strings of a JSON text, given the number of `_QUOTE` marks around them."""
         special = text.translate(None, _PLAIN)
         if len(special) != quotes:
             if special.count(_QUOTE) != quotes:

@@ -114,8 +114,8 @@ class _Patcher:
     def _keep_frames(self, is_main: bool) -> None:
         """Turn tail calls of library functions, and all of the main function, into plain calls.
 
-        What is C in Redis may be Lua here. A tail call of it would drop the frame of the caller,
-        and with it the line that errors name.
+        Functions that Redis implements in C may be Lua here. A tail call would drop the caller's
+        frame, and with it the line number for errors.
         """
         size = self._read(_INT) * _INT.size
         words = memoryview(self.code)[self._at : self._at + size].cast("I")

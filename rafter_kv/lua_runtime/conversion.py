@@ -49,7 +49,7 @@ class TableBuilder:
         raise NotImplementedError
 
     def converted(self, count: int) -> None:
-        """Account for the work of converting so many values."""
+        """Account for converting this many values."""
         raise NotImplementedError
 
     def result(self, result: Result, protocol: int) -> LuaValue:

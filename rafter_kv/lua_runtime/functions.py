@@ -1,4 +1,4 @@
-"""FUNCTION: the libraries of a group. Each replica learns what is in them by running their code."""
+"""The function libraries of a group. Each replica runs their code to register the functions."""
 
 from __future__ import annotations
 
@@ -174,7 +174,7 @@ class Functions:
         return library.name
 
     def _join(self, libraries: list[Library]) -> None:
-        """Add libraries, in place of those of the same names. Raises CommandError."""
+        """Add libraries, replacing those with the same names. Raises CommandError."""
         sources = dict(self._store.libraries)
         replaced = {library.name for library in libraries}
         taken = {name for name, (library, _) in self._all().items() if library.name not in replaced}

@@ -31,7 +31,7 @@ _NO_SHARED_MEMORY: Final = (
     "-ERR The script was stopped: running scripts together needed more than {} MB of memory"
 )
 _TICKS_WHEN_LATE: Final = 4
-"""The server takes a tick for a millisecond at most, and runs its event loop after so many."""
+"""The server counts a tick as at most a millisecond, and runs its loop after this many."""
 _COMMAND_COST: Final = 8
 _UNCHECKED_BYTES_MAX: Final = 256 << 10
 
@@ -92,7 +92,7 @@ class Meter:
         return used
 
     def call(self, command: list[bytes]) -> Result:
-        """Execute a command. Its time is not that of the script, which may be suspended in it."""
+        """Execute a command. The script may be suspended, and is not charged for the time."""
         self.spend(_COMMAND_COST)
         self.is_running = False
         paused = thread_seconds() if self._timed_since else 0.0
@@ -153,7 +153,7 @@ class Meter:
             self.check_memory(size_bytes)
 
     def check_memory(self, size_bytes: int) -> None:
-        """Raise ScriptStopped unless so many more bytes fit, if need be after a collection."""
+        """Raise ScriptStopped unless this many more bytes fit, collecting garbage if necessary."""
         if self._paused_until_bytes and self.used_bytes() > self._paused_until_bytes:
             self._finish_collection()
         # The first collection only finishes the cycle in progress.

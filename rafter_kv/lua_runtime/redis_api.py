@@ -40,7 +40,7 @@ class ScriptError(Exception):
 
 
 def to_command(arguments: tuple[LuaValue, ...]) -> list[bytes] | str:
-    """Return the arguments of redis.call as those of a command, or an error."""
+    """Convert the arguments of redis.call to a command, or return an error."""
     if not arguments:
         return NO_ARGUMENTS
     command: list[bytes] = []

@@ -1,4 +1,4 @@
-"""Converts what a script returns to a result."""
+"""Converts a script's return value to a result."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class ReplyReader:
         return items, fields
 
     def _typed(self, fields: dict[LuaValue, LuaValue], depth: int) -> Result:
-        """Return what a table such as `{ok = ...}` stands for, None for an array."""
+        """Convert a special table such as `{ok = ...}`. Returns None for an array."""
         for name, sign in ((b"err", "-"), (b"ok", "+")):
             text = fields.get(name)
             if type(text) is bytes:

@@ -30,7 +30,7 @@ _idle: Final[list[Interpreter]] = []
 
 
 def load_script(source: bytes, tick: Callable[[], None] | None = None) -> Program:
-    """Return a compiled script, from the cache of the process if it is there.
+    """Return a compiled script, using the process's cache.
 
     `tick` is called as in `ScriptCalls` while a long source compiles. Raises CommandError, and what
     `tick` raises.

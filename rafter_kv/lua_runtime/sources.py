@@ -1,4 +1,4 @@
-"""What the first line of a script or library says, as in `#!lua flags=no-writes`."""
+"""Parses the shebang line of a script or library, such as `#!lua flags=no-writes`."""
 
 from __future__ import annotations
 
@@ -14,10 +14,7 @@ _NAME: Final = re.compile(rb"\w+", re.ASCII)
 
 
 class Script(NamedTuple):
-    """The source of a script without its first line, which says what the script may do.
-
-    `flags` is None without such a line.
-    """
+    """A script's source without its shebang line. `flags` is None if it had none."""
 
     code: bytes
     flags: frozenset[bytes] | None

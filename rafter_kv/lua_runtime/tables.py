@@ -9,10 +9,10 @@ from rafter_kv.lua_runtime.meter import SMALL_BYTES, Meter
 from rafter_kv.lua_runtime.similar_strings import SAMPLED_BYTES_MIN, SimilarStrings
 
 VALUE_BYTES: Final = 64
-"""About what a value takes in Lua, besides the bytes of a string."""
+"""The approximate size of a Lua value, excluding string contents."""
 _SHORT_VALUES_MAX: Final = 32
 _ASSIGNED_VALUES_MAX: Final = 6
-"""Assigning so many costs less than the type checks of `table_from`."""
+"""Assigning up to this many is cheaper than the type checks of `table_from`."""
 _UNWATCHED_STRINGS_MAX: Final = 256
 
 

@@ -30,8 +30,8 @@ from rafter_kv.slot_transfer.commands import COPY, MIGRATION_COMMANDS, is_well_f
 from rafter_kv.state.databases import DATABASE_NUMBERS, DATABASE_PREFIXES, split_database
 
 REFUSED: Final = b"RAFTER.REFUSED"
-"""What a leader puts in place of a command that it refuses; no client can send it. Its argument is
-the result."""
+"""The leader's placeholder for a refused command, with the error as its argument. Clients cannot
+send it."""
 
 _PREFIXES: Final = frozenset(DATABASE_PREFIXES[1:])
 _HEADS: Final = (TOGETHER, TRANSACTION, CALL)

@@ -1,8 +1,8 @@
 """The replicated state machine of a key-value group.
 
-It turns committed entries into changes of a key space, once each however often a router repeats a
-batch. The outcome is a function of the log: the time is the entry's timestamp, and what the leader
-attaches to an entry (its decoded batches) saves work and changes nothing.
+It applies each committed batch exactly once, even if a router repeats it. The state depends only on
+the log: the time is the entry's timestamp, and the decoded batches that the leader attaches are
+only an optimization.
 """
 
 from collections.abc import Callable, Sequence
@@ -213,7 +213,7 @@ class KeyValueMachine(MachineState):
         They wait for a run of SETs to end, since those cannot tell.
         """
         writer, feeds = self._feed_writer, self._databases.feeds
-        if writer is None and feeds.feeds:  # this entry has brought the first feed
+        if writer is None and feeds.feeds:  # this entry created the first feed
             self._begin_events(None)
         if writer is None or not feeds.is_due:
             return True

@@ -67,7 +67,7 @@ class MachineState(KeyedMachine):
         self.has_new_formats: Callable[[], bool] = _never
         """Whether all nodes can read snapshots with evicted sessions, and chunked batches."""
         self.feature_level: Callable[[], int] = lambda: FEATURE_LEVEL
-        """That of the cluster. Applying an entry must not depend on it."""
+        """The cluster's level. Applying an entry must not depend on it."""
         self.slices: Slices | None = None
         """The loop's scheduler, which reports when an iteration's time is used up."""
         self.run_read_only: Callable[[int, Arguments, int], Result] | None = None
@@ -78,7 +78,7 @@ class MachineState(KeyedMachine):
         self._sessions = Sessions()
         self._transactions = Transactions()
         self._timestamp_ms = 0
-        # Of a blob whose batch is still to come: see `rafter_core.sessions.batch`.
+        # The chunks of an incomplete batch: see `rafter_core.sessions.batch`.
         self._chunks: list[bytes] = []
         # By database, the numbers of keys and of deadlines.
         self._counts: dict[int, tuple[int, int]] = {}
@@ -182,8 +182,8 @@ class MachineState(KeyedMachine):
     def forgets(self, session: int, now_ms: int) -> bool:
         """Return whether a session expired recently, or will have at this timestamp.
 
-        Its first batch must not be proposed again: it would run as that of a new session. This is
-        for a leader to ask; what it answers is no part of the state.
+        Its first batch must not be proposed again, since it would start a new session. Only leaders
+        call this; the answer is not replicated.
         """
         return self._sessions.forgets(session, now_ms)
 
@@ -445,7 +445,7 @@ class MachineState(KeyedMachine):
     def hash(self) -> int:
         """Digest keys, values, deadlines, sessions with their results, and the log's time.
 
-        Equal on all replicas that applied the same entries, however they came by them. Walks all
+        Equal on all replicas that applied the same entries, from the log or a snapshot. Walks all
         keys (about a second for a million): for tests. Servers compare a `StateDigest`.
         """
         digest = xxh3_64_intdigest(b"%d" % self._timestamp_ms)

@@ -1,4 +1,4 @@
-"""Bounds what the commands of one batch store from other keys.
+"""Limits the data that one batch copies from other keys.
 
 The leader cannot know the size of such a result in advance (see `rafter_kv.machine.growth`), so
 every replica measures it. Sizes are those of unpacked values, which depend only on their content.

@@ -1,8 +1,8 @@
 """Wall-clock times in commands and results, where a group's own time differs from the clock.
 
-Deadlines are points in the group's time. While that is ahead of the clock of its leader, or behind
-it, the leader moves the times that clients name, before it proposes the commands, and those in
-results. So all replicas apply the same commands, whatever their version.
+Deadlines use the group's time. If that differs from the leader's clock, the leader converts the
+times in commands before proposing them, and converts results back. So replicas of all versions
+apply the same commands.
 """
 
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ from rafter_kv.state.databases import DATABASE_PREFIXES, split_database
 
 
 def with_group_times(batch: Batch, ahead_ms: int) -> Batch:
-    """Return a batch whose writes name points in the group's time, which is ahead by so much.
+    """Return a batch with its absolute times shifted to the group's time.
 
     Commands stored for participants are unchanged: each group has its own time.
     """

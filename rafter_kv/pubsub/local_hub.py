@@ -43,10 +43,10 @@ class LocalHub(MessageHub):
         return 0
 
     def name_added(self, kind: int, name: bytes) -> None:
-        """Take note of a name that has its first subscriber."""
+        """Called when a name gets its first subscriber."""
 
     def name_removed(self, kind: int, name: bytes) -> None:
-        """Take note of a name that has lost its last subscriber."""
+        """Called when a name loses its last subscriber."""
 
     def subscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
         own = connection.subscriptions
@@ -72,7 +72,7 @@ class LocalHub(MessageHub):
             self.slices.begin(self._forget(connection, own))
 
     def confirm(self, reply: Result, _slot: Replies, _position: int) -> Result:
-        """Answer `reply`: nobody else has to know."""
+        """Return `reply` at once, since there are no other shards."""
         return reply
 
     def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:

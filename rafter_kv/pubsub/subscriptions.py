@@ -47,7 +47,7 @@ class Subscriptions:
         return True
 
     def deliver(self, kind: int, channel: bytes, message: bytes) -> int:
-        """Push a message to all who want it; return how many times it was pushed.
+        """Push a message to its subscribers, and return the number of pushes.
 
         A connection gets it once for the channel, and once for each of its patterns that match.
         """

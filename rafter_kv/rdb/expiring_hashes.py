@@ -32,7 +32,7 @@ DEADLINE_MS_MAX: Final = (1 << 46) - 1
 """The latest deadline that Redis accepts, in the year 4199. Later ones are moved to it."""
 
 _FIELD_BYTES: Final = 192
-"""What a field takes in memory besides its bytes."""
+"""The memory overhead of a field."""
 _DIGITS_MAX: Final = 19
 
 

@@ -68,7 +68,7 @@ class RdbFile:
         self.libraries: list[bytes] = []
         """The sources of the function libraries so far."""
         self.stream_database = 0
-        """In which a replication stream continues after this file."""
+        """The database that the replication stream has selected after this file."""
         self.version = self._read_version()
 
     @property
@@ -217,7 +217,7 @@ class RdbFile:
         if self.version >= _VERSION_WITH_CHECKSUM:
             computed = source.checksum()
             told = int.from_bytes(source.take(8), "little")
-            # Redis writes 0 if it is to compute none.
+            # Redis writes 0 if checksums are disabled.
             if told not in (0, computed):
                 raise RdbError("the checksum at the end is wrong: some of the file is damaged")
         if not _END_OF_TRANSFER.fullmatch(source.take_up_to(_MARK_BYTES + 1)):

@@ -1,8 +1,7 @@
-"""The forms in which Redis packs many small strings into one: listpack, ziplist, zipmap, intset.
+"""Decodes Redis's compact encodings: listpack, ziplist, zipmap and intset.
 
-Each function takes one whole packed string and returns its elements in order; numbers, which have
-a form of their own in there, as their digits. All raise RdbError for what Redis cannot have
-written, and take memory for no more elements than are there.
+Each function returns the elements in order, with integers as digits. Invalid input raises RdbError.
+Memory use follows the actual elements, not the declared count.
 """
 
 from __future__ import annotations
@@ -149,7 +148,7 @@ def unpack_zipmap(data: bytes) -> list[bytes]:
         elif size == _END:
             raise RdbError("a zipmap ends too early")
         free = 0
-        if len(found) % 2:  # Before a value there is how much space is left behind it.
+        if len(found) % 2:  # A value is preceded by the length of its padding.
             if at >= end:
                 raise RdbError("the last field of a zipmap has no value")
             free = data[at]

@@ -33,7 +33,7 @@ _VERSIONS: Final = {
     ValueType.EXPIRING_HASH: REDIS_7_4,
 }
 _VERSION_OLDEST: Final = 6
-"""That of Redis 2.6, the first with RESTORE."""
+"""The version of Redis 2.6, which introduced RESTORE."""
 
 
 class FooterError(RdbError):
@@ -71,10 +71,10 @@ def dump(value: Value) -> bytes:
 def dump_in_slices(
     count: int, parts: Iterable[Value], earliest_ms: int = 0
 ) -> Generator[int, None, bytes]:
-    """Return what `dump` does for a value that comes in parts, but no stream.
+    """Like `dump`, for a value in chunks. Streams are not supported.
 
-    `count` is that of its members, or of the bytes of a string. For a hash with expiring fields,
-    `earliest_ms` is the earliest of their deadlines.
+    `count` is the number of its members, or of the bytes of a string. For a hash with expiring
+    fields, `earliest_ms` is the earliest of their deadlines.
     """
     chunks: list[bytes] = []
     checksum = kind = 0

@@ -70,7 +70,7 @@ class Source:
                 raise RdbError("compressed strings become larger than is allowed")
 
     def take_up_to(self, size: int) -> bytes:
-        """Take `size` bytes, or what is left if that is less. Nothing can be taken after that."""
+        """Read up to `size` bytes. This must be the last read."""
         left = self._data[self._at : self._at + size]
         while self._file is not None and len(left) < size:
             chunk = self._file.read(size - len(left))

@@ -77,7 +77,7 @@ def _read_rest(
         raise RdbError("an entry of a stream is after its last ID")
     stream.entries_added = count
     if kind != ValueType.STREAM:
-        _read_id(source)  # That of the first entry.
+        _read_id(source)  # The ID of the first entry.
         stream.max_deleted_id = _read_id(source)
         stream.entries_added = read_length(source)
     for _ in range(read_count(source)):

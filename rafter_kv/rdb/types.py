@@ -47,7 +47,7 @@ class ValueType(IntEnum):
 
 
 class Record(IntEnum):
-    """What a file holds besides keys."""
+    """The opcodes of records other than keys."""
 
     SLOT = 244
     FUNCTION = 245

@@ -37,8 +37,8 @@ _PLAIN_NODE: Final = 1
 def read_value(kind: int, source: Source, part_bytes: int = PART_BYTES) -> Iterator[Value]:
     """Yield the value that is next in `source`, in one or more parts.
 
-    `kind` is the number that stood before it. Raises RdbError if the data are damaged or the kind
-    is not read; parts that came before that are no whole value.
+    `kind` is its type byte. Raises RdbError for damaged data or an unsupported type; the caller
+    must then discard the earlier parts.
     """
     if kind == ValueType.STRING:
         yield read_string(source)
@@ -88,7 +88,7 @@ _UNREAD_KINDS: Final = {
 
 
 def _read_members(kind: int, source: Source, part_bytes: int) -> Iterator[list[bytes]]:
-    """Yield members by parts; those of a hash alternate between field and value."""
+    """Yield pages of members. For a hash, fields and values alternate."""
     unpack = _UNPACKERS.get(kind)
     if unpack is not None:
         yield unpack(read_string(source))

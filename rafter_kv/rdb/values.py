@@ -1,4 +1,4 @@
-"""Values as plain Python data, between Redis's formats and whoever keeps or sends them.
+"""Values as plain Python data, as read from and written to Redis's formats.
 
 A string is `bytes`; each other type has a class here. The order of members is that of the data
 they were read from, so that equal payloads give equal values on all replicas.
@@ -36,7 +36,7 @@ class HashData:
 
     fields: dict[bytes, bytes]
     deadlines: dict[bytes, int] = field(default_factory=dict)
-    """Unix times in milliseconds, possibly past, of those of `fields` that expire."""
+    """The expiration times of the fields with a TTL, in Unix milliseconds. They may be past."""
 
 
 @dataclass
@@ -143,10 +143,10 @@ def is_empty(value: Value) -> bool:
 def entries_read_until(
     stream: StreamData, count: int, first_id: StreamId, position: StreamId
 ) -> int | None:
-    """Return how many entries were ever added up to `position`, None if that cannot be told.
+    """Return the number of entries ever added up to `position`, or None if unknown.
 
-    That is what Redis takes for the `entries_read` of a group whose payload does not say it. The
-    stream has `count` entries from `first_id` on; those of `stream` are not looked at.
+    Redis uses this for a consumer group whose payload lacks `entries_read`. The stream has `count`
+    entries from `first_id`; the entries in `stream` are ignored.
     """
     added = stream.entries_added
     if not added:

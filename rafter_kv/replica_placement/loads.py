@@ -43,7 +43,7 @@ def even_leading_loads(spread: Spread, movable: Sequence[int], loads: Mapping[in
 
 
 class _Evening:
-    """Exchanges replicas. `fields` are those of `Load` that a node bears with them."""
+    """Swaps replicas to even out the given `fields` of `Load`."""
 
     fields: tuple[int, ...] = (0, 1)
     worth = WORTH
@@ -68,7 +68,7 @@ class _Evening:
         return self._spread.replaced(group, source, target)
 
     def prepare(self) -> Steps:
-        """Add up what the nodes bear."""
+        """Sum the load of each node."""
         for group, load in self._loads.items():
             yield 1
             for node in self.holders(group) if group in self._spread.members else ():

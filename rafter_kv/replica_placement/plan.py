@@ -91,7 +91,7 @@ def _repair(spread: Spread, movable: Sequence[int], replication: int) -> Steps:
 
 
 def _repaired(spread: Spread, nodes: Sequence[int], wanted: int) -> list[int]:
-    """Return so many nodes that may have replicas, those among `nodes` first."""
+    """Return the required number of eligible nodes, preferring `nodes`."""
     kept = [node for node in nodes if node in spread.zones]
     while len(kept) > wanted:
         # The one whose zone is there twice, on the busiest node. The preferred leader stays if it

@@ -8,10 +8,7 @@ from typing import NamedTuple, TypeAlias
 
 
 class Move(NamedTuple):
-    """The nodes that a group has its replicas on, and is to have them on next.
-
-    The preferred leader comes first.
-    """
+    """A group's current and planned replica nodes, with the preferred leader first."""
 
     group: int
     before: Sequence[int]
@@ -34,7 +31,7 @@ class Load(NamedTuple):
 
 
 class Spread:
-    """Where all replicas are, as far as a plan has come.
+    """The placement of all replicas after the moves planned so far.
 
     `zones` has each node that may have replicas, with its zone; nodes without a zone fail alone.
     `counts` are the replicas of these nodes, `leading` those that are preferred leaders.

@@ -25,9 +25,9 @@ class Encoded(bytes):
 
 
 class RefusedCommand(list[bytes]):
-    """A well-formed request that is not to be executed; its one element matches no command.
+    """A well-formed request that must not run. Its only element matches no command.
 
-    It is answered with `reason`; without one the connection is to end there.
+    The reply is `reason`. Without one, the connection is closed.
     """
 
     __slots__ = ("reason",)

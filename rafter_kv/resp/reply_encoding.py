@@ -15,7 +15,7 @@ from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, OK, PAIRS, SET, Lon
 CHUNK_BYTES: Final = 512 << 10
 """The budget of one write to a client. A longer reply is encoded as the client reads it."""
 VALUE_BYTES: Final = 64
-"""What a value in an array costs besides its bytes."""
+"""The overhead of one array element."""
 _SAMPLE: Final = 256
 """Values of a plain list that `held_bytes` measures."""
 _NOT_BEGUN: Final = -1

@@ -82,9 +82,8 @@ class RequestParser:
     def feed(self, data: bytes) -> list[list[bytes]]:
         """Return the commands that `data` completes, in order.
 
-        A RefusedCommand among them is to be answered with its reason. Raises ProtocolError, which
-        holds the commands before the error; the connection must be closed then, and the parser
-        not be used again.
+        Answer a RefusedCommand with its reason. Raises ProtocolError, which holds the commands
+        before the error; then close the connection and discard the parser.
         """
         commands: list[list[bytes]] = []
         if self.is_mid_request:

@@ -108,7 +108,7 @@ class SlowParser:
         return self._retained_bytes + len(self._buffer)
 
     def feed(self, data: bytes, commands: list[list[bytes]], *, only_first: bool) -> bytes:
-        """Append the requests that `data` completes to `commands`; return what was not looked at.
+        """Append the requests that `data` completes to `commands`; return the unparsed rest.
 
         With `only_first` it stops at the first boundary of requests, and returns the rest of
         `data`; otherwise all of `data` is taken in and nothing is returned. Raises ProtocolError,

@@ -40,7 +40,7 @@ class Gate:
 
 
 class Fiber:
-    """Runs one function. What that raises goes to whoever resumed it.
+    """Runs one function. Its exceptions propagate to the caller that resumed it.
 
     The function neither starts nor continues after a suspension while its `gate` is closed.
     """

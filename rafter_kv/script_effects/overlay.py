@@ -483,7 +483,7 @@ class Overlay:
 
 
 def size_of(command: Arguments) -> int:
-    """Return what a write counts towards the limits on written bytes."""
+    """Return a write's size for the limits on written bytes."""
     arguments: list[bytes] = command if isinstance(command, list) else [*command]
     size_bytes = ARGUMENT_BYTES * len(arguments)
     for argument in arguments:

@@ -54,7 +54,7 @@ WRITTEN_BYTES_MAX: Final = 64 << 20
 KILLABLE_SECONDS: Final = 0.1
 """SCRIPT KILL leaves a script alone that has run for less."""
 ELAPSED_FACTOR: Final = 12
-"""With its waits for other groups, a script may take so many times its limit of CPU time."""
+"""Including waits for other groups, a script may take this multiple of its CPU time limit."""
 
 _NO_SCRIPT: Final = "-NOSCRIPT No matching script. Please use EVAL."
 _UNKNOWN: Final = "-ERR Unknown Redis command called from script"
@@ -88,7 +88,7 @@ def stopped(reason: str) -> ScriptStopped:
 
 
 def killed(kind: int) -> ScriptStopped:
-    """Return the exception for SCRIPT KILL or FUNCTION KILL. Its text begins as that of Redis."""
+    """Return the exception for SCRIPT KILL or FUNCTION KILL, with Redis's message prefix."""
     name = "SCRIPT" if kind == SCRIPT_KIND else "FUNCTION"
     return ScriptStopped(f"-ERR Script killed by user with {name} KILL... It has changed nothing")
 
@@ -97,7 +97,7 @@ class LocalWorkspaces:
     """The workspaces of a group with a replica in this shard: a shortcut past the router."""
 
     def call_here(self, number: int, token: int, marked: Arguments, caller: Fiber) -> list[Result]:
-        """Do as CALL for one data command, and keep the token; wait in `caller` if need be.
+        """Like CALL for one data command, keeping the token. May suspend `caller`.
 
         Returns the written bytes of the workspace or why the call failed, and the whole result. An
         empty list means that nothing was done, and the caller has to send a CALL.
@@ -114,7 +114,7 @@ def _decline(_request: Arguments, answer: Callable[[Result], None]) -> None:
 
 
 class ScriptEnvironment:
-    """What the scripts of one shard share. `log` takes the level and the text of `redis.log`."""
+    """State shared by a shard's scripts. `log` takes the level and text of `redis.log`."""
 
     def __init__(
         self,

@@ -34,7 +34,7 @@ def _pause(connection: ClientConnection, command: list[bytes]) -> Result:
         return "-ERR timeout is not an integer or out of range"
     if milliseconds < 0:
         return "-ERR timeout is negative"
-    connection.pause_commands()  # those behind it may have to wait
+    connection.pause_commands()  # later commands may have to wait
     query = [PAUSE, monotonic() + milliseconds / 1000, holds_all]
     return ask_shards(connection, query, lambda _answers: OK)
 

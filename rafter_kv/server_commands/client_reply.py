@@ -34,7 +34,7 @@ def _reply(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 def hear_again(connection: ClientConnection) -> None:
-    """Turn replies back on, starting with that of the current command."""
+    """Turn replies back on, starting with the current command."""
     connection.silent_count = 0
     slot = connection.current_slot
     if isinstance(slot, SilentSlot):

@@ -195,7 +195,7 @@ def _my_id(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 @local(b"CLUSTER|MYSHARDID", 2, ("stale",), "7.2.0", "Returns the ID of the primary.")
 def _my_shard_id(connection: ClientConnection, _command: list[bytes]) -> Result:
-    """CLUSTER MYSHARDID: what a primary and its replicas have in common, the ID of the primary."""
+    """CLUSTER MYSHARDID: the primary's ID, which its replicas report too."""
     topology = Topology(connection.front_end.cluster_view())
     view = topology.view
     own = shard_identity(view.cluster_id, view.node, view.shard)

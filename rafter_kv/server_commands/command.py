@@ -24,7 +24,7 @@ CATEGORIES: Final = (
     "hyperloglog", "geo", "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous",
     "connection", "transaction", "scripting",
 )  # fmt: skip
-"""All categories of ACLs, in the order in which Redis lists those of a command."""
+"""All ACL categories, in Redis's order."""
 _CATEGORY_OF_GROUP: Final = {
     "generic": "keyspace",
     "sorted-set": "sortedset",

@@ -1,6 +1,6 @@
 """Chunked reads of a group's snapshots and log, for backups and archives.
 
-Each command names the node that is asked. What these queries and answers are:
+Each command names the node to ask. The queries and their answers:
 
 =======================  ===============================================================
 image, name, offset      `[bytes, size so far, is complete, ahead_ms]`; RAFTER.IMAGE has had the
@@ -13,8 +13,7 @@ check, start             `[state, detail, node]` of the integrity check that `st
 =======================  ===============================================================
 
 `ahead_ms` tells how far the group's time is ahead of the wall-clock time. Each entry is its term
-and its payload in msgpack, one behind the other; a payload that is not for the state machine is
-empty.
+and its payload in msgpack, concatenated; a payload that is not for the state machine is empty.
 """
 
 from __future__ import annotations

@@ -54,7 +54,7 @@ def _stats(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 
 def _sizes(info: Mapping[str, Mapping[str, object]]) -> tuple[int, int, int, int]:
-    """Return the memory of the data, its peak, that of the processes, and the limit; 0: none."""
+    """Return the data size, its peak, the process memory and the limit (0 for none)."""
     memory = info.get("Memory", {})
     names = ("used_memory", "used_memory_peak", "used_memory_rss", "maxmemory")
     used, peak, resident, limit = (int(str(memory.get(name, 0))) for name in names)

@@ -18,7 +18,7 @@ _PERMISSIONS: Final = {"": 0, "R": READ, "W": WRITE, "RW": READ_WRITE}
 
 
 class Forbidden(NamedTuple):
-    """What a user may not do. `reason` is command, key or channel, and `about` names it."""
+    """A permission failure. `reason` is command, key or channel, and `about` names it."""
 
     reason: bytes
     about: bytes
@@ -77,7 +77,7 @@ def _forbidden_key(user: User, spec: CommandSpec, command: list[bytes]) -> bytes
     if matches is None:
         return None
     if spec.find_patterns is not None:
-        # A pattern of SORT stands for keys that nobody knows yet.
+        # The keys of a SORT pattern are not known in advance.
         for position in spec.find_patterns(command):
             return command[position]
     access, later_access = key_access(spec, command) if user.limited_patterns else (0, 0)

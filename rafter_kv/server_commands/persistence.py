@@ -58,7 +58,7 @@ def _save(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 
 async def _save_and_wait(connection: ClientConnection) -> Result:
-    slot = ReplySlot(connection, 2, 0)  # never complete, so the connection does not hear of it
+    slot = ReplySlot(connection, 2, 0)  # never completes, so the connection is not notified
     result = _begin(connection, slot, 0)
     while result is PENDING:
         await asyncio.sleep(POLL_SECONDS)

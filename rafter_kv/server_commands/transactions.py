@@ -1,6 +1,6 @@
 """MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 
-What is between MULTI and EXEC does not come here: see `rafter_kv.connection.queueing`.
+`rafter_kv.connection.queueing` handles the commands between MULTI and EXEC.
 """
 
 from __future__ import annotations

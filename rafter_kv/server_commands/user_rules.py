@@ -71,7 +71,7 @@ class _Draft:
         self.patterns = dict.fromkeys(before.patterns, READ_WRITE) | dict(before.limited_patterns)
         self.selectors = [*before.selectors]
         self.channels = dict.fromkeys(before.channels)
-        # By what a rule names: the last one about it counts.
+        # By the rule's subject: the last rule for each wins.
         self.about_commands = {rule[1:]: rule for rule in before.rules}
 
     def take(self, word: bytes) -> None:
@@ -209,7 +209,7 @@ def _selector_rules(first: bytes, remaining: Iterator[bytes]) -> list[bytes]:
 def _allowed(rules: Iterable[bytes], commands: Commands) -> frozenset[bytes] | None:
     """Return the full names of the commands that rules allow, None for all.
 
-    A command that is allowed only with a certain first argument is there as `SELECT 0`.
+    A command that is allowed only with a certain first argument appears as `SELECT 0`.
     """
     allowed: set[bytes] = set()
     with_argument: set[bytes] = set()
@@ -295,7 +295,7 @@ def lines_of(text: bytes) -> dict[bytes, bytes]:
 
 
 def edited_line(name: bytes, line: bytes, rules: Iterable[bytes], commands: Commands) -> bytes:
-    """Return a user's line after more rules. That of a new user is empty. Raises RulesError."""
+    """Apply rules to a user's ACL line, which is empty for a new user. Raises RulesError."""
     return described(parse_user(name, [*line.split()[2:], *rules], commands))
 
 

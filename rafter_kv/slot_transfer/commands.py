@@ -71,7 +71,7 @@ DISTURBED: Final = "-RAFTER.DISTURBED A database was flushed or swapped during t
 UNDECIDED: Final = "-RAFTER.UNDECIDED A handover waits for its decision"
 
 _KEYS_PER_COMMAND: Final = 8192
-"""EXPORT and SWEEP stop after the bucket in which they have looked at so many keys."""
+"""EXPORT and SWEEP stop at the end of the bucket in which they reach this many keys."""
 
 
 def is_well_formed(command: Arguments) -> bool:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 CHUNK_BYTES: Final = 256 << 10
 _RECORD_BYTES: Final = 64
-"""What a record counts besides its length: the time to make it and to apply it."""
+"""The fixed cost of building and applying a record, in bytes."""
 _KEYS_PER_BLANK: Final = 32
 _PAGES_PER_RECORD: Final = 32
 _WRITE_BYTES_MAX: Final = 1 << 20
@@ -97,7 +97,7 @@ class Export(KeyObserver):
         return b"".join(records)
 
     def begin_round(self) -> None:
-        """Go on with what has changed since it was sent. The round before must be over."""
+        """Start resending the keys that have changed. The previous round must be complete."""
         self.is_round_over, self._records = False, self._changed_keys()
 
     def begin_rest(self, *, has_scripts: bool, has_functions: bool) -> None:
@@ -133,7 +133,7 @@ class Export(KeyObserver):
         return name
 
     def _end_command(self) -> None:
-        """Record what the latest command did to followed keys, or else have them sent again."""
+        """Record the last command's effect on followed keys, or mark them to be resent."""
         if self._touched and not self._moving.is_disturbed:
             for name, is_changed in self._touched.items():
                 followed = self._followed.get(name)

@@ -1,4 +1,4 @@
-"""What a command has done to one of its keys, as a command that names no other key."""
+"""Rewrites a multi-key command's effect on one key as a single-key command."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""What a group keeps: keys, deadlines and sessions, and the snapshot that is made of them."""
+"""A group's replicated state: keys, deadlines and sessions, and their snapshots."""

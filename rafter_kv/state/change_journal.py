@@ -10,7 +10,7 @@ _ENTRY_BYTES: Final = 64
 
 
 class ChangeJournal:
-    """Numbers the changes of one key space. `name` differs from that of any other journal."""
+    """Numbers the changes of one keyspace. `name` is unique among journals."""
 
     __slots__ = ("_begin", "_bytes", "_count", "_newer", "_older", "_oldest", "_used", "name")
 

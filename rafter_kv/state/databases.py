@@ -94,7 +94,7 @@ class Databases(Siblings):
                 keyspace.usage = None
 
     def free_with(self, lazy_free: Callable[[list[Sized]], None]) -> None:
-        """Hand the parts of what is large to `lazy_free`, which drops one after the other."""
+        """Set the function that frees large values incrementally."""
         self.lazy_free = lazy_free
         for keyspace in self.used():
             keyspace.lazy_free = lazy_free
@@ -112,7 +112,7 @@ class Databases(Siblings):
             yield number, self._others[number]
 
     def open(self, number: int) -> KeySpace:
-        """Return the key space of a database; it is made if need be."""
+        """Return a database's keyspace, creating it if necessary."""
         if not number:
             return self.first
         keyspace = self._others.get(number)
@@ -160,9 +160,9 @@ class Databases(Siblings):
         if one == other:
             return
         first, second = self.open(one), self.open(other)
-        # A key that neither has does not change for those who watch it.
+        # A watched key that is absent from both databases stays unchanged.
         watched = [_absent(keyspace.watched, first, second) for keyspace in (second, first)]
-        # Who waits for a key goes on to wait for it in the same database.
+        # Blocked clients keep waiting in the same database number.
         first.awaited, second.awaited = second.awaited, first.awaited
         for keyspace in (first, second):
             keyspace.touched = dict.fromkeys(sorted(keyspace.awaited))

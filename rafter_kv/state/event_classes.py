@@ -3,7 +3,7 @@
 from typing import Final
 
 ALL_CLASSES: Final = "g$lshzxetd"
-"""What the letter A stands for. As in Redis, it excludes new keys."""
+"""The classes of the letter A. As in Redis, they exclude new keys."""
 CLASS_LETTERS: Final = f"A{ALL_CLASSES}n"
 _EVENTS_BY_CLASS: Final = {
     "g": b"copy_to del expire move_from move_to persist rename_from rename_to restore",

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 FIELDS_PER_ENTRY_MAX: Final = 128
 """Part of the state machine. The other expired fields stay hidden until a later entry."""
 _UNPACKED_PER_FIELD: Final = 32
-"""To unpack so many fields of a small hash counts as one removal."""
+"""Unpacking this many fields of a small hash costs as much as one removal."""
 _FIELDS_PER_WRITE: Final = 2
 
 
@@ -38,7 +38,7 @@ def remove_expired_fields(keyspace: KeySpace, now_ms: int) -> None:
 
 
 def _remove_some(keyspace: KeySpace, key: bytes, now_ms: int, count_max: int) -> int:
-    """Remove fields unobserved: the target of a migration removes the same ones by itself."""
+    """Remove fields without notifying observers: a migration's target expires its own copy."""
     moving = keyspace.moving
     observer = None if moving is None else moving.observer
     if moving is not None:
@@ -55,7 +55,7 @@ def _remove_some(keyspace: KeySpace, key: bytes, now_ms: int, count_max: int) ->
 
 
 def remove_named_fields(fields: ExpiringHash, names: Arguments, now_ms: int) -> bool:
-    """Before a write, remove those of `names` that have expired; tell if any field was removed.
+    """Before a write, remove the expired fields in `names`; return whether any field was removed.
 
     A few other expired fields go too, so that writes cannot outrun the removal.
     """

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 rest: Callable[[], None] | None = None
-"""Set by a process whose threads are to sleep now and then: the state knows no clock."""
+"""Makes a background thread sleep briefly. The process sets it, since the state has no clock."""
 
 
 def give_way() -> None:

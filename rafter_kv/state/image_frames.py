@@ -148,7 +148,7 @@ def bodies_in(chunks: Iterable[bytes]) -> Iterator[Body]:
         number += 1
 
 
-def unpacked(body: Body) -> Any:  # noqa: ANN401 - judged by who asked for it
+def unpacked(body: Body) -> Any:  # noqa: ANN401 - the caller validates it
     """Decode a body. Raises what msgpack raises, and TypeError and ValueError."""
     if sum(map(len, body)) > _LARGE_FRAME_BYTES:
         return finish(unpacking(body, use_list=True), give_way)

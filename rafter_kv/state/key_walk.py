@@ -37,9 +37,9 @@ def keys_of(
 
 
 def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:
-    """Return a key at random that is there at `now_ms`, for reading.
+    """Return a random key that is live at `now_ms`, for reading.
 
-    None without keys, or if a hundred that were chosen were all past their deadline.
+    Returns None if there are no keys, or if a hundred samples have all expired.
     """
     count, rng = keyspace.key_count - keyspace.hidden_count, keyspace.rng_for_read()
     for _ in range(_PICKS_MAX if count else 0):
@@ -58,11 +58,11 @@ def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:
 def scan_keys(
     keyspace: KeySpace, position: int, count: int, now_ms: int
 ) -> Generator[int, None, ScanPage]:
-    """Look at about `count` keys, from `position` on, in order of bucket and hash; in slices.
+    """Scan about `count` keys from `position` incrementally, ordered by bucket and hash.
 
-    A position is (bucket, 24 bits of the hash), so it means the same after any insertion,
-    removal or resize, and at every replica: a key that is there from the first step to the
-    last is returned, exactly once. Raises ValueError for a position out of range.
+    A position is (bucket, 24 bits of the hash), so it means the same after any insertion, removal
+    or resize, and at every replica: a key that exists from the first step to the last is returned,
+    exactly once. Raises ValueError for a position out of range.
     """
     if not 0 <= position < 1 << POSITION_BITS:
         raise ValueError(f"scan position {position} is out of range")

@@ -2,7 +2,7 @@
 
 `rafter_kv.state.table` stores the keys. Small collections are unpacked while they are in use.
 
-Nothing here looks at a clock: each method that depends on the time is told it.
+No method reads a clock; the time is always an argument.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ Text: TypeAlias = bytes | LongString
 """A string, for commands that use only a part of it."""
 
 VALUE_BYTES_MAX: Final = 16 << 20
-"""What a value may grow to. Part of the state machine: all replicas must agree on it."""
+"""The maximum size of a value. All replicas must agree on it."""
 
 LIVE_BYTES_MAX: Final = 16 << 20
 """The default memory budget for a keyspace's unpacked small collections."""
@@ -105,7 +105,7 @@ class Siblings:
     """Receives the argument of each RAFTER.WRITER. Not replicated."""
 
     def open(self, number: int) -> KeySpace:
-        """Return the key space of a database; it is made if need be."""
+        """Return a database's keyspace, creating it if necessary."""
         raise NotImplementedError
 
     def find(self, number: int) -> KeySpace:
@@ -180,14 +180,14 @@ class KeySpace:
         self.hits = self.misses = self.expired = 0
         self.seen_expiry_ms = 0
         """An upper bound of the passed deadlines that lookups have met. Not replicated."""
-        # Takes the parts of what was removed at once: to free a million keys takes long.
+        # Frees removed values incrementally, since a million keys take long.
         self.lazy_free: Callable[[list[Sized]], None] = _free
         self.databases: Siblings
         """The databases of the group, of which this key space is one."""
         self.awaited: set[bytes] = set()
         """The keys of blocked clients. Like `touched`, not replicated state."""
         self.touched: dict[bytes, None] = {}
-        """Those of the awaited keys whose members have changed."""
+        """The awaited keys whose members have changed."""
         self._unpacked = UnpackedKeys()
         self.live_bytes_max = LIVE_BYTES_MAX
         self.entry = 0
@@ -210,7 +210,7 @@ class KeySpace:
         """Whether reads must give the same result on all replicas, whose key order may differ.
         Set while a transaction is applied from the log."""
         self.number = 0
-        """That of the database."""
+        """The database number."""
         self.moving: MovingSlots | None = None
         self.moving_counts: list[int] = []
         """By bucket, how many keys are in the slots that are `moving`."""
@@ -313,7 +313,7 @@ class KeySpace:
         return SeededRandom(-(self.entry << 24 ^ self._random_reads))
 
     def begin_entry(self, index: int) -> None:
-        """Take note of the log entry whose commands come next."""
+        """Record the index of the log entry that is applied next."""
         self.entry = index
         self.copy_cost = self._draws = self._dropped_bytes = 0
 
@@ -345,14 +345,14 @@ class KeySpace:
         return parts
 
     def get(self, key: bytes, now_ms: int) -> bytes | None:
-        """Return the string of a key that is there at `now_ms`. Changes no key.
+        """Return a key's string as of `now_ms`, without modifying any key.
 
-        Raises CommandError if the value is no string. See `joined`.
+        Raises CommandError for another type. See `joined`.
         """
         return self._string(key, self.read(key, now_ms))
 
     def read(self, key: bytes, now_ms: int) -> Value | None:
-        """Return the value of a key, whatever its type, that is there at `now_ms`. For reading."""
+        """Return a key's value of any type as of `now_ms`, for reading only."""
         value = self.look_at(key, now_ms)
         self.count_read(value)
         if self.usage is not None and value is not None:
@@ -457,8 +457,8 @@ class KeySpace:
     def take(self, key: bytes, now_ms: int) -> Value | None:
         """Return a value of any type for a write: a key past its deadline is removed.
 
-        So what is then put in its place does not inherit the old deadline. A collection may be
-        changed in place; then call `changed`.
+        So a new value does not inherit the old deadline. A collection may be changed in place; then
+        call `changed`.
         """
         value = self._look_up(key, now_ms, True)
         is_expired = value is None and (self.table.found_ms > 0 or self.field_deadlines is not None)
@@ -497,9 +497,9 @@ class KeySpace:
         return self._string(key, self.take(key, now_ms))
 
     def take_text(self, key: bytes, now_ms: int) -> Text | None:
-        """Return a string of which only a part is to be written, by `write_part`.
+        """Return a string for a partial write by `write_part`.
 
-        Raises CommandError if the value is no string.
+        Raises CommandError for another type.
         """
         return _text(self.take(key, now_ms))
 
@@ -590,7 +590,7 @@ class KeySpace:
         return earlier(self.table.next_deadline_ms(), None if index is None else index.next_ms())
 
     def is_of(self, key: bytes, name: str) -> bool:
-        """Tell whether a key that is there has a value of a type, as TYPE names it."""
+        """Return whether an existing key has a type, as TYPE names it."""
         value = self.table.get(key)
         return value is not None and type_name(value) == name
 

@@ -1,6 +1,6 @@
-"""Freeing what is in no key any more, part by part.
+"""Frees removed values incrementally.
 
-To free a million objects takes a tenth of a second, in which no thread of the process goes on.
+Freeing a million objects at once would block all threads for a tenth of a second.
 """
 
 from __future__ import annotations
@@ -58,9 +58,9 @@ class RemovedKeys:
 
 
 def free(parts: list[Any]) -> None:
-    """Free parts one by one, so that other threads go on in between. Empties the list.
+    """Empty the list one part at a time, so that other threads can run.
 
-    For other threads than the loop's, which has `Slices.lazy_free`.
+    For background threads; the loop uses `Slices.lazy_free`.
     """
     for _ in freeing(parts):
         give_way()

@@ -26,7 +26,7 @@ class ScriptStore:
     def __init__(self) -> None:
         self._scripts: OrderedDict[bytes, bytes] = OrderedDict()
         self.size_bytes = 0
-        """What the sources of the scripts add up to."""
+        """The total size of the script sources."""
         self.libraries: dict[bytes, bytes] = {}
         """Function libraries by name. Change them by `set_libraries`."""
         self.version = 0
@@ -42,7 +42,7 @@ class ScriptStore:
         return self._scripts.get(name)
 
     def use(self, name: bytes, source: bytes) -> None:
-        """Take note that a script was used, and keep it."""
+        """Mark a script as recently used."""
         scripts = self._scripts
         if name in scripts:
             scripts.move_to_end(name)

@@ -1,4 +1,4 @@
-"""What a group knows of its slots and of their migration. Replicated state.
+"""The replicated state of a group's slots and their migration.
 
 See docs/internals/slots.md.
 """
@@ -19,21 +19,21 @@ if TYPE_CHECKING:
 
 
 class KeyObserver:
-    """Hears of the writes to moving keys, at the leader of their source.
+    """Observes writes to migrating keys, at the leader of the source group.
 
     An interface, implemented by `rafter_kv.slot_transfer.export.Export`.
     """
 
     def command_begins(self, command: Arguments, now_ms: int, seed: int) -> None:
-        """Take note of the command that causes the following calls, and of its random seed."""
+        """Record the command that causes the following calls, and its random seed."""
         raise NotImplementedError
 
     def touched(self, database: int, key: bytes, is_changed: bool) -> None:
-        """Take note that a key was changed in place, or without `is_changed` that it may be."""
+        """Record that a key was modified in place or, without `is_changed`, that it may be."""
         raise NotImplementedError
 
     def replaced(self, database: int, key: bytes) -> None:
-        """Take note that a key was created, overwritten or removed."""
+        """Record that a key was created, overwritten or removed."""
         raise NotImplementedError
 
 

@@ -65,7 +65,7 @@ FORMAT_NAME: Final = "rafter-kv"
 FORMAT_VERSION: Final = 4
 _ARRAY_OF_2: Final = b"\x92"
 _FIELDS: Final = 3
-"""Of a key in a frame: key, value and deadline."""
+"""Fields per key in a frame: key, value and deadline."""
 
 
 class PreparedSnapshot:
@@ -165,7 +165,7 @@ class PreparedSnapshot:
                     self._omit(deadline_ms)
         yield from page_bodies(number, pages)
         yield from key_bodies(values, deadlines, self._is_packed, self._is_chunked)
-        # This may be the last to hold what was removed meanwhile.
+        # This may hold the last references to values that were removed meanwhile.
         large = dropped(values.values())
         values.clear()
         free(large)
@@ -186,7 +186,7 @@ class PreparedSnapshot:
 def owed_frames(
     sessions: Sessions, transactions: Transactions, chunks: Sequence[bytes]
 ) -> list[list[Any]]:
-    """Return the frames of what is in flight, whose values later entries do not change."""
+    """Return the frames for operations in flight. Later entries do not change their values."""
     frames: list[list[Any]] = []
     for identity, session in sessions.items():
         words = (

@@ -1,4 +1,4 @@
-"""What a group knows of transactions over several groups; see docs/internals/transactions.md.
+"""A group's record of cross-group transactions; see docs/internals/transactions.md.
 
 All of it is replicated state: it depends on the log alone, and the time is the log's.
 """
@@ -88,7 +88,7 @@ class Transactions:
         self.aborted: OrderedDict[int, int] = OrderedDict()
         """By transaction, when this group aborted it as its coordinator."""
         self.timestamp_ms = 0
-        """While a batch is applied: the time for its commands, or 0 for that of the entry."""
+        """The time for the commands of the current batch, or 0 to use the entry's timestamp."""
 
     def __bool__(self) -> bool:
         return bool(self.holds or self.outcomes or self.aborted)

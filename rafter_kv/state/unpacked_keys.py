@@ -12,11 +12,11 @@ from rafter_kv.values.packed_collection import PackedCollection
 TINY_BYTES: Final = 192
 """Commands can use a packed collection up to this size without storing it unpacked."""
 _USES_PER_UNPACKING: Final = 61
-"""One in so many does store it, so that collections in heavy use end up unpacked."""
+"""One use in this many keeps the unpacked value, so hot collections end up unpacked."""
 _SHARE: Final = 8
-"""Unpacked collections may take one in so many bytes of all data."""
+"""Unpacked collections may take 1/N of the data size."""
 _ONCE_SHARE: Final = 32
-"""Those that were used only once get one in so many bytes of that."""
+"""Collections that were used only once get 1/N of that share."""
 _IDLE_CHECKS: Final = 16
 
 

@@ -50,7 +50,7 @@ class Victims:
             self._seen.setdefault(feed.database, set()).add(feed.stream)
         self.is_volatile = rules.policy.startswith("volatile")
         self.hand = hand
-        """The bucket at which the next choice goes on."""
+        """The bucket at which the next search resumes."""
         self.keys: dict[int, list[bytes]] = {}
         """By database."""
         self.size_bytes = 0

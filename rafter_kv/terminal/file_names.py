@@ -13,10 +13,7 @@ import click
 
 
 def at_home(name: str) -> str:
-    """Return a name with its `~` or `~user` replaced, unless there is a file of just that name.
-
-    The `~` of a user who has no home here stays.
-    """
+    """Expand `~` or `~user`, unless a file has that literal name or the user is unknown."""
     if not name.startswith("~") or os.path.lexists(name):
         return name
     return os.path.expanduser(name)

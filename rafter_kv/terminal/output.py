@@ -100,7 +100,7 @@ class Output:
     def rows(self, columns: Sequence[str], rows: Iterable[Sequence[bytes]]) -> None:
         """Write rows as they come: a JSON array of objects, or lines with tabs between cells.
 
-        If `rows` raises, what came before stays written, and a JSON array stays open.
+        If `rows` raises, the earlier rows remain written and a JSON array is left unclosed.
         """
         if self.format != "json":
             for row in rows:

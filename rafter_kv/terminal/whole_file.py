@@ -17,10 +17,10 @@ _UNSYNCED_BYTES_MAX: Final = 4 << 20
 
 @contextmanager
 def written_whole(path: str, temporary: str) -> Iterator[BinaryIO]:
-    """Open a file that takes the place of `path` when the block ends, and is durable then.
+    """Open a file that replaces `path` atomically and durably when the block ends.
 
-    Until then, and if the block fails, `path` is as it was. `temporary` is another path in the same
-    directory, which nobody else uses meanwhile. Only the owner may read the file. Raises OSError.
+    Until then, and if the block fails, `path` is unchanged. `temporary` is an unused path in the
+    same directory. Only the owner may read the file. Raises OSError.
     """
     with contextlib.suppress(FileNotFoundError):
         os.unlink(temporary)  # left by a process that was killed, and maybe readable by others

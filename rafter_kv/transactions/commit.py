@@ -60,7 +60,7 @@ class Lane:
         self.lanes = lanes
         self.reads_values = reads_values
         self.deadline_seconds = 0.0
-        """That of the requests sent from now on; 0 gives each a timeout of its own."""
+        """The deadline for subsequent requests; 0 gives each its own timeout."""
         self._on_answer: Callable[[Answer], None] | None = None
         self._number = self._unanswered = 0
 

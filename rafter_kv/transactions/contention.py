@@ -32,7 +32,7 @@ INTERACTIVE_MEMBERS_MAX: Final = 64
 INTERACTIVE_ROUNDS_MAX: Final = 64
 """Interactive commits in flight. Each may keep a Lua interpreter."""
 WAIT_TICKS_MAX: Final = 5
-"""Nobody waits here for a commit that has been in flight for so long: its groups may be down."""
+"""Transactions do not wait for a commit that is older than this: its groups may be down."""
 LINGER_MS_MAX: Final = 10
 """After a commit, the next waits for its clients to return: a quarter of its time, at most this.
 
@@ -48,7 +48,7 @@ CallLater: TypeAlias = Callable[[float, Callable[[], None]], object]
 
 
 def size_of(command: list[bytes]) -> int:
-    """Return what a command counts toward COMMIT_BYTES."""
+    """Return a command's size for COMMIT_BYTES."""
     size_bytes = 0
     for argument in command:
         size_bytes += len(argument) + _ARGUMENT_BYTES
@@ -120,7 +120,7 @@ class Member:
 
 
 class Round:
-    """The members of one commit, and who waits for its end."""
+    """The transactions that share one commit, and those that wait for it."""
 
     def __init__(self, is_interactive: bool) -> None:
         self.is_interactive = is_interactive
@@ -261,7 +261,7 @@ class ContentionQueue:
             yield round_.size_bytes // (4 * _ARGUMENT_BYTES)
 
     def _release(self, round_: Round) -> None:
-        """Move those who have waited for a round to one successor, so that none loses its turn."""
+        """Move a round's waiters to a single successor, preserving their order."""
         keys = round_.keys
         successor: Round | None = None
         for member in self._take_waiting(round_):
@@ -275,7 +275,7 @@ class ContentionQueue:
                 self._join(successor, member)
 
     def _take_waiting(self, round_: Round) -> list[Member]:
-        """Let nobody wait for a round any more."""
+        """Remove a round's waiters."""
         for key in round_.keys:
             if self._by_key.get(key) is round_:
                 del self._by_key[key]

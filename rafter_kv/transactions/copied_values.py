@@ -28,7 +28,7 @@ TOO_LARGE: Final = (
     "raise peer.frame_bytes_max; nothing was executed"
 )
 _LARGEST_MAX: Final = 4
-"""A shard works on as many bytes at a time as so many commands may copy."""
+"""A shard's budget for copied values, as a multiple of one command's limit."""
 _BYTES_PER_STEP: Final = 8
 
 

@@ -33,11 +33,11 @@ from rafter_kv.transactions.step_runner import StepRunner
 from rafter_kv.transactions.timeouts import Deadlines
 
 _CONFLICTS_MAX: Final = 6
-"""After so many attempts it locks whole groups, as its keys seem to change each time."""
+"""After this many attempts it locks whole groups, since its keys keep changing."""
 _RENEWALS_MAX: Final = 8
 """How often a long-running transaction gets a new deadline."""
 _SHARE_OF_TIMEOUT: Final = 8
-"""After one in so many parts of the timeout, the remaining members wait for the next commit."""
+"""After 1/N of the timeout, the remaining members wait for the next commit."""
 _GUESSING_STEPS_MIN: Final = 4
 _HOME_TICKS: Final = 600
 
@@ -174,7 +174,7 @@ class _InteractiveCommit:
         return True
 
     def _adapt(self, participants: Participants, reason: str) -> None:
-        """Give the next attempt a better chance."""
+        """Adjust the next attempt to avoid the same failure."""
         self._conflicts += 1
         self._round.expects_conflict = True
         if participants.is_killed:

@@ -45,7 +45,7 @@ class Move:
         raise NotImplementedError
 
     def execute(self, source: Answers, destination: Answers) -> Moved:
-        """Return what the command does, by the answers to `reads`."""
+        """Compute the command's effects from the results of `reads`."""
         raise NotImplementedError
 
 

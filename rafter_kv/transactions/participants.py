@@ -74,7 +74,7 @@ class LockSet:
 
 
 class _Participant:
-    """What the coordinator knows of one workspace."""
+    """The coordinator's record of one workspace."""
 
     __slots__ = ("has_writes", "is_full", "last", "token")
 
@@ -83,7 +83,7 @@ class _Participant:
         self.is_full = is_full
         self.has_writes = False
         self.last = last
-        """Of the last request that it was sent."""
+        """Identifies the last request that was sent to it."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

@@ -62,7 +62,7 @@ class Plan:
 
     @property
     def is_plain(self) -> bool:
-        """Whether it travels like a single-key command, in order with those of its group."""
+        """Whether it is routed like a single-key command, in order with its group's commands."""
         return self.method is Method.SINGLE_GROUP and not (self.has_scripts or self.is_divided)
 
     def add_group(self, group: int) -> None:
@@ -124,7 +124,7 @@ def _add_command(found: Plan, command: list[bytes], table: SlotTable, level: int
 def may_interact(
     spec: CommandSpec, command: Arguments, group_by_slot: Sequence[int], level: int
 ) -> bool:
-    """Tell whether what a command does in one of several groups may depend on another."""
+    """Return whether a command's effect in one group may depend on another group."""
     if spec.name in EVALUATED:
         if level >= EFFECTS_LEVEL or not runs_in_log(command):
             return True

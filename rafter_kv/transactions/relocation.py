@@ -44,7 +44,7 @@ class Homes:
         self._trips.clear()
 
     def record(self, key: bytes, trips: Mapping[int, int], steps: int) -> None:
-        """Take the round trips of so many steps."""
+        """Record the round trips that a number of steps took."""
         for group, count in trips.items():
             if count > _FIXED_TRIPS or key in self._trips:
                 self._of(key)[group] = (count - _FIXED_TRIPS) / max(1, steps)
@@ -54,7 +54,7 @@ class Homes:
         self._of(key)[_NOWHERE] = float("inf")
 
     def choose(self, key: bytes, steps: int) -> int | None:
-        """Return the best group for so many steps, 0 to stay, or None if none is known to pay."""
+        """Return the best group for these steps, 0 to stay, or None if none is known to help."""
         trips = self._trips.get(key, {})
         group = max(trips, key=trips.__getitem__, default=None)
         return group if group is not None and trips[group] * steps > 1 else None

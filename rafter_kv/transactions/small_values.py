@@ -79,7 +79,7 @@ class SmallValues:
         return self._dispatcher.execute(database, spec, command)
 
     def forget(self, command: Arguments | None) -> None:
-        """Stop using copies of what a command may change at the leaders; with None, of all keys."""
+        """Invalidate the copies of the keys that a command may change; with None, all copies."""
         keys = None if command is None or self._is_closed else keys_of([command], KEYS_MAX)
         if keys is None or len(self._has_copy) > KEYS_MAX:
             self._is_closed = True

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
 
 _PAGE_ARGUMENTS: Final = 250
-"""A page ends with the command that brings it to so many arguments; also the keys of a VERSION."""
+"""A page ends once it has this many arguments. Also the key limit of one VERSION."""
 
 
 class VersionedRead:

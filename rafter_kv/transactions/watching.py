@@ -22,11 +22,11 @@ if TYPE_CHECKING:
 KEYS_MAX: Final = 16384
 """Keys that one connection may watch."""
 _NO_TOKEN: Final = b"0"
-"""Of a key whose WATCH has failed. It counts as changed, unless a later WATCH succeeds."""
+"""The token after a failed WATCH. The key counts as changed, unless a later WATCH succeeds."""
 
 
 def watch_keys(connection: ClientConnection, keys: list[bytes]) -> Result:
-    """Answer WATCH. The connection is held until the tokens are there."""
+    """Answer WATCH. The connection is held until the tokens arrive."""
     watched, database = connection.watched, connection.database
     keys = [
         key for key in dict.fromkeys(keys) if watched.get((database, key), _NO_TOKEN) == _NO_TOKEN

@@ -128,4 +128,4 @@ def is_packed_part(part: list[Any]) -> bool:
 
 
 Value: TypeAlias = bytes | Collection
-"""What a key holds."""
+"""The value of a key."""

@@ -9,7 +9,7 @@ from rafter_kv.values.collection import Collection, is_packed_part, packed_memor
 from rafter_kv.values.table import Table
 
 _COLUMN_BYTES: Final = 13
-"""What a member takes besides its bytes when the table is packed."""
+"""The overhead of a member in a packed table."""
 EMPTY_BYTES: Final = 500
 FIELD_BYTES: Final = 170
 """The memory overhead per field."""

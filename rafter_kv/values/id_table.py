@@ -152,7 +152,7 @@ class IdTable:
     def __init__(self, generation: int = 0) -> None:
         self._chunks: list[Chunk] = []
         self._count = 0
-        # Larger than that of the table it is a fork of, and so than that of each shared chunk.
+        # Higher than the generation of the original table and of each shared chunk.
         self._generation = generation
         self.size_bytes = self.saved_bytes = 0
         self._reopened: list[int] = _NOTHING  # an ID of each such chunk; never changed in place
@@ -328,9 +328,9 @@ class IdTable:
         return ids, values
 
     def fork(self, generation: int) -> IdTable:
-        """Return a table with the same IDs, to be changed instead of this one.
+        """Return a copy-on-write clone, which replaces this table for writes.
 
-        `generation` is above that of this one. Takes the time of a pointer to each chunk.
+        `generation` must be higher than this table's. Copies one pointer per chunk.
         """
         other = IdTable(generation)
         other._chunks = self._chunks.copy()
@@ -340,7 +340,7 @@ class IdTable:
         return other
 
     def begin_chunk(self, removed: int, popped_id: int = 0) -> None:
-        """Begin a chunk at the end, from which so many IDs were removed. `restore` an ID next."""
+        """Append a chunk with a count of removed IDs. The next call must be `restore`."""
         self._seal(len(self._chunks) - _OPEN_AT_END)
         self._chunks.append(Chunk(self._generation, [], [], removed, 0))
         self._chunks[-1].popped_id = popped_id

@@ -15,7 +15,7 @@ from rafter_kv.results import PAGE_VALUES
 
 SORTED_AT_ONCE_MAX: Final = 512
 KEYS_AT_ONCE_MAX: Final = 32768
-"""So many floats or short strings are sorted in about 10 ms. The longest pause allowed is 50 ms."""
+"""Sorting this many floats or short strings takes about 10 ms; pauses must stay below 50 ms."""
 _BORDERS_MAX: Final = 64
 _SAMPLES_PER_BORDER: Final = 16
 _SCORE: Final = itemgetter(0)
@@ -116,7 +116,7 @@ def sort_in_slices(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
         yield STEPS_PER_SLICE
         return [items] if items else []
     borders = yield from _borders(parts, count)
-    # By place: what is below the first border, equal to it, between it and the second, and so on.
+    # Partitions: below the first pivot, equal to it, between it and the second, and so on.
     places: list[list[list[Any]]] = [[[]] for _ in range(2 * len(borders) + 1)]
     scores = [border[0] for border in borders if _is_scored(border)]
     parts.reverse()
@@ -141,7 +141,7 @@ def _is_scored(item: object) -> bool:
 def _distribute(
     items: list[Any], borders: list[Any], scores: list[float], places: list[list[list[Any]]]
 ) -> None:
-    """Append each item to its place. `scores` are those of the borders, if they have any."""
+    """Append each item to its partition. `scores` are the scores of the pivots, if any."""
     for item in items:
         number = _place_by_score(scores, item) if scores else -1
         if number < 0:

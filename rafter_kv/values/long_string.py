@@ -108,7 +108,7 @@ class LongString(Collection):
         return other
 
     def blocks(self) -> list[bytes]:
-        """Return what the string consists of. Do not change the list."""
+        """Return the blocks of the string. Do not modify the list."""
         return self._blocks
 
     def allocations(self) -> list[Sized]:

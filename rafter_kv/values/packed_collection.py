@@ -26,7 +26,7 @@ _decode: Final[Callable[[bytes], list[Any]]] = msgspec.msgpack.Decoder().decode
 
 
 class PackedCollection(Collection):
-    """A collection that nobody changes. `data` is the msgpack of the only part of its image."""
+    """An immutable collection. `data` is its single snapshot chunk, in msgpack."""
 
     __slots__ = ("data", "number")
 

@@ -5,8 +5,8 @@ an estimate that Redis keeps there, and the registers. They are *sparse* (see `s
 until that takes more than SPARSE_BYTES_MAX, and *dense* from then on: 6 bits each, the lowest
 first.
 
-Nothing here writes the estimate, since it would change the value in a read; but one that came with
-a value of Redis is good until the next element.
+The cached estimate is never written, since reads must not change the value. One imported from Redis
+is used until the next element is added.
 """
 
 import binascii
@@ -47,7 +47,7 @@ _EXACT_COUNT_MAX: Final = 52 - _INDEX_BITS
 """With registers up to this, a double holds their sum exactly, in whatever order it is added."""
 _SCALE: Final = 1 << _EXACT_COUNT_MAX
 _TOP_BITS: Final = 0o40404040
-"""Of four packed registers."""
+"""The top bit of each of four packed registers."""
 _ALPHA: Final = 0.721347520444481703680
 _TOO_MANY: Final = 1 << 63
 """A cardinality too large for a reply."""

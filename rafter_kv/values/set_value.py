@@ -9,7 +9,7 @@ from rafter_kv.values.collection import Collection, is_packed_part, packed_memor
 from rafter_kv.values.table import Table
 
 _COLUMN_BYTES: Final = 8
-"""What a member takes besides its bytes when the table is packed."""
+"""The overhead of a member in a packed table."""
 EMPTY_BYTES: Final = 350
 MEMBER_BYTES: Final = 95
 """The measured memory overhead per member."""
@@ -47,7 +47,6 @@ class SetValue(Collection):
         return packed_memory(self._bytes, _COLUMN_BYTES * len(self.table))
 
     def has(self, member: bytes) -> bool:
-        """Tell whether a member is there."""
         return self.table.get(member) is not None
 
     def add(self, member: bytes) -> bool:

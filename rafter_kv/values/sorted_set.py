@@ -26,7 +26,7 @@ from rafter_kv.values.long_sort import sort_in_slices
 from rafter_kv.values.table import Table
 
 _COLUMN_BYTES: Final = 30
-"""What a member takes besides its bytes when the table is packed."""
+"""The overhead of a member in a packed table."""
 EMPTY_BYTES: Final = 420
 MEMBER_BYTES: Final = 95
 """The measured memory overhead per member. The order needs as much again."""
@@ -122,7 +122,7 @@ class SortedSet(Collection):
         return old
 
     def _count(self, member: bytes) -> None:
-        """Take note of a member that was added to the table."""
+        """Account for a member that was added to the table."""
         self._bytes += len(member)
         if self.is_compact and (
             len(member) > LISTPACK_MEMBER_BYTES_MAX or len(self.table) > LISTPACK_MEMBERS_MAX

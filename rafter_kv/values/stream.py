@@ -135,13 +135,13 @@ class Stream(Collection):
         self.settle(group)
 
     def settle(self, group: ConsumerGroup) -> None:
-        """Take note that a group has changed."""
+        """Account for a change to a consumer group."""
         size_bytes = group.size_bytes
         self._groups_bytes += size_bytes - group.counted_bytes
         group.counted_bytes = size_bytes
 
     def remove_group(self, name: bytes) -> list[Sized]:
-        """Remove a group that is there; return its large parts, to be freed one by one."""
+        """Remove an existing consumer group, and return its large parts for lazy freeing."""
         group: ConsumerGroup = self.groups.pop(name)
         self._groups_bytes -= len(name) + group.counted_bytes
         return group.allocations()

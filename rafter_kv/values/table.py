@@ -1,12 +1,11 @@
 """Members by name, in buckets that split one by one as they fill up: linear hashing.
 
-Nothing here takes long because there are many members. A single dict of a million would stop the
-event loop for a tenth of a second when it grows. Up to BUCKET_MEMBERS_MAX members there is one
-dict; beyond, each bucket is a compact `MemberBucket`.
+No operation slows down as the table grows. A single dict of a million would stop the event loop for
+a tenth of a second when it grows. Up to BUCKET_MEMBERS_MAX members there is one dict; beyond, each
+bucket is a compact `MemberBucket`.
 
-The order of members is that of the buckets, and in a bucket the order in which they came. The
-buckets follow from the changes alone, and an image tells how many there were; so all replicas have
-the same order.
+Members are ordered by bucket, then by insertion. Buckets depend only on the writes, and snapshots
+record their number, so all replicas have the same order.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ BUCKET_MEMBERS_MAX: Final = 1024
 _BUCKET_MEMBERS_MIN: Final = 128
 _POSITION_BITS: Final = 32
 WHOLE_MAX: Final = 128
-"""A table of so many members is scanned in one step, whatever COUNT says, as in Redis."""
+"""A table up to this size is scanned in one step regardless of COUNT, as in Redis."""
 _REVERSED_BITS: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
 _TRIES: Final = 64
 TABLE_PART: Final = "table"
@@ -223,10 +222,10 @@ class Table:
             yield []
 
     def scan(self, position: int, count: int) -> tuple[int, list[bytes]]:
-        """Look at about `count` members from `position` on; return the next position (0: the end).
+        """Scan about `count` members from `position` on; return the next position (0: the end).
 
-        Positions below 2**32 mean the same however the table changes: a member that is there from
-        the first step to the last is returned exactly once. Raises ValueError for another position.
+        Positions below 2**32 mean the same however the table changes: a member that exists from the
+        first step to the last is returned exactly once. Raises ValueError for another position.
         """
         if not 0 <= position < 1 << _POSITION_BITS:
             raise ValueError(f"scan position {position} is out of range")

@@ -15,9 +15,9 @@ _untrack: Final = ctypes.PYFUNCTYPE(None, ctypes.py_object)(
 
 
 def untracked(chunk: Container) -> Container:
-    """Return a list or a tuple itself, which the collector will never look at.
+    """Exclude a list or tuple from garbage collection, and return it.
 
-    It is still freed when nobody holds it. What it holds, now or later, must not refer back to it.
+    Reference counting still frees it. Its contents must never refer back to it.
     """
     _untrack(chunk)
     return chunk

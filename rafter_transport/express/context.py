@@ -1,4 +1,4 @@
-"""What the transfers of one shard have in common."""
+"""State shared by the transfers of one shard."""
 
 import asyncio
 import logging

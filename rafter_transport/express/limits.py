@@ -10,7 +10,7 @@ _TEXT_BYTES_MAX = 4 * TEXT_CHARACTERS_MAX
 
 
 class ExpressLimits(NamedTuple):
-    """What the transfers of one shard may use, and how long they wait.
+    """Resource limits and timeouts for the transfers of one shard.
 
     `sends_max` sends and `receives_max` receives run at once, each with at most one call to the
     disk; `waiting_max` further sends wait for their turn. A transfer has at most `window_bytes` in

@@ -6,7 +6,7 @@ class Throttle:
 
     `reserve` may take more than the bucket holds; the caller then waits until the bucket would be
     full enough. So reservations are served in their order, also those larger than the bucket. The
-    bucket holds the bytes of `burst_seconds`: after an idle time so many may be sent at once.
+    bucket holds the bytes of `burst_seconds`: after an idle time that many may be sent at once.
     """
 
     __slots__ = ("_burst_bytes", "_level_bytes", "_rate", "_updated_seconds")

@@ -26,10 +26,10 @@ Replicas = Annotated[list[ReplicaId], Meta(max_length=NODES_MAX)]
 
 
 class Placement(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """Where a data group is to have its replicas, by their ids in raft; preferred leader first.
+    """The desired replicas of a data group, by Raft ID, with the preferred leader first.
 
-    While the placement is not settled, replicas in `leaving` may still be members. `version` is
-    that of the map that has asked for it.
+    While the placement is not settled, replicas in `leaving` may still be members. `version` is the
+    map version that requested it.
 
     The placement of the system group lists only the replicas that were rebuilt. Every other node
     has one with the id of the node.
@@ -47,7 +47,7 @@ class Placement(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
         return min(found, default=node if self.group == SYSTEM_GROUP else 0)
 
     def superseded(self, replicas: Iterable[int]) -> list[int]:
-        """Return those of `replicas` whose node is to have a newer one."""
+        """Return the `replicas` whose node has been assigned a newer one."""
         wanted = {node_of(item): item for item in self.replicas}
         return [item for item in replicas if item < wanted.get(node_of(item), 0)]
 
@@ -166,7 +166,7 @@ class PlaceGroup(
 class GroupSettled(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="settled"
 ):
-    """Report that the members of a group are those of its placement: its leader applied that."""
+    """Reports that a group's leader has applied the membership of its placement."""
 
     group: Group
     version: Uint64

@@ -58,7 +58,7 @@ def change_layout(state: MapState, command: LayoutCommand) -> MapState | str:
 
 
 def placement_of(state: MapState, group: int) -> Placement:
-    """Return where a group is to have its replicas."""
+    """Return the desired replicas of a group."""
     placement = state.layout.placements.get(group)
     if group == SYSTEM_GROUP:
         return placement or Placement(group, 0, [])
@@ -84,7 +84,7 @@ def groups_on(state: MapState, node: int) -> list[int]:
 
 
 def replication_of(state: MapState) -> int:
-    """Return how many replicas each data group is to have."""
+    """Return the replication factor of data groups."""
     first = next(iter(state.groups.values()), None)
     return state.layout.replication or (1 if first is None else len(first.members))
 

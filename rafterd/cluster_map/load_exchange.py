@@ -73,7 +73,7 @@ class LoadExchange:
         return dict(self._smoothed) if are_known else {}
 
     def tick(self) -> None:
-        """Look at the next groups, and send what has changed. Call it ten times a second."""
+        """Measure the next groups, and send changes. Call it ten times a second."""
         now_seconds = self._now_seconds()
         if self._next_group > self._shared.groups and now_seconds >= self._period_ends_seconds:
             self._next_group = 1
@@ -86,7 +86,7 @@ class LoadExchange:
         self._news.send()
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        """Tell a node that has connected all loads; forget what a lost node has reported."""
+        """Send all loads to a node that connects, or drop the reports of one that disconnects."""
         if shard or node == self._node:
             return
         if is_up:

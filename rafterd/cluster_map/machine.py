@@ -70,7 +70,7 @@ class ClusterMapMachine:
         yield pack_image(prepared)
 
     def recover_from_snapshot(self, chunks: Iterable[bytes]) -> None:
-        """Replace the map by that of a snapshot. After a DecodeError the map is unchanged."""
+        """Restore the map from a snapshot. After a DecodeError it is unchanged."""
         self.state = unpack_image(b"".join(chunks))
 
     def close(self) -> None:

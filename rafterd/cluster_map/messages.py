@@ -105,7 +105,7 @@ class ReplaceReply(
 class ShardingQuery(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="query"
 ):
-    """Ask for the migrations that would make so many even groups; with 0, for the present state."""
+    """Requests the migrations for this many even groups; with 0, the current state."""
 
     groups: Group = 0
 

@@ -99,7 +99,7 @@ class NodeRequests:
         self._requests.change(AddNode(node, address.host, address.port), slot, position, reply)
 
     def _invitation(self, node: int, address: Address) -> Result:
-        """Return what a node needs in its configuration."""
+        """Return the configuration values for a joining node."""
         cluster = self._config.cluster
         token = JoinToken(
             node,
@@ -113,7 +113,7 @@ class NodeRequests:
         publication = self._publication()
         leaving = {plan.node for plan in publication.layout.plans if plan.stage is Stage.REMOVING}
         others = [record for record in publication.nodes if record.node != node]
-        # In a cluster that has just been founded, this shard may not know yet who has come.
+        # Just after bootstrap, this shard may not know yet which nodes have started.
         known = [item for item in others if item.incarnation and item.node not in leaving] or others
         joined: list[Result] = [
             f"{item.node}@{format_address(item.host, item.base_port)}".encode()

@@ -53,7 +53,7 @@ class Places:
         return changed
 
     def members(self, group: int) -> tuple[int, ...]:
-        """Return the nodes that are to have a replica of a group, preferred leader first.
+        """Return the nodes that are assigned a replica of a group, preferred leader first.
 
         There are none for a group that a slot table names before this shard's map does.
         """

@@ -21,7 +21,7 @@ from rafterd.cluster_map.sharding_changes import unused_groups
 from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of
 
 MOVES_MAX: Final = 2
-"""So many groups change their members at a time: each new replica gets the data of its group."""
+"""The limit on concurrent membership changes, each of which copies a group's data."""
 LOADS_SECONDS: Final = 60.0
 """How often a cluster without moves is checked for changed loads."""
 
@@ -62,7 +62,7 @@ class Planner:
         self._planned = MapState()
         self._next: Move | None = None
         self._as_founded: MapState | None = None
-        # What was looked at last without finding any move, and until when that counts.
+        # The last inputs that produced no move, and when that result expires.
         self._settled: tuple[MapState, frozenset[int]] | None = None
         self._settled_until_seconds = 0.0
         # The groups that move, and the placements in which they were found.

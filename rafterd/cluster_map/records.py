@@ -38,7 +38,7 @@ SNAPSHOT_NAME: Literal["rafter-map"] = "rafter-map"
 Port = Annotated[int, Meta(ge=0, le=65535)]
 Host = Annotated[str, Meta(max_length=255)]
 RaisedLevel = Annotated[int, Meta(ge=1, le=FEATURE_LEVEL)]
-"""A higher level is that of a later version, whose commands this one cannot apply."""
+"""Raises the feature level. This version cannot apply the commands of an unknown level."""
 
 
 class NodeRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -64,7 +64,7 @@ class _PendingRequest(NamedTuple):
     slot: ReplySlot
     position: int
     reply: Result
-    """What the client gets when the map has recorded the request."""
+    """The client's reply once the map has recorded the request."""
 
 
 class MapRequests:

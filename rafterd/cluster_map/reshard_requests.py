@@ -23,7 +23,7 @@ _USAGE: Final = (
 
 
 def parse_reshard(arguments: list[bytes]) -> OperatorCommand | ShardingQuery:
-    """Return what the arguments ask for. Raises ValueError with the text for the client."""
+    """Parse the arguments. Raises ValueError with a message for the client."""
     if len(arguments) > SLOT_COUNT + 2:
         raise ValueError(_USAGE)
     match [argument.lower() for argument in arguments]:

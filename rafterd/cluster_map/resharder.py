@@ -147,7 +147,7 @@ class Resharder:
         }
 
     def plan(self, state: MapState, count: int) -> list[Row] | str | None:
-        """Return the migrations that would make so many even groups, or why that is refused.
+        """Return the migrations that would make this many even groups, or why that is refused.
 
         Returns None while figures from the nodes are awaited.
         """

@@ -30,7 +30,7 @@ InitialMembers = Annotated[
 
 
 class Mode(IntEnum):
-    """Who decides on migrations. The numbers are on disk."""
+    """The sharding mode. The numbers are stored on disk."""
 
     FOUNDED = 0
     FIXED = 1
@@ -42,7 +42,7 @@ class _Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 
 
 class SpreadSlots(_Record, frozen=True, tag="spread"):
-    """Spread the slots evenly over so many groups, and keep that layout."""
+    """Spread the slots evenly over this many groups, and keep that layout."""
 
     groups: Group
 
@@ -126,7 +126,7 @@ class MigrationRecord(_Record, frozen=True):
 
 
 class Sharding(_Record, frozen=True):
-    """The slot table, the groups created since the founding, and the resharding in progress.
+    """The slot table, the groups created since bootstrap, and the resharding in progress.
 
     `version` is that of the map that last changed this record. `table` is empty until a migration
     commits. Entries of `created` never change. `error` says why the last goal or automatic
@@ -152,7 +152,7 @@ class Sharding(_Record, frozen=True):
         return self.goal is not None or self.migration is not None
 
     def slot_table(self, initial_groups: int) -> SlotTable:
-        """Return the table, for a cluster that was founded with so many groups."""
+        """Return the table, given the number of groups at bootstrap."""
         return unpack_table(self.table) if self.table else initial_table(initial_groups)
 
 

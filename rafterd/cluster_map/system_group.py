@@ -137,7 +137,7 @@ class SystemGroup(ReplicaListener):
             self._mark(self._replica)
 
     def report(self, progress: ReplacementProgress | GroupReport | ChangeSettings) -> None:
-        """As the leader, propose to record what the leaders of groups have done.
+        """As the leader, propose the progress that group leaders have reported.
 
         The reporting shard repeats the report until its map shows the progress.
         """

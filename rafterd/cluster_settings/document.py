@@ -61,7 +61,7 @@ class Document(msgspec.Struct):
         return msgspec.msgpack.encode(self)
 
     def users(self, node: int, local: Lines) -> Lines:
-        """Return the users in force at a node, which by itself would have `local`."""
+        """Return the effective users of a node whose own files define `local`."""
         base = local if node in self.original or not self.initial else self.initial
         return {name: line for name, line in (base | self.changed).items() if line}
 

@@ -134,7 +134,7 @@ class ShardSettings:
         return self._users.lines
 
     def follow(self) -> None:
-        """Apply what has changed. Call it in each tick, and when a map arrives."""
+        """Apply changed settings. Call it in each tick, and when a map arrives."""
         settings = self._publication().settings
         is_new = settings is not self._settings and settings != self._settings
         self._settings = settings

@@ -62,7 +62,7 @@ def check_config(config: Config) -> list[Problem]:
 
 
 def listening_ports(config: Config) -> list[Port]:
-    """Return each port that this node listens on; that of HTTP is the last."""
+    """Return this node's listening ports, with the HTTP port last."""
     client, peer, http = config.client.address, config.peer.address, config.http.address
     ports = [Port("client.listen", client, "clients of all shards")]
     for shard in range(config.node.shards):

@@ -16,7 +16,7 @@ from msgspec import Meta
 from xxhash import xxh32_digest
 
 NEW_CLUSTER_FILE = "new-cluster"
-"""In the data directory of a sole founder, until its cluster is established."""
+"""Marks the data directory of a sole initial member, until its cluster is established."""
 TOKEN_FORMAT = 1
 _CHECKSUM_BYTES = 4
 

@@ -266,7 +266,7 @@ class ClusterSection(HostCluster, frozen=True):
 
     @property
     def joining(self) -> JoinToken | None:
-        """What the token says, None without one. Raises ValueError before `check_config`."""
+        """The decoded join token, or None. May raise ValueError before `check_config`."""
         return read_token(self.token) if self.token else None
 
     @property

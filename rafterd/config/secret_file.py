@@ -40,10 +40,7 @@ def read_secret_file(path: str, what: str, bytes_max: int, reader: int | None = 
 
 
 def write_secret_file(path: str, what: str, data: bytes) -> None:
-    """Replace a file, whole or not at all; `what` names it in errors.
-
-    Raises SecretFileError. Takes as long as the disk.
-    """
+    """Replace a file atomically, blocking on the disk. Raises SecretFileError, naming `what`."""
     target = os.path.realpath(path)  # a symbolic link stays one
     directory, name = os.path.split(target)
     # Several shards may write at once.

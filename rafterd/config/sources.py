@@ -91,7 +91,7 @@ def read_environment(environment: Mapping[str, str], problems: list[str]) -> dic
 
 
 def ignored_variables(environment: Mapping[str, str]) -> list[str]:
-    """Return a sentence for each variable that resembles those of rafterd, but has no effect."""
+    """Return a warning for each variable that looks like a rafterd setting but has no effect."""
     known = [f"{ENVIRONMENT_PREFIX}CONFIG", *(setting.variable for setting in SETTINGS.values())]
     sentences = []
     for variable, near in misspelt(environment, ENVIRONMENT_PREFIX, known):

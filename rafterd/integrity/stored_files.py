@@ -20,7 +20,7 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 BYTES_PER_SECOND: Final = 32 << 20
 _SLICE_BYTES: Final = 256 << 10
 _RECORD_BYTES_MIN: Final = 4096
-"""What a short record counts against the rate."""
+"""The minimum size of a record for rate limiting."""
 
 
 class StoredFiles:

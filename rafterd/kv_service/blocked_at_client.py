@@ -55,7 +55,7 @@ RETOLD_MAX: Final = 2048
 
 
 class Answer(IntEnum):
-    """What a leader says to a waiter."""
+    """A leader's message to a waiter."""
 
     QUEUED = 0
     CALLED = 1
@@ -89,10 +89,10 @@ class ClientKeyWaits(KeyWaits):
         self._number = 0
         self._waiters: dict[int, KeyWaiter] = {}
         self._outdated: list[int] = []  # waiters that have yet to see the current slot table
-        # By group: the numbers of those who wait there, each with the leader and the term that it
-        # was told to, None while it is to be told.
+        # By group: the number of each waiter, with the leader and the term that it is
+        # registered with, or None if it must register again.
         self._groups: dict[int, dict[int, tuple[int, int] | None]] = {}
-        # Those with keys in several groups, and when they are to hurry.
+        # Waiters with keys in several groups, and the time to hurry each.
         self._patient: dict[int, float] = {}
         # By group, the leader and the term that all its waiters were told to, if they were.
         self._all_told: dict[int, tuple[int, int]] = {}
@@ -148,7 +148,7 @@ class ClientKeyWaits(KeyWaits):
             if number not in waiting:
                 continue
             self._count_keys(awaited, -1)
-            # A waiter that is to be told again may be known to the leader all the same.
+            # The leader may still know a waiter that is due to register again.
             leader, _ = waiting.pop(number) or self._shared.newest_route(group)
             if not waiting:
                 self._groups.pop(group, None)
@@ -167,7 +167,7 @@ class ClientKeyWaits(KeyWaits):
                 self._waiters[number].replan()
 
     def tick(self) -> None:
-        """Tell new leaders of those who wait, and expire calls. With each tick of raft."""
+        """Register waiters with new leaders, and expire calls. Called on each Raft tick."""
         self._replan_some()
         now_seconds = self._now_seconds()
         for number in [each for each, due in self._patient.items() if due <= now_seconds]:

@@ -1,9 +1,9 @@
 """The blocking commands on keys of one group, at its leader.
 
-BLPOP and its like wait in line, for each key by the time at which they began. When a key gets
-members, as many of them are called as there are members, and each then tries to take one: an
-ordinary command, which the log has once. Who is called and gets nothing waits on in its old place.
-So a lost call, a lost leader or a lost client loses no member of any key.
+Clients in BLPOP and similar commands wait in one line per key, ordered by start time. When a key
+gets members, one waiter per member is *called*: it retries its command without blocking, through
+the log. A waiter that gets nothing keeps its position. So a lost call, a lost leader or a lost
+client loses no member of any key.
 
 Waiters that one entry wakes form a *wave*. Tries from different shards would race, so a waiter is
 notified only when those before it in its wave and lines have ended. Consecutive waiters of one
@@ -12,18 +12,18 @@ which would limit a busy queue to one member per commit.
 
 The consumers of a stream have a line for each consumer group, whose members are the undelivered
 entries. XREAD takes nothing away: its line is ordered by the ID that each waiter has seen, and all
-are called who are behind the stream. No change of a key visits a waiter that it does not call.
+waiters with older IDs are called. No change of a key visits a waiter that it does not call.
 
 A call reserves members until the waiter ends or begins again, or until `expire_calls` gives up on
 it. Calls to that node then reserve nothing until it is heard from, so a hung node delays others
 once, however many waiters it has.
 
-The state says nothing yet of a key that a cross-group transaction holds, which may be
-executed already. Who begins to wait for it hears only after that whether it is ready.
+A cross-group transaction that locks a key may have committed already, so a new waiter for that key
+is answered only after the transaction ends.
 
 A waiter for a key that has moved to another group is called: its try learns the new slot table.
 
-The list is no part of the replicated state. The routers tell a new leader of all their waiters.
+The lines are not replicated. Routers register their waiters again with each new leader.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -52,7 +52,7 @@ _RESERVED_ENTRIES_MAX: Final = 4096
 
 
 class _Line:
-    """Those who wait for the same of one key."""
+    """The waiters for the same condition on one key."""
 
     __slots__ = (
         "consumer_group",
@@ -71,12 +71,12 @@ class _Line:
         self.consumer_group = consumer_group
         self.is_for_all = kind == "stream" and consumer_group is None
         self.turns: list[tuple[int, WaiterId, bytes]] = []
-        """Rank, waiter and seen ID of those who are not called, in ascending order."""
+        """The rank, waiter and seen ID of each uncalled waiter, in ascending order."""
         self.size = 0
         """The number of waiters, called or not."""
         self.reserved = 0
         self.waves: dict[int, list[tuple[int, WaiterId, bytes]]] = {}
-        """By wave, the turns of those who have a reservation here or elsewhere, in order."""
+        """The waiters with a reservation in any line, by wave and in order."""
 
 
 class _Waiter:
@@ -139,12 +139,12 @@ class WaitingList:
         self._reserving: dict[WaiterId, _Waiter] = {}
         # Nodes that have let a call expire, and their shards that were heard from since.
         self._late_nodes: dict[int, set[int]] = {}
-        # By transaction, those who are told nothing before its end; 0 for a half-applied entry.
+        # Waiters whose answer is deferred until a transaction ends; 0 for a half-applied entry.
         self._unsure: dict[int, list[WaiterId]] = {}
         # Lines to serve when the half-applied entry has ended, with their waves.
         self._unserved: dict[_Line, int] = {}
         self._last_wave = 0
-        # Called waiters whose turn to be notified may have come.
+        # Called waiters that may be next to be notified.
         self._candidates: deque[WaiterId] = deque()
         self._is_notifying = False
 
@@ -267,7 +267,7 @@ class WaitingList:
         return line
 
     def expire_calls(self) -> bool:
-        """Pass on what was already reserved the last time; return whether reservations are left."""
+        """Release reservations that are older than the last call; return whether any remain."""
         late = {waiter[0] for waiter, known in self._reserving.items() if known.is_old_call}
         freed: dict[_Line | None, int] = {}
         for waiter, known in [*self._reserving.items()]:
@@ -371,7 +371,7 @@ class WaitingList:
         return self._last_wave
 
     def _notify(self) -> None:
-        """Notify the called waiters whose turn has come. They may begin or end meanwhile."""
+        """Notify the called waiters that are next in order. They may begin or end meanwhile."""
         if self._is_notifying or self._machine.is_mid_entry:
             return
         self._is_notifying = True

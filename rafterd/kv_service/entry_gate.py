@@ -32,7 +32,7 @@ class EntryGate(Gate):
         return replica.is_busy
 
     def _give_turn(self, wake: Callable[[], None]) -> Work:
-        """Wake a fiber, and delay the next entry until a fiber has come to the gate."""
+        """Wake a fiber, and delay the next entry until a fiber reaches the gate."""
         wake()
         self._is_expecting, turns = True, 0
         while self._is_expecting and turns < _HELD_TURNS_MAX:

@@ -25,7 +25,7 @@ DELIVERY_BYTES: Final = 4 << 20
 
 
 class _Progress:
-    """What the leader knows of one outbox. Losing it only causes duplicates, which are dropped."""
+    """The delivery state of one outbox. Losing it only causes duplicates, which are dropped."""
 
     def __init__(self) -> None:
         self.delivered: dict[int, int] = {}
@@ -46,7 +46,7 @@ class FeedDelivery:
         self._dropping: set[int] = set()
 
     def poll(self, group: int) -> None:
-        """Send what a group's outboxes have. Call it after each of its entries."""
+        """Send the pending changes in a group's outboxes. Call it after each entry."""
         service = self._services.get(group)
         if service is None or not service.is_settled:
             return
@@ -57,7 +57,7 @@ class FeedDelivery:
                     self._advance(group, feed, progress)
 
     def tick(self) -> None:
-        """Retry what has failed."""
+        """Retry failed deliveries."""
         groups = sorted({group for group, _ in self._progress})
         self._progress = {key: each for key, each in self._progress.items() if each.in_flight}
         for progress in self._progress.values():

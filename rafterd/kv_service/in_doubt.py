@@ -1,11 +1,10 @@
-"""Ends the cross-group transactions that nobody else ends: their process may have gone.
+"""Recovers in-doubt transactions, whose coordinating process may have died.
 
 When the lease of a prepared part expires, the leader of its group asks the transaction's
-coordinator group, which decides against the transaction unless it has executed it. At feature level
-1 nobody renews leases, so the coordinator of an executed transaction gets another second to finish
-it and collect the results. An outcome that grows old makes the leader of the coordinator group tell
-the other groups to finish, and forget it then. Somebody may have done a step before; each counts
-once.
+coordinator group, which aborts the transaction unless it has committed. At feature level 1 nobody
+renews leases, so the coordinator of an executed transaction gets another second to finish it and
+collect the results. For an old outcome, the coordinator group's leader finishes the participants
+and then forgets it. All steps are idempotent.
 """
 
 from collections.abc import Callable, Mapping, Sequence

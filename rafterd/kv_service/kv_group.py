@@ -378,7 +378,7 @@ class KvService(GroupService):
         """Wake blocked clients, and propose in the next round what waited for the entry."""
         self.waiting.poll()
         self._poll_feeds()
-        self._may_expire_more = not writes  # an entry removes only so many keys
+        self._may_expire_more = not writes  # expirations per entry are limited
         if self._barrier.waiting:
             self._scheduler.mark(self.replica)
         super().entry_applied(writes)

@@ -44,7 +44,7 @@ class _Lease:
         self.number = number
         self.began_ms = began_ms
         self.name = HOLD
-        """Of the last step."""
+        """The name of the last step."""
         self.steps: dict[int, Replies] = {}
 
 

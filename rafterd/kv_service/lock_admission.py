@@ -32,14 +32,14 @@ KEYS_MAX: Final = 16_384
 BRIEF_MILLISECONDS: Final = 100
 """Locks and waits up to this long are ordinary contention."""
 REPORT_MILLISECONDS: Final = 50
-"""How often a router hears that its batch still waits."""
+"""The interval for reporting to a router that its batch still waits."""
 _INSPECTED_BYTES_MAX: Final = 64 << 10
 _INHERITED_AGE_MS: Final = 400
 """How much of a lease a new leader counts as spent."""
 
 
 class LockedKeys:
-    """The keys that are locked in one group, and who waits for them. On the shard's loop."""
+    """The locked keys of one group, and their waiters. Use it on the shard's loop."""
 
     __slots__ = (
         "_admitted",
@@ -162,7 +162,7 @@ class LockedKeys:
         return self._locks.waiting()
 
     def may_linger(self, request: Request) -> bool:
-        """Whether nobody waits for a request that was just admitted, nor for the keys it frees."""
+        """Whether a newly admitted request, and the keys that it unlocks, have no waiters."""
         name, _ = step_of(request.batch.commands)
         return (
             name == FINISH
@@ -175,7 +175,7 @@ class LockedKeys:
         return None if self._locks.is_idle else self._locks.find(request)
 
     def withdraw(self, request: Request, now_ms: int) -> tuple[list[Request], list[Request]]:
-        """Remove a request that is sent again. Return what was removed, and what need not wait now.
+        """Remove a request that was resent. Return the removed and the unblocked requests.
 
         The later requests of its session go too: they must not pass it, and are sent again as well.
         """
@@ -187,7 +187,7 @@ class LockedKeys:
         return repeated, self._without_late(self._locks.withdraw(repeated, now_ms), now_ms)
 
     def recall(self, recall: Request, now_ms: int) -> tuple[list[Request], list[Request]]:
-        """Remove what a RECALL asks for. Return that, and the requests that need not wait now."""
+        """Handle a RECALL. Return the removed and the unblocked requests."""
         route, attempt = self._locks.route_of(recall), int(recall.batch.commands[0][1])
         if not route or route[-1].ticket != recall.ticket or route[-1].attempt != attempt:
             return [], []
@@ -286,7 +286,7 @@ class LockedKeys:
         return self._without_late(self._locks.end_waits(now_ms), now_ms)
 
     def begin(self, now_ms: int = 0) -> None:
-        """Learn from the state machine what is locked, before the first request is admitted."""
+        """Load the locks from the state machine, before the first request is admitted."""
         for number, hold in self._machine.holds.items():
             keys = keys_of_hold(hold)
             self._locks.hold(None, number, keys, hold.timestamp_ms)

@@ -16,12 +16,12 @@ class MemoryClaims:
 
     def __init__(self, machine: KeyValueMachine) -> None:
         self.claim: Callable[[int], int] = _without_limit
-        """Takes the size of the group with its reservations, and returns what the node has left."""
+        """Takes the group's size including reservations, and returns the node's free memory."""
         self._machine = machine
         self._reserved: list[tuple[Request, int]] = []
 
     def free_bytes(self, pending: list[Request]) -> int:
-        """Return what the group may still add, given its requests that are not applied yet."""
+        """Return the bytes that the group may still add, after its pending requests."""
         if self._reserved:
             unapplied = set(pending)
             self._reserved = [each for each in self._reserved if each[0] in unapplied]

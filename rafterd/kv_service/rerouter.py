@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from rafterd.library.routing.outbound import OutboundBatch
 
 COMMANDS_PER_ROUND: Final = 4096
-"""A round begins with no further connection after it has submitted so many commands again."""
+"""A round takes no further connection after resubmitting this many commands."""
 _JOINED_COMMANDS_MAX: Final = 256
 _WAIT_SECONDS_MAX: Final = 0.5
 
@@ -81,7 +81,8 @@ class _Backlog:
 
     def __init__(self, deadline_seconds: float) -> None:
         self.deadline_seconds = deadline_seconds
-        """That of the first submission; 0 once that was sent, as later ones wait for its reply."""
+        """The deadline of the first submission; 0 once it is sent, as later ones wait for its
+        reply."""
         self.waiting: deque[_Submission] = deque()
         self.in_flight = 0
         """The submissions that must be answered before the next one is sent."""

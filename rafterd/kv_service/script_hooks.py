@@ -1,4 +1,4 @@
-"""What a group's service needs of scripts, without depending on Lua."""
+"""The scripting interface of a group's service, which does not depend on Lua."""
 
 from collections.abc import Iterable
 

@@ -94,7 +94,7 @@ class Counter(IntEnum):
     KEYED_PER_SECOND = 79
     """Commands on keys, including those in transactions and scripts; estimated from samples."""
     CROSS_GROUP_PER_SECOND = 80
-    """Those of them whose command, transaction or script used several groups."""
+    """The subset whose command, transaction or script used several groups."""
     REPAIRS_TOTAL = 81
     REPAIRS_PENDING = 82
     REPAIRS_BLOCKED = 83
@@ -151,7 +151,7 @@ class GroupCounter(IntEnum):
     COMMANDS_TOTAL = 41
     """Commands that this node has executed as the leader of the group."""
     WRITES_TOTAL = 42
-    """Those of them that each replica has to execute."""
+    """The subset that every replica must execute."""
     SNAPSHOT_PERCENT = 43
     """1 to 99 while the replica receives a snapshot, 100 while it installs one, otherwise 0."""
     MIGRATION_PERCENT = 44

@@ -122,14 +122,14 @@ class SharedState:
         return self._map.find(b"\0", self._exists_at) - self._exists_at
 
     def add_groups(self, count: int) -> None:
-        """Record that at least so many data groups exist. Raises IndexError above `capacity`."""
+        """Record that at least this many data groups exist. Raises IndexError above `capacity`."""
         if count > self.capacity:
             raise IndexError(f"group {count} of {self.capacity}")
         self._map[self._exists_at : self._exists_at + count] = b"\1" * count
 
     @property
     def nodes(self) -> list[int]:
-        """The nodes that each shard has counters about, in the order in which they came."""
+        """The nodes that each shard has counters for, in order of addition."""
         words = self._words[self._nodes_base : self._nodes_base + NODES_MAX].tolist()
         return words[: words.index(0)] if 0 in words else words
 
@@ -153,7 +153,7 @@ class SharedState:
 
     @property
     def is_removed(self) -> bool:
-        """Whether this node has left the cluster for good, and heard of it."""
+        """Whether this node knows that it was removed from the cluster."""
         return bool(self._words[self._removed_at])
 
     def set_removed(self, *, is_removed: bool = True) -> None:

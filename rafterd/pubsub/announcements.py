@@ -49,8 +49,8 @@ class Announcements:
         self._next: _Announcement | None = None  # leaves at the end of this turn of the loop
         self._open: list[_Announcement] = []
         self._told: set[Peer] = set()  # were sent everything since their link came up
-        self._silent: set[Peer] = set()  # let an announcement wait in vain, and are not waited for
-        self._unacknowledged: dict[Peer, int] = {}  # what a link has not taken yet
+        self._silent: set[Peer] = set()  # missed an announcement's deadline; not awaited
+        self._unacknowledged: dict[Peer, int] = {}  # acknowledgements to retry
 
     def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
         """Return the reply if all subscriptions are acknowledged, otherwise PENDING."""
@@ -129,7 +129,7 @@ class Announcements:
             announcement.confirm()
 
     def _tell(self, peer: Peer) -> None:
-        """Send a shard everything. Without a link this dials it, and `link_changed` goes on."""
+        """Send a shard the full state. Without a link, this dials and `link_changed` retries."""
         if self._peers.post(
             peer, [Item.INTEREST, self._version, 1, self._interest.announced(), []]
         ):

@@ -68,7 +68,7 @@ class MessageExchange(LocalHub):
     # Of this shard's connections --------------------------------------------------------------
 
     def name_added(self, kind: int, name: bytes) -> None:
-        """Count a name that is to be announced, if its slot is new."""
+        """Count a subscribed name. Its slot is announced if it is new."""
         self._interest.add(kind, name)
 
     def name_removed(self, kind: int, name: bytes) -> None:

@@ -28,7 +28,7 @@ def _slot_of(kind: int, name: bytes) -> int:
 
 
 class OwnInterest:
-    """The slots of the names that have subscribers in this shard, and what the others know of it.
+    """The hash slots that have subscribers in this shard, and which of them are announced.
 
     An unused slot is withdrawn only after a delay, since many clients subscribe for a single reply.
     """
@@ -88,7 +88,7 @@ class OthersInterest:
     def change(
         self, peer: Peer, added: Iterable[int], removed: Iterable[int], *, is_whole: bool
     ) -> None:
-        """Take what a shard announces and withdraws; `is_whole` replaces all that was before."""
+        """Apply a shard's added and withdrawn slots. `is_whole` replaces the previous set."""
         if is_whole:
             self.forget(peer)
         slots = self._slots.setdefault(peer, set())

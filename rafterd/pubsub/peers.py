@@ -41,7 +41,7 @@ class Item(IntEnum):
 
 
 UNCOUNTED: Final = 0
-"""The number of a message whose receivers nobody counts."""
+"""The number for messages that need no receiver count."""
 
 
 class MessageLinks(Protocol):
@@ -78,7 +78,7 @@ class Peers:
         """Those that items can be posted to."""
 
     def link_changed(self, peer: Peer, is_up: bool) -> bool:
-        """Take note of a link; return whether it leads to a shard that understands messages."""
+        """Record a link change; return whether the peer supports Pub/Sub."""
         node = peer[0]
         if is_up and (node == self._node or self._links.version_of(node) >= MESSAGES_VERSION):
             self.connected[peer] = None

@@ -177,7 +177,7 @@ def _losses(config: Config, recovery: Recovery) -> Iterator[str]:
 
 
 def _answering(config: Config, others: list[NodeRecord]) -> Iterator[str]:
-    """Yield a line for each other node at whose address somebody listens."""
+    """Yield a line for each other node whose address accepts connections."""
     for record in others:
         known = {(record.host, record.base_port), config.nodes.get(record.node)}
         for address in filter(None, known):

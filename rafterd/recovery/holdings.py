@@ -30,7 +30,7 @@ _BEFORE_SLOTS: Final = (FrameKind.HEADER, FrameKind.SESSION, FrameKind.TRANSACTI
 
 
 class Copy(IntEnum):
-    """What a replica has of a slot."""
+    """A replica's copy of a slot."""
 
     NONE = 0
     PARTIAL = 1

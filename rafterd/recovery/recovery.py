@@ -71,7 +71,7 @@ class FoundGroup(NamedTuple):
 
 
 class _Report(msgspec.Struct, omit_defaults=True):
-    """The file `recovery`, for people: what a recovery found, and did."""
+    """The human-readable `recovery` file, which lists findings and actions."""
 
     recovered: str
     given_up: list[int]
@@ -198,11 +198,11 @@ def open_recovery(
     files: FileSystem = REAL_FILE_SYSTEM,
     draw: Callable[[], int] = draw_seed,
 ) -> Iterator[Recovery]:
-    """Lock the data of a stopped node in `path`, which is no link, and read all that it has.
+    """Lock and read a stopped node's data. `path` must not be a symbolic link.
 
-    Does to the logs what the start of a node does, such as to cut a torn end, and changes nothing
-    else. `draw` draws the seeds of new segments. Raises `StorageError`, CannotRecover, and
-    `OtherIdentityError` for the data of another node.
+    Changes only what a normal start would, such as truncating a torn tail. `draw` returns the seeds
+    of new segments. Raises `StorageError`, CannotRecover, and `OtherIdentityError` for the data of
+    another node.
     """
     if files.status(path / IDENTITY_NAME) is None:
         raise DataDirectoryError(f"{path} contains no node data")

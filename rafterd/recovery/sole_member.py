@@ -52,7 +52,7 @@ from rafterd.library.snapshot.taker import IMAGE_NAME
 
 
 class CannotRecover(Exception):
-    """The groups cannot go on with this node alone; the text says why."""
+    """The groups cannot be recovered from this node alone; the message says why."""
 
 
 def map_at_end(group: Salvaged, files: FileSystem) -> MapState:
@@ -68,7 +68,7 @@ def map_at_end(group: Salvaged, files: FileSystem) -> MapState:
 
 
 def own_replica(state: MapState, group: int, node: int) -> int:
-    """Return the id in raft of the replica that `node` is to have of a group, 0 for none."""
+    """Return the Raft ID that `node` should have in a group, or 0."""
     if group == SYSTEM_GROUP:
         return placement_of(state, group).replica_on(node)
     return replica_on(placement_of(state, group).replicas, node)
@@ -186,7 +186,7 @@ class AloneMap:
             self._add(UpdateNode(msgspec.structs.replace(record, incarnation=incarnation)))
 
     def _give_up(self, node: int, incarnation: int) -> None:
-        # Only an incarnation can be given up, and groups take back only who was.
+        # Groups readmit a node only after its incarnation was given up, so it needs one.
         self._register(node, incarnation)
         self._add(ReplaceNode(node, incarnation))
         left = self.state.replacements[node].pending

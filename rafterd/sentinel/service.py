@@ -42,11 +42,11 @@ _VIEW: Final = "sentinel-view"
 _POLL_MS: Final = 100
 _REPEAT_POLLS: Final = 10
 ANNOUNCE_POLLS: Final = 10
-"""`+switch-master` waits so long, until the clients of a crashed master have reconnected: ioredis
-closes for good if the message arrives while it looks up the master."""
+"""The delay of `+switch-master`, so that clients of a crashed master reconnect first. ioredis
+closes permanently if the message arrives during its master lookup."""
 _SILENT_POLLS_MIN: Final = 5
 _GROUPS_MAX: Final = 256
-"""Only so many groups are weighed, to bound the work of a poll."""
+"""At most this many groups are considered, to bound the work of a poll."""
 _IDLE_LOAD: Final = 10
 """What leading a group counts for besides its commands per second."""
 

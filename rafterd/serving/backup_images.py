@@ -118,7 +118,7 @@ class BackupImages:
             answer(f"-ERR the image of group {group} could not be made: {image.failure}")
         else:
             image.read_seconds = self._now_seconds()
-            # Before the size: what is complete does not grow.
+            # Read this before the size, which is final once it is complete.
             state = int(image.is_complete), image.ahead_ms
             size_bytes = image.size_bytes
             if not 0 <= offset < size_bytes:
@@ -132,7 +132,7 @@ class BackupImages:
             )
 
     def poll(self) -> None:
-        """Drop what nobody reads. Once a second."""
+        """Drop snapshots that are no longer being read. Called once a second."""
         before_seconds = self._now_seconds() - IDLE_SECONDS
         for group, image in [*self._images.items()]:
             if image.read_seconds < before_seconds:
@@ -153,7 +153,7 @@ class BackupImages:
     def _drop(self, group: int) -> None:
         image = self._images.pop(group)
         image.is_dropped = True
-        # Behind whoever writes it and reads it.
+        # Queued after any pending writes and reads.
         image.writing.add_done_callback(lambda _: self._reader.submit(_close, image))
         del image.writing  # its callbacks refer to the image
 

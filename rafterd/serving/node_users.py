@@ -50,7 +50,7 @@ class NodeUsers(UserList):
         self._shared.change(checked)
 
     def load_first(self) -> str | None:
-        """Read the file, unless another shard has; return what is wrong with it."""
+        """Read the file unless another shard has, and return any error."""
         return self._load(lambda before: self._read_file() if before is None else before)
 
     def load(self) -> str | None:

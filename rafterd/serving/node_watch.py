@@ -60,7 +60,7 @@ class NodeWatch(CommandWatch):
 
     @property
     def is_monitored(self) -> bool:
-        """Whether somebody on this node wants to see all commands."""
+        """Whether any client on this node runs MONITOR."""
         return bool(self.monitors or self._listening)
 
     # Of this shard's connections --------------------------------------------------------------

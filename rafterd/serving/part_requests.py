@@ -1,8 +1,7 @@
-"""Requests for parts of what nodes have: images for backups, logs and snapshots for archives.
+"""Fetches chunks of snapshots and logs from nodes, for backups and archives.
 
-Items of the channel ADMIN: ["part-asks", number, group, query], and ["part-says", number,
-answer]. A query begins with its kind. What is lost on the way is answered with -TRYAGAIN: to
-read again is safe.
+Items of the channel ADMIN: ["part-asks", number, group, query], and ["part-says", number, answer].
+A query begins with its kind. A lost request gets -TRYAGAIN, and is safe to retry.
 """
 
 from collections.abc import Callable, Mapping
@@ -59,7 +58,7 @@ class PartRequests:
     def request(
         self, group: int, node: int, query: list[Any], slot: ReplySlot, position: int
     ) -> None:
-        """Fill `slot.replies[position]` with what a node answers, or with an error."""
+        """Fill `slot.replies[position]` with a node's reply, or an error."""
         shards = self._shard_counts.shard_count(node)
         request, number = _Request(slot, position, node), self._requests.next_number()
         if not shards:

@@ -61,7 +61,7 @@ class ShardQueries:
         return True
 
     def receive(self, shard: int, item: list[Any]) -> None:
-        """Handle an item of another shard of this node, which may be for somebody else."""
+        """Handle an item from another local shard, ignoring those for other components."""
         match item:
             case [str(name), int(number), list(query)] if name == _QUERY:
                 self._with_answer(query, lambda answer: self._post(shard, _ANSWER, number, answer))

@@ -227,7 +227,7 @@ def voters_of(
 
 
 def _count_replicas(places: Places) -> Generator[int, None, Counts[int]]:
-    """Return how many data groups are to have a replica on each node."""
+    """Count the data groups that are assigned to each node."""
     counts = Counts[int]()
     for group in range(1, places.count + 1):
         counts.update(places.members(group))

@@ -31,9 +31,9 @@ from rafterd.shard.startup import initial_membership
 
 
 class DataGroups:
-    """Opens data groups on the host of a shard, and clears what closed ones leave. On its loop.
+    """Opens a shard's data groups, and cleans up after closed ones. Use it on the shard's loop.
 
-    The owner of the host hears of groups that cannot be opened.
+    Groups that cannot be opened are reported to the host's owner.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class DataGroups:
             self._connect(group, opened.machine)
 
     async def open_beside(self, group: int, own_id: int) -> None:
-        """Open a group that has come here while others are served. Raises Unservable."""
+        """Open a newly assigned group without blocking the others. Raises Unservable."""
         initial = initial_membership(self._config, group, self._places.created)
         connect = partial(self._connect, group)
         await self._host.groups.open_beside(group, KeyValueMachine, initial, own_id, connect)
@@ -112,9 +112,9 @@ class DataGroups:
         self._messages.tell(command[1], command[2], kind)
 
     def _keep_image(self, group: int, machine: KeyValueMachine, name: bytes) -> None:
-        """Keep an image for a backup, if this node has proposed the entry that asks for it.
+        """Keep a snapshot for a backup, if this node proposed the entry that requests it.
 
-        A later leader that applies the entry would keep one that nobody asks for.
+        A snapshot kept by a later leader would never be read.
         """
         service = self._host.services.get(group)
         if service is not None and machine.scripts.is_heard:
@@ -130,7 +130,7 @@ class DataGroups:
                 self._host.router.set_members(group, self._places.holders(group))
 
     def forget(self, replica: Replica) -> None:
-        """Free the keys of a replica that was closed for good, and clear what was known of it."""
+        """Free the keys and clear the state of a removed replica."""
         group, machine = replica.group, replica.machine
         assert isinstance(machine, KeyValueMachine), "it is of a data group"
         replica.call_between_entries(machine.discard)

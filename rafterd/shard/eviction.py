@@ -33,7 +33,7 @@ _TUNING: Final = ("maxmemory-samples", "lfu-log-factor", "lfu-decay-time")
 
 
 class Debt:
-    """What a group has to evict.
+    """The bytes that a group must evict.
 
     A node states its excess as of the last entry that it has applied. Evictions after that entry
     are deducted, so that neither a lagging node nor several nodes have the same bytes freed twice.
@@ -121,7 +121,7 @@ class Evictor:
         return self.is_on and (pressed is None or not pressed.falls_short)
 
     def demand(self, node: int, group: int, index: int, size_bytes: int) -> None:
-        """Have a group evict, if it is led here: a node had so much too much at that log index."""
+        """Request eviction in a group led here, given a node's excess at a log index."""
         service = self._host.services.get(group)
         if not self.is_on or service is None or not service.is_settled:
             return

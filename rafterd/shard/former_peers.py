@@ -28,7 +28,7 @@ from rafterd.library.counters import Counter
 from rafterd.library.shared import SharedState
 
 PROOFS_MAX: Final = 15
-"""So many fit into one hello."""
+"""This many fit in one hello."""
 _HASH: Final = re.compile(rb" #([0-9a-f]{64})")
 
 
@@ -42,7 +42,7 @@ def _proofs(keys: Iterable[bytes], founder: int) -> list[str]:
 
 
 class FormerPeers:
-    """Makes and judges the calls, on the loop of shard 0. `users` returns the lines of ACL LIST."""
+    """Sends and verifies the calls, on shard 0. `users` returns the lines of ACL LIST."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class FormerPeers:
             return
         earlier = config.with_earlier_groups() if config.cluster.is_automatic else config
         is_of_cluster = hello.cluster_id in (config.cluster_id, earlier.cluster_id)
-        # Nodes that join get higher ids than the founder.
+        # Nodes that join get higher IDs than the initial member.
         if is_of_cluster and hello.node_id > config.node.id and self._is_proven(hello):
             self._shared.set_counter(0, Counter.FORMER_PEER, hello.node_id)
 
@@ -94,7 +94,7 @@ class FormerPeers:
     def call_founder(
         self, present: Mapping[int, Hello], registry: Registry, loop: asyncio.AbstractEventLoop
     ) -> None:
-        """Call a sole founder that is not among the connected nodes. Once a second."""
+        """Call the sole initial member if it is not connected. Called once a second."""
         config = self._config
         founder, *others = config.founders
         if others or config.peer.has_tls or founder in present or founder not in registry.nodes():

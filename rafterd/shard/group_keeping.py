@@ -1,8 +1,8 @@
-"""Gives a shard the replicas that the cluster's map wants here, at its start and while it runs.
+"""Keeps a shard's replicas in line with the cluster map.
 
 A replica that is not wanted any more is closed, and its files are removed. That is safe, since the
 map releases a replica only when its group has: see `rafterd.cluster_map.placing`. The marks of
-`rafter_storage.replica_marks` hold for good which replica the files belong to, and which is gone.
+`rafter_storage.replica_marks` record durably which replica owns the files, and which was removed.
 So a crash between any two steps leaves nothing behind that the next start cannot finish.
 
 A damaged replica is rebuilt the same way. A log that is damaged as a whole is discarded when all

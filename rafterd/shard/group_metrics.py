@@ -27,7 +27,7 @@ class GroupMetrics:
     ) -> None:
         self.key_counts = KeyCounts()
         self.unfinished: set[int] = set()
-        """Groups that are to stay awake, since the next call of `publish` has work with them."""
+        """Groups that must stay awake for the next call of `publish`."""
         self._engine = engine
         self._counters = counters
         self._memory = memory

@@ -1,4 +1,4 @@
-"""Watches a growing cluster: the number of replicas, and what is missing."""
+"""Monitors a growing cluster for missing replicas."""
 
 import os
 from collections.abc import Callable, Collection

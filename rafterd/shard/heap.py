@@ -11,11 +11,11 @@ from typing import Final
 
 EXCESS_BYTES_MIN: Final = 4 << 20
 BURST_BYTES: Final = 32 << 20
-"""When so much was freed, more may follow, and the next trim does not wait for the interval."""
+"""After this much is freed, more may follow, so the next trim runs early."""
 INTERVAL_SECONDS: Final = 1.0
 INTERVAL_SECONDS_MAX: Final = 30.0
 _TIME_SHARE: Final = 100
-"""Regular trims take at most one in so many seconds."""
+"""Regular trims take at most 1/N of the time."""
 
 
 def malloc_trim() -> None:

@@ -30,7 +30,7 @@ _M_ARENA_MAX: Final = -8
 
 
 def prepare_process() -> None:
-    """Have threads give way, and leave trimming to `heap`. Call it before threads start.
+    """Tune thread switching, and leave trimming to `heap`. Call it before threads start.
 
     glibc would give all free memory at the end of its heap back in one step, which takes 10 to 20
     ms for 128 MiB, and likewise a large block that it has mapped by itself. With one arena all

@@ -104,7 +104,7 @@ class ShardMain:
         """Allow ticks after a successful start; after a failed start, end `run` with its error."""
         error = None if task.cancelled() else task.exception()
         self._is_started = error is None and not task.cancelled()
-        set_objects_aside()  # what the groups have recovered stays
+        set_objects_aside()  # the recovered state is long-lived
         if error is not None and not self._ended.done():
             self._ended.set_exception(error)
 

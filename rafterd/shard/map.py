@@ -180,7 +180,7 @@ class ShardMap:
         self._take_layout()
 
     def _take_layout(self) -> None:
-        """Notice new groups, and that groups are to have their replicas elsewhere."""
+        """Apply new groups and changed replica placements."""
         layout = self._distribution.publication.layout
         if layout is not self._layout:
             for record in self._distribution.publication.nodes if self._boot.shard == 0 else ():

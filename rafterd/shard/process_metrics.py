@@ -61,8 +61,8 @@ class ProcessMetrics:
     def _memory_bytes(self) -> tuple[int, int]:
         """Return the resident memory, and the part of it that is neither a file nor shared.
 
-        A forked process maps the code of its libraries again, megabytes of it, as it comes to run
-        it. The kernel may take such pages back at any time.
+        A forked process gradually maps megabytes of library code, which the kernel can reclaim at
+        any time.
         """
         resident, shared = map(int, os.pread(self._memory_file, 256, 0).split()[1:3])
         return resident * PAGE_BYTES, (resident - shared) * PAGE_BYTES

@@ -21,7 +21,7 @@ _LEVELS: Final = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)
 def connect_scripts(
     scripts: ScriptEngine, group: int, groups: int, publish: Callable[[bytes, bytes], None]
 ) -> None:
-    """Connect the scripts of one of so many groups. `publish` takes a channel and a message."""
+    """Set up scripting for one group. `publish` takes a channel and a message."""
     prepare_interpreter()
     scripts.owns_slot = owned_slots(group, groups)
     scripts.publish = publish

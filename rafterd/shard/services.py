@@ -152,7 +152,7 @@ class ShardServices:
             now_seconds=self._loop.time,
         )
         start = partial(self._map.start_system_group, resharder=resharder)
-        with contextlib.suppress(Unservable):  # `tell` hears of it
+        with contextlib.suppress(Unservable):  # reported through `tell`
             self.host.groups.open(SYSTEM_GROUP, ClusterMapMachine, initial, start, own_id)
 
     def _neighbours(self, owned: range, stored: Iterable[int]) -> dict[int, tuple[int, ...]]:

@@ -1,4 +1,4 @@
-"""What a shard needs at its start: its log, its hello, and the first membership of its groups."""
+"""Prepares a shard's log, hello and initial group memberships."""
 
 from collections.abc import Sequence
 from pathlib import Path

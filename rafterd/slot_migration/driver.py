@@ -51,9 +51,9 @@ if TYPE_CHECKING:
 logger = logging.getLogger(f"rafter.{__name__}")
 
 ATTEMPTS_MAX: Final = 16
-"""A leader aborts the migration when it has started so many copies in vain."""
+"""A leader aborts the migration after this many failed copies."""
 ROUNDS_MAX: Final = 64
-"""It also does when it could not hand over after so many rounds of one copy."""
+"""It also aborts if one copy reaches no handover within this many rounds."""
 CHUNKS_IN_FLIGHT_MAX: Final = 3
 _CLOCK_GAP_MS: Final = 2 * LEAP_MILLISECONDS_MIN
 _FINAL_ERRORS: Final = {
@@ -64,7 +64,7 @@ _FINAL_ERRORS: Final = {
 
 
 class _Abort(Exception):
-    """The migration is to end without a handover. The argument says why."""
+    """Ends the migration without a handover. The argument is the reason."""
 
 
 class Driver:
@@ -209,7 +209,7 @@ class Driver:
                 if self._send_round(export) <= chunks_max:
                     if self._hand_over(export, chunks_max):
                         return
-                    self._sleep(4)  # clients have waited in vain
+                    self._sleep(4)  # back off, since clients were blocked
         finally:
             export.close()
         raise _Abort("the keys are written or locked too much to hand them over; retry later")
@@ -228,7 +228,7 @@ class Driver:
             )
 
     def _check_source(self) -> None:
-        """Return between two entries of the source, if this attempt may go on."""
+        """Wait until the source is between entries, and check that this attempt may continue."""
         while self._machine.is_mid_entry and self.is_leader:
             self._fiber.pause()
         state = self._machine.migration
@@ -268,7 +268,7 @@ class Driver:
     # The handover -----------------------------------------------------------------------------
 
     def _hand_over(self, export: Export, chunks_max: int) -> bool:
-        """Lock both groups, send the last changes, and commit; False if the copy has to go on.
+        """Lock both groups, send the last changes, and commit; False to continue copying.
 
         Groups are locked in ascending order, as by all transactions. An empty one has no others.
         """

@@ -35,7 +35,7 @@ class FreeSpace(NamedTuple):
     disk_bytes: int | None = None
 
     def after(self, added_bytes: int) -> FreeSpace:
-        """Return what is left once the node stores that much more data, or less if negative."""
+        """Return the free space after the node's data grows, or shrinks, by this amount."""
         memory, disk = self
         return FreeSpace(
             None if memory is None else memory - added_bytes,

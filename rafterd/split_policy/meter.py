@@ -84,7 +84,7 @@ class Meter:
         return uses
 
     def report(self, question: Question) -> Report:
-        """Answer a question, and keep its history if that is newer."""
+        """Answer a query, and adopt its history if that is newer."""
         now_seconds = self._environment.elapsed_seconds()
         seconds = max(now_seconds - self._reported_seconds, _SECONDS_MIN)
         before, now = self._resources, self._environment.resources()

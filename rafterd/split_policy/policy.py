@@ -79,7 +79,7 @@ class Policy:
         # By reason and group: when it was last considered.
         self._tried: dict[tuple[str, int], float] = {}
         self._measurements: deque[Measurement] = deque(maxlen=SPLIT_ROUNDS // 2)
-        # The whole move whose steps are under way, and the rounds in which it has not advanced.
+        # The multi-step move in progress, and the rounds in which it has not advanced.
         self._plan: Move | None = None
         self._stalls = 0
         self._trial: Trial | None = None

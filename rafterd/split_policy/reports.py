@@ -1,4 +1,4 @@
-"""What shards report to the leader of the system group, and what a round of reports says."""
+"""The load reports that shards send to the system group's leader, and their summary."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
     free_cores: _Amount = 0.0
     uses: Annotated[list[Use], Meta(max_length=SAMPLES_MAX)] = []
     groups: Annotated[list[tuple[int, _Count, bool]], Meta(max_length=GROUPS_MAX)] = []
-    """Of each replica with slots: its group, its bytes, and whether it leads."""
+    """For each replica with slots: its group, its bytes, and whether it leads."""
     large: Annotated[list[tuple[_Slot, _Count]], Meta(max_length=LARGE_SLOTS_MAX)] = []
     below_maxmemory_bytes: int | None = None
     machine: int = 0
@@ -101,7 +101,7 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
     disk_bytes: int | None = None
     history: History = History()
     times: Annotated[list[tuple[_Note, _Amount, _Amount]], Meta(max_length=TIMES_MAX)] = []
-    """Of the most frequent commands: the name, and the calls and summed latency per second."""
+    """For the most frequent commands: the name, and the calls and summed latency per second."""
 
 
 class Figures:

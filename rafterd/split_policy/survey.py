@@ -83,12 +83,12 @@ class Survey:
         return None
 
     def _ask(self) -> None:
-        """Send the questions that are left: the first attempt may only have dialed a shard."""
+        """Retry unsent queries: the first attempt may only have dialed a shard."""
         item = [_QUESTION, self._round, msgspec.msgpack.encode(self._question)]
         self._unsent = [place for place in self._unsent if not self._send(place, item)]
 
     def housekeep(self) -> None:
-        """Consume the samples that nobody has asked for. Call it once a second."""
+        """Discard unrequested samples. Call it once a second."""
         if self._now_seconds() >= self._unasked_seconds:
             self._unasked_seconds = self._now_seconds() + self._period_seconds
             leader, _ = self._shared.route(SYSTEM_GROUP)

@@ -15,7 +15,7 @@ GROUP_NUMBER_MAX: Final = 1024
 
 
 class Cluster(NamedTuple):
-    """What a decision rests on. `zones` has the nodes that may get replicas."""
+    """The inputs of a decision. `zones` has the nodes that may get replicas."""
 
     table: SlotTable
     figures: Figures

@@ -45,7 +45,7 @@ def with_stored_groups(config: Config) -> Config:
     except OtherIdentityError as error:
         return config.with_earlier_groups() if error.found.groups == EARLIER_GROUPS else config
     except StorageError:
-        return config  # whoever uses the directory reports this
+        return config  # reported when the directory is opened
     return config
 
 

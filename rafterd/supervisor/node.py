@@ -204,7 +204,7 @@ def _load_identity(config: Config, directory: DataDirectory) -> Identity:
         replication=wanted.replication,
     )
     if identity.recovered:
-        # For whoever wonders later why the data of before that time differ from another node's.
+        # Explains later why older data may differ from another node's.
         logger.info(LogEvent("node was recovered alone", time=identity.recovered))
     return identity
 
@@ -241,7 +241,7 @@ def _reload(running: Config, reload: Callable[[], LoadedConfig], shared: SharedS
 
 
 def _complete(config: Config) -> Config:
-    """Return the configuration with what has to be read or measured for it."""
+    """Complete the configuration with values from files and from the system."""
     return with_maxmemory(with_password(config))
 
 

@@ -1,8 +1,8 @@
-"""Stops a sole founder that turns out to be the emptied first node of a grown cluster.
+"""Stops a sole initial member that turns out to be the emptied first node of a grown cluster.
 
-Such a node knows no peers, so it founds a second cluster; only their calls can tell it. Calls count
-until the cluster is established: it has grown, or has run for PROBATION_SECONDS. The state is the
-name of an empty file in the data directory, so it survives restarts. No data is changed.
+Such a node knows no peers, so it bootstraps a second cluster; only their calls can tell it. Calls
+count until the cluster is established: it has grown, or has run for PROBATION_SECONDS. The state is
+the name of an empty file in the data directory, so it survives restarts. No data is changed.
 `rafterd.shard.former_peers` decides which calls are credible.
 """
 

@@ -102,7 +102,7 @@ class ShardProcess:
         return self._generator.uniform(0, ceiling)
 
     def on_fatal(self, now: float) -> bool:
-        """Handle the message `fatal`. True: there were so many that no restart will help."""
+        """Handle the message `fatal`. Return True if it recurs too often for a restart to help."""
         self._fatal_at.append(now)
         is_full = len(self._fatal_at) == FATAL_COUNT_MAX
         return is_full and now - self._fatal_at[0] <= FATAL_WINDOW_SECONDS

@@ -50,7 +50,7 @@ class StateReporter:
         self._sent_at = 0.0
 
     def on_time(self, state: NodeState, now: float) -> None:
-        """Send what is due. Call this several times a second."""
+        """Send due reports. Call this several times a second."""
         if not self._notifier.is_active:
             return
         if self._ping_seconds is not None and now - self._pinged_at >= self._ping_seconds:

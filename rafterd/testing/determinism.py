@@ -1,7 +1,7 @@
 """Replaces clocks and randomness during a simulation, so that only the seed decides.
 
-What the code takes from its environment or its loop is simulated anyway. This is for the rest: the
-seeds of segments, the time that a thread rests between chunks, the measure of a long turn.
+The environment and the loop are already simulated. This covers segment seeds, thread pauses between
+chunks, and the timing of loop iterations.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def _no_last_words() -> Iterator[None]:
     sys.unraisablehook = lambda _unraisable: None
     try:
         with warnings.catch_warnings():
-            # Of coroutines that their process did not live to begin.
+            # For coroutines whose process was killed before they started.
             warnings.simplefilter("ignore", RuntimeWarning)
             yield
     finally:

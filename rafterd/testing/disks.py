@@ -75,7 +75,7 @@ class Disk:
         self.files.has_stopped = False
 
     def lose_power(self) -> None:
-        """Lose what was not synced, or some of it."""
+        """Discard some or all unsynced writes."""
         mode = self._world.draw.choice(list(CrashMode))
         self._world.note(f"disk {mode.name}")
         self._world.tally[f"power {mode.name.lower()}"] += 1

@@ -35,7 +35,7 @@ class NotExecutedElsewhere(Exception):
 
 
 class Executed(NamedTuple):
-    """The commands of one run, and what came of them."""
+    """The commands of one run, and their results."""
 
     steps: Sequence[Step]
     results: Sequence[bytes]
@@ -46,7 +46,7 @@ class Executed(NamedTuple):
 
 
 class Other(NamedTuple):
-    """What was different in the other process."""
+    """A difference found in the other process."""
 
     run: int
     position: int
@@ -97,9 +97,9 @@ def _other_zone() -> str:
 
 
 def main() -> None:
-    """Read what is to be executed from standard input, and write what is different."""
+    """Execute the commands from standard input, and print any difference."""
     output = os.dup(1)
-    os.dup2(2, 1)  # what the module prints is no answer
+    os.dup2(2, 1)  # keep the module's output out of the result
     references.is_elsewhere = True
     _set_clocks_ahead()
     name, runs = msgpack.unpackb(sys.stdin.buffer.read(), strict_map_key=False)

@@ -48,7 +48,7 @@ class Misdirection(NamedTuple):
     source_offset: int
 
     def apply(self, data: bytes, offset: int) -> bytes:
-        """Replace what a read of the file at ``offset`` got from the range."""
+        """Overwrite the part of a read at ``offset`` that overlaps the range."""
         first = max(offset, self.offset)
         end = min(offset + len(data), self.offset + self.length)
         if first >= end:
@@ -59,7 +59,7 @@ class Misdirection(NamedTuple):
 
 
 def check_alignment(path: Path, buffers: Sequence[Buffer], offset: int) -> None:
-    """Refuse what a device may refuse of a write through O_DIRECT."""
+    """Reject a misaligned O_DIRECT write."""
     numbers = [offset]
     for buffer in buffers:
         view = memoryview(buffer)

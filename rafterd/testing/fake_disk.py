@@ -46,7 +46,7 @@ BLOCK_BYTES = 4096
 
 
 class CrashMode(Enum):
-    """What a crash does to all that was not synced."""
+    """The effect of a crash on unsynced writes."""
 
     LOST = "all of it is lost"
     KEPT = "all of it survived, as when only the process was killed"
@@ -72,7 +72,7 @@ class _Change(NamedTuple):
         return range(self.offset // PIECE_BYTES, -(-(self.offset + len(self.data)) // PIECE_BYTES))
 
     def part(self, piece: int) -> "_Change":
-        """Return what a write does to one piece."""
+        """Return the part of a write that falls in one sector."""
         assert self.data is not None
         first = max(piece * PIECE_BYTES - self.offset, 0)
         return _Change(
@@ -96,7 +96,7 @@ class _Change(NamedTuple):
 
 
 class Node:
-    """What a name stands for. Descriptors hold it as well as names do."""
+    """An inode, referenced by names and descriptors."""
 
     __slots__ = ("lock_holder", "names_count", "open_count")
 

@@ -221,7 +221,7 @@ class FakeFileSystem(Faults):
 
     @_locked
     def size(self, descriptor: int) -> int:
-        """Return a file's size; that of a directory means nothing."""
+        """Return a file's size. It is undefined for a directory."""
         node = self._called_on("size", descriptor).node
         return len(node.content) if isinstance(node, File) else BLOCK_BYTES
 
@@ -444,7 +444,7 @@ class FakeFileSystem(Faults):
 
     @_locked
     def free_bytes(self, path: Path) -> int:
-        """Return what is left of the capacity."""
+        """Return the remaining capacity."""
         self._called(Call("free_bytes", path), is_operation=False)
         self._tree.node(path)
         return self._free_bytes()
@@ -491,7 +491,7 @@ class FakeFileSystem(Faults):
         return end - offset
 
     def _reachable(self, file: File, end: int) -> int:
-        """Return how far a file can reach with what is free, at most ``end``."""
+        """Return the largest file size that free space allows, up to ``end``."""
         return min(end, file.reserved_bytes + self._free_bytes())
 
     def _reserve(self, file: File, end: int) -> None:

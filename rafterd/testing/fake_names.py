@@ -1,6 +1,6 @@
 """The names of the fake file system: directories, paths, and which of them survive a crash.
 
-The rules are told in fake_disk.py.
+The rules are described in fake_disk.py.
 """
 
 import errno

@@ -1,6 +1,6 @@
-"""A host of a simulation: a machine with its clocks and its disk, and the program that runs there.
+"""A simulated host with its clocks, disk and application.
 
-The program is what a user's is: a `Node` with one group, and clients in the same event loop.
+The application is a `Node` with one group, and clients on the same event loop.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ SNAPSHOT_ENTRIES: Final = 12
 """Entries between snapshots; small, so that lagging nodes receive one."""
 
 Client = Callable[["Host", Group], Coroutine[Any, Any, None]]
-"""What a program does with its group once it is open."""
+"""The workload that runs once the group is open."""
 
 
 def host_of(node: int) -> str:
@@ -184,7 +184,7 @@ class Host:
         self.calls = 0
 
     def lose_power(self) -> None:
-        """End the host: others hear nothing, and what was not synced may be gone."""
+        """Stop the host without notifying peers. Unsynced writes may be lost."""
         self._has_power = False
         self._network.host_down(self.address)
         self.kill()

@@ -1,7 +1,7 @@
-"""What the replicas of a run have executed, and whether they agree.
+"""Records the commands that replicas execute, and checks that they agree.
 
-A `WatchedMachine` stands between a node and the machine of the user. Commands travel with a number,
-so that it is seen which one was executed when; after each call of `apply` the states are compared.
+A `WatchedMachine` wraps the user's machine. Commands are numbered to track their execution, and
+states are compared after each `apply`.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class Ledger:
         self, machine: WatchedMachine, entry: int, numbers: list[int], commands: list[bytes],
         results: list[bytes],
     ) -> None:  # fmt: skip
-        """Take note of a call of `apply`, and compare it with the same call on other nodes."""
+        """Record a call of `apply`, and compare it with the same call on other nodes."""
         begin, end = machine.position - len(commands), machine.position
         if end > len(self.commands):
             self._add(machine, Step(end, entry, commands), numbers, results)
@@ -151,7 +151,7 @@ class Ledger:
             self.differ(Difference(machine.position, names, None, states, machine.begun_at))
 
     def acknowledged(self, number: int, position: int) -> None:
-        """Take note that a client has the result of a command."""
+        """Record that a client has received a command's result."""
         if self._places.get(number) != position:
             self.found(Finding(f"command {position} was acknowledged and is missing"))
 
@@ -165,7 +165,7 @@ class WatchedMachine:
         self.position = 0
         """How many commands it has executed."""
         self.begun_at = 0
-        """How many of them came with a snapshot."""
+        """How many of these commands were restored from a snapshot."""
         self._ledger = ledger
         self._place = place
 
@@ -241,7 +241,7 @@ class WatchedMachine:
 
 
 class _Blame:
-    """Reports what the user's machine raises."""
+    """Reports exceptions from the user's machine."""
 
     def __init__(
         self,

@@ -1,8 +1,7 @@
 """An event loop of one process in virtual time.
 
-It is asyncio's loop for the code that runs on it: callbacks, timers, futures, tasks, executors,
-connections. A turn takes no time by itself, and the next one comes a little later, as if it had. A
-process can be paused, and killed between two turns; its clock may run fast or slow.
+It implements asyncio's callbacks, timers, futures, tasks, executors and connections. Time advances
+only between iterations. A process can be paused or killed there, and its clock may drift.
 """
 
 from __future__ import annotations
@@ -91,7 +90,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._plan()
 
     def resume(self) -> None:
-        """Go on at once."""
+        """Resume immediately."""
         self._paused_until = 0.0
         self._plan()
 

@@ -170,7 +170,7 @@ class Network:
             return
         listener = self.world.draw.choice(listeners)
         near, far = self.make_pair(source, address)
-        # Both kernels have it already: whichever process ends, the other one hears of it.
+        # Both kernels know the connection, so each end notices if the other process dies.
         loop.transports[near.number] = near
         listener.loop.transports[far.number] = far
 
@@ -236,7 +236,7 @@ class Network:
         receiver.arrive(data)
 
     def _lose_patience(self, receiver: SimTransport, since: float) -> None:
-        """Give up a connection on which nothing has come through for long."""
+        """Time out a stalled connection."""
         if receiver.held and receiver.held_since == since:
             receiver.other.broken(TimeoutError(errno.ETIMEDOUT, os.strerror(errno.ETIMEDOUT)))
             self.reset(receiver)
@@ -293,7 +293,7 @@ class Network:
                 self._hung.append(way)
 
     def break_some(self, host: str, chance: float) -> None:
-        """Reset some connections of a host at both ends: what was on its way is lost."""
+        """Reset some of a host's connections at both ends, losing the data in flight."""
         for transport in list(self._transports.values()):
             is_local = transport.local[0] == transport.remote[0]
             if transport.local[0] == host and not is_local and self.world.chance(chance):
@@ -333,7 +333,7 @@ def _establish(
     loop: Process, near: SimTransport, factory: Callable[[], asyncio.Protocol], made: MachineFactory
 ) -> None:
     if made.done():
-        # Whoever wanted it has lost patience.
+        # The caller has timed out.
         del loop.transports[near.number]
         near.network.reset(near.other)
         return

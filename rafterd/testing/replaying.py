@@ -54,7 +54,7 @@ def state_of(machine: Any) -> bytes:
 
 
 def has_own_comparison(machine: Any) -> bool:
-    """Return whether equal states may have snapshots that differ, as those of a database."""
+    """Return whether equal states may have different snapshots, as with a database."""
     return hasattr(machine, "comparable")
 
 
@@ -70,7 +70,7 @@ def snapshot_of(machine: Any) -> bytes:
 
 
 def kept(state: bytes) -> bytes:
-    """Return what is kept of a state to compare it with others: all of it if it is small."""
+    """Return a compact form of a state for comparison. A small state is kept whole."""
     return state if len(state) <= KEPT_BYTES_MAX else xxh3_128_digest(state)
 
 

@@ -17,9 +17,9 @@ class Fault(Enum):
     CRASH = "crash"
     """A process ends at any instant, and starts again."""
     POWER_LOSS = "power loss"
-    """A machine, or all at once, lose what was not synced."""
+    """One machine or all of them lose their unsynced writes."""
     PARTITION = "partition"
-    """A node and the others do not hear each other, in one direction or in both."""
+    """A node is cut off from the others, in one direction or both."""
     PAUSE = "pause"
     """A process stands still."""
     SNAPSHOT = "restart from a snapshot"
@@ -36,7 +36,7 @@ ALL: Final = tuple(Fault)
 
 
 class Outcome(Enum):
-    """What a client knows of an operation."""
+    """The outcome of an operation, as its client sees it."""
 
     DONE = "done"
     NOT_EXECUTED = "not executed"
@@ -46,11 +46,11 @@ class Outcome(Enum):
 
 @dataclass(slots=True)
 class Operation:
-    """A command that was proposed, or a question that was asked."""
+    """A proposed command or a query."""
 
     node: int
     command: bytes | None
-    """None for a question."""
+    """None for a query."""
     question: object
     invoked: float
     """In seconds since the beginning of the run, as `completed` is."""
@@ -86,7 +86,7 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What is wrong."""
+    """The kind of violation."""
 
     what: str
     details: Sequence[str] = ()

@@ -41,7 +41,7 @@ STORY_LINES_MAX: Final = 40
 
 
 class RunResult:
-    """What a run leaves behind."""
+    """The result of one run."""
 
     def __init__(self, ledger: Ledger, operations: list[Operation], faults: Counter[Fault]) -> None:
         self.ledger = ledger
@@ -144,7 +144,7 @@ class Run:
         ) and not any(host.calls for host in hosts)
 
     def _ask_all(self, hosts: Sequence[Host]) -> None:
-        """Ask every replica the last questions again."""
+        """Repeat the last queries at every replica."""
         asked = [each.question for each in self._operations if each.command is None]
         for host in hosts:
             for question in asked[-QUESTIONS_AGAIN:] if self._questions is not None else []:
@@ -163,7 +163,7 @@ class Run:
             self._found(Finding(f"`commands` or `questions` raised {error!r}"))
 
     async def _work(self, host: Host, group: Group) -> None:
-        """Propose commands and ask questions, some at once, until there were enough."""
+        """Run concurrent commands and queries until the operation count is reached."""
         world = self._world
         while self._proposed < COMMANDS and host.node <= self._nodes:
             await asyncio.sleep(world.draw.uniform(*CLIENT_SECONDS))

@@ -30,17 +30,17 @@ def simulate(
     missing that was acknowledged. `check` gets the history of each run, and raises if something is
     wrong with it.
 
-    Raises SimulationFailed, whose text tells the story of the run. With the same seed it happens
-    again. Nothing is written to the disk, and nothing sent; it takes some 0.2 s for a seed.
+    Raises SimulationFailed, with a trace of the run, which the same seed reproduces. No real disk
+    or network is used. A seed takes about 0.2 s.
     """
     if references.is_elsewhere:
         raise references.NotHere
     chosen = list(seeds)
     if not chosen or nodes < 1:
         raise ValueError(f"{len(chosen)} seeds and {nodes} nodes simulate nothing")
-    # So that those who load the module of a machine for its sake do not load all nodes.
+    # Imported here, so that importing a machine's module does not load the node.
     from rafterd.testing.judging import judged
 
-    # In one order, whatever they came in: a seed draws from them.
+    # In a fixed order, so that a seed always draws the same ones.
     kinds = [fault for fault in ALL if fault in faults]
     return judged(make, commands, chosen, nodes, kinds, questions, check)

@@ -47,7 +47,7 @@ class FakeSocket:
         self._transport = transport
 
     def setsockopt(self, level: int, option: int, value: int) -> None:
-        """Take note of TCP_USER_TIMEOUT; the other options change nothing here."""
+        """Record TCP_USER_TIMEOUT, and ignore other options."""
         if (level, option) == (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT):
             self._transport.user_timeout_seconds = value / 1000
 
@@ -61,10 +61,9 @@ class FakeSocket:
 
 
 class SimTransport(asyncio.Transport):
-    """One end. What is written in a turn leaves at its end; what arrives is given to the protocol.
+    """One end of a connection; `other` is its peer.
 
-    `other` is the other end. Bytes on the way are the network's. No more than WINDOW_BYTES are on
-    their way or wait for a reader at once.
+    Writes are sent at the end of the loop iteration. At most WINDOW_BYTES are in flight or unread.
     """
 
     def __init__(self, network: Carrier, number: int, local: Address, remote: Address) -> None:
@@ -159,7 +158,7 @@ class SimTransport(asyncio.Transport):
         self._is_reading = False
 
     def resume_reading(self) -> None:
-        """Give the protocol what has arrived."""
+        """Deliver buffered data to the protocol."""
         self._is_reading = True
         if self._arrived and self.loop is not None:
             self.loop.call_soon(self._read)
@@ -205,7 +204,7 @@ class SimTransport(asyncio.Transport):
             self._lose(None)
 
     def _taken(self, count: int) -> None:
-        """Take note that the other end has read that much."""
+        """Record that the peer has read this many bytes."""
         self._on_the_way -= count
         if self._out:
             self.flush()
@@ -223,7 +222,7 @@ class SimTransport(asyncio.Transport):
     # ---- receiving ----------------------------------------------------------------------------
 
     def arrive(self, data: bytes | None) -> None:
-        """Take what the network brings; None is the end of the stream."""
+        """Receive data from the network. None is the end of the stream."""
         if self._is_lost or self.is_broken:
             return
         self._arrived.append(data)

@@ -75,7 +75,7 @@ class World:
         self.tally: Tally[str] = Tally()
         """How often each kind of fault, and each rare branch, has occurred."""
         self.loops: list[Process] = []
-        """All loops there were, those of dead processes too."""
+        """All event loops, including those of dead processes."""
         self._events: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
         self._planned = 0
         self._is_over = False
@@ -102,7 +102,7 @@ class World:
         self.now = seconds
 
     def wait(self, seconds: float, is_over: Callable[[], bool]) -> None:
-        """Let time pass until something holds, for so many seconds at most."""
+        """Advance time until a condition holds, or the timeout expires."""
         end = self.now + seconds
         while not is_over() and self.now < end:
             self.run_until(min(self.now + WAIT_STEP_SECONDS, end))

@@ -17,7 +17,7 @@ _KEY_SIGNS: Final = {READ: b"%R~", WRITE: b"%W~"}
 
 
 class User(NamedTuple):
-    """What a user may do. `rafter_kv.server_commands.user_rules` makes it of rules.
+    """A user's permissions, which `rafter_kv.server_commands.user_rules` builds from rules.
 
     `commands` has the full names, such as CONFIG|GET; None stands for all. `patterns` and
     `channels` are the patterns of keys and channels, `matches_key` and `matches_channel` tell what
@@ -88,6 +88,6 @@ def digest_of(password: bytes) -> bytes:
 
 
 EVERYTHING: Final = User(DEFAULT_USER)
-"""The user who may do everything. Its password is that of the server."""
+"""The unrestricted user, who has the server's password."""
 INTERNAL: Final = User(DEFAULT_USER)
 """The user of the server's connections to itself. ACL changes do not affect it."""

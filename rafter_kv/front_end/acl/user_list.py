@@ -25,16 +25,16 @@ class ClusterSettings(Protocol):
         """Change users and settings atomically. None restores the configured value."""
 
     def load(self, finish: Finish) -> None:
-        """Replace the users by those of this node's ACL file."""
+        """Reload the users from this node's ACL file."""
 
     def save(self, finish: Finish) -> None:
         """Write the users to this node's ACL file."""
 
 
 class UserList:
-    """Users in the form of Redis's `aclfile`: those of this node, before `cluster` has any.
+    """This node's users in Redis's `aclfile` format, used until `cluster` has any.
 
-    `rafterd` has a subclass, in which all shards of a node find the same text.
+    A subclass in `rafterd` shares the text between the shards of a node.
     """
 
     def __init__(self) -> None:

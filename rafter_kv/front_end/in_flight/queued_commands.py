@@ -1,4 +1,4 @@
-"""What a client has queued since MULTI."""
+"""The commands that a client has queued since MULTI."""
 
 from __future__ import annotations
 

@@ -119,7 +119,7 @@ class Replies(Completion):
     def needs_outcome(self) -> bool:
         """Tell whether a write that may have been executed is awaited beyond the usual timeout.
 
-        For results that hold the only copy of what was taken. Such a slot must also `replans`.
+        For results that hold the only copy of popped elements. `replans` must be true as well.
         """
         return False
 

@@ -29,7 +29,7 @@ class Step:
         self.slot = slot
         self.position = position
         self.hash_slot = -1
-        """That of a short single-key command, if its creator has computed it already."""
+        """The hash slot of a short single-key command, if already computed."""
 
 
 class Transaction:

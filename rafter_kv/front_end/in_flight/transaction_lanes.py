@@ -38,9 +38,9 @@ class TransactionLanes:
 
     def __init__(self, bytes_max: int = 32 << 20) -> None:
         self.bytes_max = bytes_max
-        """Of the values that one command copies from its groups, and of those it sends back."""
+        """The limit on the values that one command copies from its groups, or sends back."""
         self.executing_bytes = 0
-        """Of the values that were copied and are being worked on."""
+        """The size of the copied values that are being processed."""
         self.conflict_ms: dict[int, int] = {}
         """By group, the time of its last lock conflict."""
 

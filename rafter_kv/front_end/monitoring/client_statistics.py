@@ -40,7 +40,7 @@ _EXECUTED: Final = ("-ERR ", "-WRONGTYPE ", "-TIMEOUT ")
 
 
 class CommandCount:
-    """What is counted of one command; `times` is the histogram."""
+    """The statistics of one command; `times` is the latency histogram."""
 
     __slots__ = ("calls", "failed", "microseconds", "rejected", "times")
 
@@ -92,7 +92,7 @@ class ClientStatistics:
         self.command_sampler = KeySampler()
         self.expected_slots = ExpectedSlots()
         self.commands: dict[bytes, CommandCount] = {}
-        """By name, that of a subcommand with its container's: CLIENT|ID."""
+        """By full name, such as CLIENT|ID."""
         self.errors: dict[str, int] = {}
         """By error code: one of `ERROR_CODES`, or `OTHER_ERROR`."""
         # Clients mostly ask the same again.

@@ -97,7 +97,7 @@ class CommandWatch:
         first: int = 0,
         step: int = 1,
     ) -> None:
-        """`first` and `step` are those of the numbers in the slow log."""
+        """`first` and `step` define the sequence of slow log IDs."""
         self.statistics = statistics
         self.pause = pause
         self.settings = settings
@@ -112,7 +112,7 @@ class CommandWatch:
 
     @property
     def is_monitored(self) -> bool:
-        """Whether somebody wants to see all commands."""
+        """Whether any client runs MONITOR."""
         return bool(self.monitors)
 
     def use(self, settings: WatchSettings) -> None:

@@ -72,7 +72,7 @@ class Admission:
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
     def review(self, group: int) -> None:
-        """Act on what is now known of a group."""
+        """Act on new information about a group."""
         self.waiting.pop(group, None)
         gossip, replica = self._gossip, self._host.engine.replicas.get(group)
         record = gossip.catalog.groups.get(group)

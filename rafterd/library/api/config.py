@@ -45,12 +45,12 @@ class Tls:
 class NodeConfig:
     """One node of a cluster.
 
-    `peers` has the address of each node that this one is to know from the start, its own included,
-    as "host:port". `data` is a directory that belongs to this node alone. All nodes of a cluster
-    have the same name in `cluster`, which keeps those of others out.
+    `peers` has the address of each initially known node, its own included, as "host:port". `data`
+    is a directory that belongs to this node alone. All nodes of a cluster have the same name in
+    `cluster`, which keeps other clusters out.
 
-    `listen` is where to wait for other nodes, if that is not the address in `peers`. An address
-    beyond loopback needs `tls`, or `insecure=True`, which says that the network is trusted.
+    `listen` is the listen address, if that is not the address in `peers`. An address beyond
+    loopback needs `tls`, or `insecure=True`, which says that the network is trusted.
 
     Nodes notice after 12 to 24 `tick_seconds` that a leader is gone. A group saves its state, and
     compacts its log after `snapshot_after_bytes` of commands. Commands that wait take
@@ -74,7 +74,7 @@ class NodeConfig:
     check_seconds: float = 60.0
 
     def __post_init__(self) -> None:
-        """Raise ValueError with what is wrong."""
+        """Raise ValueError for an invalid setting."""
         if self.node_id not in self.peers:
             raise ValueError(f"node {self.node_id} is not among the peers {sorted(self.peers)}")
         for node in self.peers:

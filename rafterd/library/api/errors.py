@@ -14,7 +14,7 @@ class OutcomeUnknown(GroupError):
 
 
 class GroupFailed(NotExecuted):
-    """The replica of the group on this node is out of service; the others go on."""
+    """The group's replica on this node has stopped. Other replicas are unaffected."""
 
 
 class NodeClosed(NotExecuted):

@@ -30,7 +30,7 @@ class PeerDown:
 
 @dataclass(frozen=True, slots=True)
 class EventsLost:
-    """The reader was too slow: so many events before the next are missing."""
+    """The reader was too slow, and has missed this many events."""
 
     count: int
 

@@ -48,7 +48,7 @@ class SnapshotInfo(NamedTuple):
 
 
 class GroupNode(Protocol):
-    """What a group uses of the node that it is open on: `rafterd.library.api.node.Node`."""
+    """The part of `rafterd.library.api.node.Node` that a group uses."""
 
     config: NodeConfig
     room: ByteBudget
@@ -117,7 +117,7 @@ class Group:
 
         When it returns, the command is on the disks of a majority, and every `read` that begins
         later, on any node, sees what it did. Raises NotExecuted if it was not and will not be
-        executed, and OutcomeUnknown if nobody can tell, both after `timeout` seconds at most.
+        executed, and OutcomeUnknown if it may have been, both after `timeout` seconds at most.
         """
         result: Result = await self._call([COMMAND, check_command(command)], timeout, is_write=True)
         return result
@@ -125,9 +125,9 @@ class Group:
     async def read(self, question: object, *, stale: bool = False, timeout: float = 5.0) -> Result:
         """Have the machine answer a query.
 
-        The answer is of a state that has all commands whose `propose` had returned when this was
-        called, on any node. With `stale`, the local replica answers at once, or as soon as it has
-        finished restoring a snapshot.
+        The answer reflects all commands whose `propose` had returned when this was called, on any
+        node. With `stale`, the local replica answers at once, or as soon as it has finished
+        restoring a snapshot.
 
         `question` is a value like a `Result`; ValueError says what is wrong with others. Raises
         NotExecuted when no answer comes in time, and GroupError when the machine raises.
@@ -213,7 +213,7 @@ class Group:
 
         `address` is "host:port", as in `NodeConfig.peers`. A learner gets all commands, and does
         not count for majorities. If this raises OutcomeUnknown, or the node that called it crashes,
-        the group goes on with it, until `remove` cancels that. Other changes do not wait for it.
+        the change continues until `remove` cancels it. Other changes do not wait for it.
         """
         parse_address(address, "address")
         await self._want(node, address, LEARNER if learner else VOTER, timeout)

@@ -24,7 +24,7 @@ class Comparison(NamedTuple):
 
 
 class Integrity:
-    """Judges the last check of each group. Use it on the node's loop."""
+    """Evaluates the last check of each group. Use it on the node's loop."""
 
     def __init__(self, node: int, gossip: Gossip, tell: Callable[[ReplicasDiffer], None]) -> None:
         self.differences: dict[int, str] = {}

@@ -57,7 +57,7 @@ class Machine(Protocol):
         """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the whole state by that of a snapshot, whose chunks may be cut differently.
+        """Replace the whole state from a snapshot, whose chunk boundaries may differ.
 
         May be called on another thread; nothing else is called meanwhile.
         """
@@ -87,7 +87,7 @@ class DurableMachine(Protocol):
         """Return the whole state with its index, as `Machine.snapshot` does."""
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the whole state, and its index, by those of a snapshot; durable on return."""
+        """Replace the whole state and its index from a snapshot; durable on return."""
 
 
 MakeMachine: TypeAlias = Callable[[], Machine | DurableMachine]

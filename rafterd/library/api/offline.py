@@ -44,7 +44,7 @@ from rafterd.library.snapshot.taker import IMAGE_NAME
 
 
 class RecoveredGroup(NamedTuple):
-    """What a node has of a group. `abandoned` are the other members."""
+    """A node's recovered replica of a group. `abandoned` are the other members."""
 
     group: int
     last_term: int

@@ -175,7 +175,7 @@ class Operations:
         return self._runtime.admission.running_replicas(self._group).get(node, 0)
 
     async def role_of(self, node: int) -> str:
-        """Return the role that a node is to have."""
+        """Return a node's desired role."""
         return (await self._role_of(node))[0]
 
     async def _role_of(self, node: int) -> tuple[str, Membership]:

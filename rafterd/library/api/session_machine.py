@@ -1,8 +1,8 @@
 """The adapter between a group's log and the application's state machine.
 
-Routers repeat a batch of commands when its outcome is in doubt; sessions see to it that it is
-executed once. The entries have the form of those of the key-value groups, so the same routers and
-group services bring commands to both. A command is `(kind, argument, …)`:
+Routers repeat a batch of commands when its outcome is in doubt; sessions ensure that it is executed
+once. Entries have the same format as in key-value groups, so both share routers and group services.
+A command is `(kind, argument, …)`:
 
     (COMMAND, command)              for the machine of the user
     (WANT, node, address, role)     what a node is to be in this group
@@ -10,7 +10,7 @@ group services bring commands to both. A command is `(kind, argument, …)`:
     (FOUND, "")                     compute a digest; older versions ignore it
 
 The result of a command is a packed value, or None if the state has it and the result is lost, as
-after a restart of a machine on disk. Errors, also those of routers, are texts.
+after a restart of a machine on disk. All errors are strings.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ FORMAT_VERSION: Final = 1
 _LENGTH_BYTES: Final = 8
 _EXITS: Final = (SystemExit, asyncio.CancelledError)
 _ERRORS: Final = (Exception, *_EXITS)
-"""What a machine may raise without ending the node."""
+"""The exceptions of a machine that do not stop the node."""
 
 
 @contextlib.contextmanager
@@ -97,7 +97,7 @@ class Wanted(NamedTuple):
 
 
 class _Prepared(NamedTuple):
-    """A snapshot that has begun: the part of this module, and that of the user's machine."""
+    """A prepared snapshot: this adapter's state, and the user's machine's."""
 
     header: bytes
     state: Capture | list[bytes]
@@ -110,7 +110,7 @@ class _FailedCapture:
         self._error = error
 
     def chunks(self) -> Iterable[bytes]:
-        """Raise what the machine raised."""
+        """Re-raise the machine's exception."""
         raise self._error
 
     def close(self) -> None:
@@ -152,10 +152,10 @@ class SessionMachine(ServedMachine):
         self.configured_members = pack_nodes(initial_members)
         """The initial members according to this node's program."""
         self.snapshot_failure = ""
-        """What the machine raised in the last snapshot, empty if it raised nothing."""
+        """The error of the last snapshot; empty after a success."""
         self._on_wanted = on_wanted
         self.read_members: Callable[[], list[Any]] = list
-        """Returns the members by what the replica has applied, for WANTED."""
+        """Returns the members as of the applied index, for WANTED."""
         self.on_digest: Callable[[int, int], object] = lambda _index, _digest: None
         self.has_digest = callable(getattr(machine, "digest", None))
         self._durable = machine if isinstance(machine, DurableMachine) else None
@@ -274,7 +274,7 @@ class SessionMachine(ServedMachine):
             )
 
     def _with_reads(self, batch: Batch, outcome: BatchOutcome) -> BatchOutcome:
-        """Return the outcome with a result for each command, those of reads among the others.
+        """Return the outcome with the read results inserted at their positions.
 
         All commands of a batch are in flight together, so reads may come after the writes.
         """
@@ -377,7 +377,7 @@ class SessionMachine(ServedMachine):
             raise
 
     def recover_from_snapshot(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state; that of a machine on disk only if the snapshot is newer."""
+        """Replace the state. An on-disk machine is replaced only by a newer snapshot."""
         header, rest = split_header(iter(chunks))
         name, version, *fields = msgpack.unpackb(header)
         if (name, version) != (FORMAT, FORMAT_VERSION):
@@ -421,7 +421,7 @@ class SessionMachine(ServedMachine):
 
 
 def _chunks(state: Capture | list[bytes]) -> Generator[bytes, None, None]:
-    """Yield what the machine has returned for a snapshot, and free it."""
+    """Yield the machine's snapshot data, then free it."""
     try:
         for chunk in state.chunks() if isinstance(state, Capture) else state:
             if not isinstance(chunk, bytes | bytearray | memoryview):

@@ -23,7 +23,7 @@ _KIND = "rafter library"
 
 
 class OpenedStorage(NamedTuple):
-    """What a node has on disk: locked, and recovered."""
+    """A node's locked and recovered storage."""
 
     directory: DataDirectory
     identity: Identity
@@ -52,7 +52,7 @@ def load_catalog(directory: DataDirectory, node: int, log: SegmentManager) -> Ca
 
 
 def open_storage(config: HostConfig, files: FileSystem) -> OpenedStorage:
-    """Lock the data directory, make it if need be, and recover the log. Raises StorageError.
+    """Create and lock the data directory, and recover the log. Raises StorageError.
 
     Takes as long as reading the log; may run on another thread than the one that uses the result.
     """

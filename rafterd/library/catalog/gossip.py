@@ -32,7 +32,7 @@ _NAME: Final = "catalog"
 
 
 class Report(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a node tells of one group."""
+    """A node's report on one group."""
 
     record: GroupRecord
     is_open: bool = False
@@ -109,7 +109,7 @@ class Gossip:
         self._on_change(changed if catalog.nodes == before.nodes else catalog.groups)
 
     def poll(self) -> None:
-        """Store changes, and send what a link has refused. Call it several times a second."""
+        """Store changes, and retry refused sends. Call it several times a second."""
         if self._is_dirty and self._loop.time() >= self._retry_seconds:
             self._save_soon()
         if self._up_seconds.keys() - self._greeted:
@@ -137,12 +137,12 @@ class Gossip:
         return node in self._up_seconds or node == self._hello.node_id
 
     def older_nodes(self) -> list[int]:
-        """Return the nodes whose last hello was that of a version without a catalog."""
+        """Return the nodes that last connected with a version without a catalog."""
         registry = self._host.registry
         return [node for node in registry.nodes() if registry.feature_level_of(node) == 0]
 
     def has_other_disk(self, node: int) -> bool:
-        """Tell whether a node has come back with another data directory than the trusted one."""
+        """Return whether a node has reconnected with a different data directory."""
         trust = self.catalog.nodes.get(node)
         return trust is not None and self._incarnation(node) not in (None, trust.incarnation)
 

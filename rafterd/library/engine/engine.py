@@ -129,7 +129,7 @@ class Engine(RoundScheduler):
         self._rest: set[Replica] = set()
         self._rest_turns = 0
         self._rest_end_seconds = 0.0
-        # What is durable and waits for a snapshot to be in the state machine, by group.
+        # Durable Readys that wait for a snapshot to be installed, by group.
         self._held: dict[int, list[PendingReady]] = {}
         self._is_flush_ahead = False  # a round runs, and has not sent anything yet
 
@@ -403,9 +403,9 @@ class Engine(RoundScheduler):
             self._stop_for(failure)
 
     def _condemn(self, replica: Replica, error: CorruptionError) -> None:
-        """Give up one group whose log proved damaged; the others go on.
+        """Stop one group whose log is damaged.
 
-        Raises the error if it is not about that group alone.
+        Re-raises the error if it affects other groups too.
         """
         group = replica.group
         if error.group != group or self.replicas.get(group) is not replica:
@@ -440,7 +440,7 @@ class Engine(RoundScheduler):
         if ready.messages:
             self._sender.send(replica.group, ready.messages)
         if ready.snapshot is not None:
-            # They would change the log behind the snapshot by what was true of the log before.
+            # They describe the old log, and would corrupt the log after the snapshot.
             self._log.drop_changes(replica.group)
             if replica in self._working:
                 self._working[replica] = ready.snapshot
@@ -541,7 +541,7 @@ class Engine(RoundScheduler):
             self._stop_for(failure)
             return
         if not self._rest:  # or else a round is scheduled
-            # In this very callback: what the sync released should not wait any longer.
+            # Run now, so that the work that the sync released is not delayed.
             self._round()
 
     def _release(self, released: list[PendingReady]) -> None:

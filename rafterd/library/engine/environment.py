@@ -1,4 +1,4 @@
-"""What a shard takes from the machine, apart from its event loop and sockets.
+"""A shard's dependencies on the operating system, other than its event loop and sockets.
 
 It is in one place so that the simulation of whole clusters can replace it and run real shards.
 """
@@ -25,9 +25,10 @@ class MakeFlusher(Protocol):
 
 
 elapsed_seconds: Callable[[], float] = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)
-"""Returns the time since the machine was started, including the time in which it was suspended.
+"""Returns the time since boot, including suspension.
 
-The time of an event loop is that of the beginning of its turn, so it does not show a pause."""
+An event loop caches its time for each iteration, so that would hide a pause.
+"""
 
 
 @dataclass(frozen=True, slots=True)

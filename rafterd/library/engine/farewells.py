@@ -1,7 +1,7 @@
 """Messages that wake the followers of leaders that went out of service on this node.
 
 A sleeping group sends no heartbeats, so its followers would not notice that their leader is gone.
-They are told again and again, until one of them is seen to be awake.
+The messages are repeated until a follower is awake.
 """
 
 from typing import Final

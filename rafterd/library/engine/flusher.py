@@ -20,7 +20,7 @@ SLOW_DISK_SECONDS: Final = 1.0
 
 
 class Job(Protocol):
-    """What a flusher runs; `rafter_storage.WriteJob` is one."""
+    """A unit of work for a flusher, such as `rafter_storage.WriteJob`."""
 
     @property
     def is_short(self) -> bool:

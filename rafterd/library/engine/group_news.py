@@ -1,11 +1,10 @@
 """Per-group updates that shard 0 of each node broadcasts to shard 0 of the others.
 
-A node that connects is told all that there is to know, and then each change. An idle cluster sends
-nothing.
+A node that connects receives the full state, and then each change. An idle cluster sends nothing.
 
 An item is [name, is_request, [group, number, …, group, number, …]]. With `is_request` 1 the sender
-asks for all that the receiver knows: it has just connected, and has forgotten what it was told
-before. The answer may be empty. Older versions ignore items whose name they do not know.
+has just connected, and requests the full state. The answer may be empty. Older versions ignore
+items whose name they do not know.
 """
 
 from __future__ import annotations
@@ -69,13 +68,13 @@ class GroupNews:
             nodes.discard(node)
 
     def send(self) -> None:
-        """Send what is new, an item to each node. What a link refuses waits for the next call."""
+        """Send pending updates, one item per node. Refused items are retried on the next call."""
         for node, groups in self._unsent.items():
             if groups or node in self._to_request or node in self._to_answer:
                 self._send_to(node, groups)
 
     def receive(self, node: int, items: Iterable[list[Any]]) -> list[list[int]]:
-        """Return what a node tells: lists of a group, which may be unknown here, and its numbers.
+        """Return a node's updates as [group, number, …]. A group may be unknown here.
 
         Ignores ADMIN items with other names, and nodes that are not connected: they are asked for
         everything once they are. `StatusGatherer` has already checked that each item is an array of

@@ -1,4 +1,4 @@
-"""What the engine offers to the services of its groups, and what it asks of its surroundings.
+"""The interfaces between the engine, its group services and its host.
 
 Each class says who implements it. Those that are called in every round are native classes, which
 compiled code calls directly; the others are protocols.
@@ -45,7 +45,7 @@ class EngineOwner:
     """Takes part in the rounds of an engine; implemented by `GroupHost`."""
 
     def begin_round(self) -> None:
-        """Submit what has gathered for the groups; they are advanced next."""
+        """Submit the accumulated commands, before the groups are advanced."""
         raise NotImplementedError
 
     def end_round(self) -> None:
@@ -53,7 +53,7 @@ class EngineOwner:
         raise NotImplementedError
 
     def group_condemned(self, replica: Replica, error: CorruptionError) -> None:
-        """Record that a replica is out of service for good, as its log is damaged."""
+        """Record that a replica has stopped permanently, because its log is damaged."""
         raise NotImplementedError
 
 

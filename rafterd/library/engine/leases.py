@@ -62,7 +62,7 @@ class LeaseGuard:
         self._ticked_seconds = now_seconds()
 
     def tick(self) -> None:
-        """Count a tick that the groups are told of next."""
+        """Count a tick, before it is passed to the groups."""
         self._ticked_seconds = min(self._ticked_seconds + self._tick_seconds, self._now_seconds())
 
     def has_missed_ticks(self) -> bool:

@@ -73,7 +73,7 @@ class LogWriter:
         self._counters = counters
         self._buggify = buggify
         self._flusher: Flusher = make_flusher(sync_mode, loop, on_done)
-        # What the next write job takes along, in the order of the Readys.
+        # The contents of the next write job, in the order of the Readys.
         self._waiting: list[PendingReady] = []
         self._must_sync = False
         self._changes: list[_PendingChange] = []
@@ -277,5 +277,5 @@ class LogWriter:
 
 
 def must_be_written(ready: Ready) -> bool:
-    """Return whether a Ready has anything that must be durable before it goes on."""
+    """Return whether a Ready has anything to persist."""
     return ready.must_sync or ready.snapshot is not None

@@ -69,7 +69,7 @@ class RaftSender:
         self._on_snapshot = on_snapshot
         self._links = links
         self._shard_counts = shard_counts
-        # The messages of this round, by their two ends: those of an item have the same.
+        # The messages of this round by sender and receiver, which an item has in common.
         self._gathered: defaultdict[tuple[int, int], list[GroupMessage]] = defaultdict(list)
 
     def send(self, group: int, messages: Iterable[Message]) -> None:

@@ -107,7 +107,7 @@ CHANGES_REMEMBERED: Final = 64
 APPLIED_BYTES_MAX: Final = 32 << 10
 """Payload bytes that are applied at once; further entries are applied incrementally."""
 DEFERRED_BYTES_MIN: Final = 2 << 10
-"""A follower applies so many payload bytes only after it has begun to store its new entries."""
+"""A follower starts storing new entries before it applies this many payload bytes."""
 
 
 class Replica:
@@ -215,12 +215,12 @@ class Replica:
 
     @property
     def members(self) -> tuple[int, ...]:
-        """All nodes that have a replica of the group, by the configuration in force here."""
+        """All nodes with a replica of the group, in the current configuration."""
         return nodes_of(self.node.membership.nodes)
 
     @property
     def voters(self) -> tuple[int, ...]:
-        """Those of them that vote."""
+        """The voting members."""
         return nodes_of(self.node.membership.all_voters)
 
     @property
@@ -258,7 +258,7 @@ class Replica:
         self.logged_bytes -= bytes_covered
 
     def snapshot_installed(self, position: LogPosition) -> None:
-        """Go on from a snapshot that has replaced the state machine's state."""
+        """Resume after a snapshot has replaced the state."""
         self.installing_index = 0
         self._applied_term = position.term
         self._membership_index = position.membership_index
@@ -310,7 +310,7 @@ class Replica:
         self.listener = None  # it knows this replica: both would wait for the garbage collector
 
     def condemn(self) -> None:
-        """Go out of service for good: the log is damaged, and the node's state not to be trusted.
+        """Stop permanently, because the log is damaged.
 
         The replica answers no messages from now on, so it breaks no promise that the log has lost.
         """
@@ -485,7 +485,7 @@ class Replica:
         self.is_busy = False
 
     def abandon_work(self) -> None:
-        """Let nobody wait for the end of `continue_work`, which has failed."""
+        """Release all waiters after `continue_work` has failed."""
         self.is_busy = False
         while self._settled:
             self._settled.popleft()()
@@ -550,7 +550,7 @@ class Replica:
             proposal.applied(result)
 
     def _change_membership(self, entry: Entry) -> None:
-        """Put a change of the configuration in force. The state machine does not see it."""
+        """Apply a configuration change. The state machine does not see it."""
         if entry.kind is EntryKind.STRIPPED:
             raise InvariantError(
                 f"group {self.group}: the payload of entry {entry.index} was withheld from a "

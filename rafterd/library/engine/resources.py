@@ -20,7 +20,7 @@ class Resources(NamedTuple):
     cores: int = 0
     """The cores that this process may run on."""
     spare_seconds: Mapping[str, float] = {}
-    """For each limit on CPU time, a counter of the time that nobody has used."""
+    """A counter of unused time for each CPU limit."""
     memory_bytes: int | None = None
     """The available memory."""
     machine: int = 0

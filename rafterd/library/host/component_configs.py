@@ -46,7 +46,7 @@ def core_config(config: HostConfig, own_id: int, applied: int) -> CoreConfig:
         read_mode=ReadMode(raft.read_mode),
         lease_ticks_max=lease_ticks(raft.election_timeout_ticks),
         eager_commit=False,
-        # Routers know the leaders, and repeat under a session what was dropped.
+        # Routers know the leaders, and retry dropped proposals under a session.
         forward_proposals=False,
         message_bytes_max=raft.message_bytes_max,
         inflight_messages_max=raft.inflight_messages_max,

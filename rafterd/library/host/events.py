@@ -35,7 +35,7 @@ class SnapshotTaken:
 
 @dataclass(frozen=True, slots=True)
 class GroupStopped:
-    """The replica of a group on this node is out of service; the others go on."""
+    """A group's replica on this node has stopped. Other groups are unaffected."""
 
     group: int
     reason: str

@@ -324,7 +324,7 @@ class GroupHost(EngineOwner):
                     self.exchanger.post(node, shard, Channel.ADMIN, item)
 
     def publish(self) -> None:
-        """Store counters, and see what has changed and which snapshots are due. Every 0.1 s."""
+        """Publish counters and changes, and start due snapshots. Called every 0.1 s."""
         counters, transport = self._counters, self.exchanger.counters
         counters[Counter.PEER_FRAMES_SENT_TOTAL] = transport.frames_sent_total
         counters[Counter.PEER_BYTES_SENT_TOTAL] = transport.bytes_sent_total
@@ -406,7 +406,7 @@ class GroupHost(EngineOwner):
     # The end ----------------------------------------------------------------------------------
 
     async def close(self) -> None:
-        """Close links and log. What was acknowledged is on disk already."""
+        """Close the links and the log. Acknowledged entries are already durable."""
         self.groups.end()
         await self.snapshots.close()
         self.engine.close()

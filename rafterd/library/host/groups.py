@@ -81,7 +81,7 @@ class Groups:
         self._told: dict[int, tuple[Membership, int]] = {}
         # By group: why its replica is out of service.
         self._reasons: dict[int, str] = {}
-        # Groups whose files are in use, though no replica runs or will go on to run.
+        # Groups without a running replica whose files are still in use.
         self._opening: dict[int, asyncio.Future[Any]] = {}
         self._closing: dict[int, asyncio.Task[None]] = {}
         self._poll: asyncio.Future[None] = self._loop.create_future()
@@ -105,11 +105,10 @@ class Groups:
     ) -> RecoveredReplica[Machine]:
         """Recover the state machine of a group, and take part in the group from now on.
 
-        For a process that starts and has nothing else to do: the loop stands still meanwhile.
-        `initial` is the configuration until the log knows another. Without `make_listener` the
-        routers of all nodes may send commands to the machine, which is a `ServedMachine` then.
-        `own_id` is the id of this replica in raft, by default that of the node.
-        Raises Unservable, and the owner hears of that as well.
+        This blocks the loop, so use it only at startup. `initial` is the configuration until the
+        log knows another. Without `make_listener` the routers of all nodes may send commands to the
+        machine, which is a `ServedMachine` then. `own_id` is the id of this replica in raft, by
+        default that of the node. Raises Unservable, which is also reported to the owner.
         """
         try:
             recovered = self.recover(group, make_machine, initial, own_id)
@@ -179,9 +178,9 @@ class Groups:
         initial: Membership,
         own_id: int = 0,
     ) -> RecoveredReplica[Machine]:
-        """Recover the state machine of a group, and make a replica on it that nobody runs yet.
+        """Recover a group's state machine, and return a replica that is not started yet.
 
-        Perhaps called on another thread. Raises Unservable.
+        May run on another thread. Raises Unservable.
         """
         words = self._shared.group_words(group)
         words[GroupCounter.STATE] = GroupState.STARTING
@@ -226,7 +225,7 @@ class Groups:
         self._engine.add(replica)
 
     def _give_up(self, group: int, recovering: asyncio.Future[RecoveredReplica[Machine]]) -> None:
-        """Close the machine of a replica that nobody waits for any more."""
+        """Close the machine of a replica whose opening was cancelled."""
         del self._opening[group]
         if not recovering.cancelled() and recovering.exception() is None:
             _close_machine(recovering.result().replica)
@@ -254,7 +253,7 @@ class Groups:
         return not targets
 
     def poll(self) -> None:
-        """Publish what has changed in the groups that are awake. Called some times a second."""
+        """Publish the changes of awake groups. Called several times a second."""
         told = self._told
         is_replayed = self.is_replayed()
         for replica in self._engine.active:

@@ -1,4 +1,4 @@
-"""What a host of groups gets from its owner, and what it asks and tells that owner."""
+"""The interfaces between a group host and its owner."""
 
 import asyncio
 from collections.abc import Callable
@@ -18,7 +18,7 @@ class Surroundings(NamedTuple):
 
     config: HostConfig
     hello: Hello
-    """Who this shard is, for the shards of other nodes."""
+    """The identity that this shard presents to other nodes."""
     shared: SharedState
     store: SegmentManager
     """The log of this shard, opened."""
@@ -30,7 +30,7 @@ class Surroundings(NamedTuple):
 
 
 class HostOwner(Protocol):
-    """What a host asks of its owner, and tells it. All but `show_life` is called on the loop."""
+    """A host's callbacks to its owner. All but `show_life` run on the loop."""
 
     def takes_part(self) -> bool:
         """Return whether the groups may act: not if others say that the node lost its data."""
@@ -54,10 +54,10 @@ class HostOwner(Protocol):
         """Record a link to another shard that has come up or gone down."""
 
     def tell(self, event: GroupEvent) -> None:
-        """Record what has happened to a group."""
+        """Handle an event of a group."""
 
     def round_ended(self) -> None:
         """Send the replies to commands that the round has answered."""
 
     def show_life(self) -> None:
-        """Record that a long start goes on. Perhaps called on another thread."""
+        """Report progress during a long startup. May run on another thread."""

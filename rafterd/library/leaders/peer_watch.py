@@ -19,10 +19,10 @@ WATCH_VERSION = 4
 """The first version of the peer protocol whose shards send keepalives as often as heartbeats."""
 
 OnSilence = Callable[[int, int, int], None]
-"""Called with (node, shard, ticks) when nothing has arrived from a shard for so many ticks."""
+"""Called with (node, shard, ticks) when a shard has been silent for that many ticks."""
 
 OnReturn = Callable[[int, int], None]
-"""Called with (node, shard) when a silent shard is heard again."""
+"""Called with (node, shard) when a silent shard responds again."""
 
 
 class KeepaliveExchanger(Protocol):

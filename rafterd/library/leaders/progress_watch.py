@@ -24,7 +24,7 @@ logger = logging.getLogger(f"rafter.{__name__}")
 
 SLOW_FACTOR: Final = 5
 WINDOW_CHECKS: Final = 5
-"""A shard becomes slow, and recovers, after so many consecutive measurements."""
+"""A shard becomes slow, and recovers, after this many consecutive measurements."""
 IDLE_PROBE_CHECKS: Final = 30
 _REPORT_CHECKS: Final = 3
 """How long the report of a peer is valid."""
@@ -71,7 +71,7 @@ class ProgressWatch:
                     self._reports[node, shard] = self._checks, Delays(sync_ms, apply_ms)
 
     def check(self, is_replayed: bool) -> None:
-        """Measure and judge. Call it once a second."""
+        """Take a measurement and update the condition. Call it once a second."""
         self._checks += 1
         self._idle_checks += 1
         syncs, stuck_seconds = self._engine.take_sync_times()

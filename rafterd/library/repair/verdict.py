@@ -36,7 +36,7 @@ def judge(
     voters: Collection[int],
     leader: int,
 ) -> Verdict:
-    """Judge a confirmed `partition`, and the nodes whose log is `damaged`.
+    """Choose a repair for a confirmed `partition`, and for nodes whose log is `damaged`.
 
     One replica at a time is rebuilt, and only if a majority of the voters is equal and intact. The
     leader goes first, because new replicas copy its state.

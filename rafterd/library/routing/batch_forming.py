@@ -19,7 +19,7 @@ _ARGUMENT_BYTES: Final = 32
 
 
 Boundary = Callable[[list[list[bytes]], int], int]
-"""Returns where a batch may end that would take so many of the commands."""
+"""Returns a valid end for a batch of about this many commands."""
 
 
 def pack_unit(route: Route) -> bool:

@@ -15,7 +15,7 @@ CHUNKS_IN_FLIGHT_MAX: Final = 32
 
 
 class EntryChunks:
-    """How far a leader is with the chunks of one batch.
+    """A leader's progress in proposing the chunks of one batch.
 
     `asked` is the batch of the request, and `batch` what the leader proposes for it.
     """

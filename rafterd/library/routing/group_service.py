@@ -50,7 +50,7 @@ from rafterd.library.routing.requests import Reply, ReplyStatus, ReplyWriter, Re
 
 ENTRIES_IN_FLIGHT_MAX: Final = 2
 SHARED_COMMANDS_MIN: Final = 8
-"""An entry with so many commands shows load: the next waits for it, unless that one is large.
+"""An entry with this many commands indicates load: the next waits for it, unless it is large.
 
 Otherwise each router's batch would be an entry, and an entry costs as much as dozens of commands.
 """
@@ -193,7 +193,7 @@ class GroupService(ReplicaListener):
         self._scheduler = scheduler
         self._queue: deque[Request] = deque()
         self._queued_writes = 0
-        # Of the first write in the queue, if the last entries have chunks of it.
+        # The chunks of the first queued write, while they are being proposed.
         self._chunks: EntryChunks | None = None
         self._read_rounds: dict[int, _ReadRound] = {}
         self._round_number = 0
@@ -388,7 +388,7 @@ class GroupService(ReplicaListener):
         self._writes_ended(taken)
 
     def _chunks_of(self, request: Request) -> EntryChunks | None:
-        """Return the chunks of the batch that is to be proposed next; None if it goes whole."""
+        """Return the chunks of the next batch to propose, or None if it fits one entry."""
         chunks, batch = self._chunks, request.batch
         if chunks is not None and chunks.asked is batch:
             return chunks

@@ -1,8 +1,8 @@
-"""Where the leader of a key's group is found.
+"""Finds the leader of a group.
 
-A replica on this node knows it best, from raft. For other groups, shard 0 of other nodes tells who
-leads (`rafterd/library/leaders/leader_exchange.py`). While neither is known, the members are asked
-in turn: each refusal names the leader, if the member knows it.
+A local replica is the best source. For other groups, shard 0 of other nodes announces the leader
+(`rafterd/library/leaders/leader_exchange.py`). While neither is known, the members are asked in
+turn: each refusal names the leader, if the member knows it.
 """
 
 from rafterd.library.counters import GroupCounter, GroupState
@@ -36,7 +36,7 @@ class LeaderLookup:
         return leader
 
     def pass_over(self, route: Route, node: int) -> None:
-        """Try another member than `node` next, if no replica here hears of the next leader."""
+        """Try a member other than `node` next, unless a local replica tracks the leader."""
         if not self._hears_of_elections(route):
             if node == route.leader:
                 route.forget_leader()

@@ -72,7 +72,7 @@ class OutboundBatch:
         self.sent_seconds = 0.0
         """When the present attempt was sent."""
         self.first_page_seconds = 0.0
-        """When the first page of a reply has come since; 0 before."""
+        """When the first page of the reply arrived, or 0."""
         self.newest_ahead = 0
         """The newest ticket whose long reply it waits behind; 0 until it has met such a reply."""
         self.term = 0
@@ -163,7 +163,7 @@ class Route:
     def __init__(self, group: int, members: tuple[int, ...], own_node: int, session: int) -> None:
         self.group = group
         self.epoch = 0
-        """That of the slot table which has routed the waiting commands."""
+        """The epoch of the slot table that routed the waiting commands."""
         self.set_members(members, own_node)
         self.commands: list[list[bytes]] = []
         self.slots: list[Completion] = []
@@ -175,9 +175,9 @@ class Route:
         """The blob of the oldest `packed_count` commands, if these are of a long unit."""
         self.packed_count = 0
         self.waiting_since_seconds = 0.0
-        """When the first of the commands came, or a tick earlier."""
+        """The arrival time of the first command, up to a tick early."""
         self.arrivals: list[tuple[int, float]] = []
-        """(count, seconds): so many of the commands had come by that time."""
+        """Pairs (count, seconds): how many commands had arrived by that time."""
         self.outstanding: deque[OutboundBatch] = deque()
         self.session = session
         self.sequence = 0
@@ -206,10 +206,10 @@ class Route:
         self.busy_seconds = float("-inf")
         """When the leader was last known to work on a long batch."""
         self.doubt_seconds = 0.0
-        """Until when a batch that has timed out may still wait at the leader."""
+        """A timed-out batch may remain queued at the leader until this time."""
         self.swept_seconds = 0.0
         self.forward_until_seconds = 0.0
-        """Until when the local follower gets no reads."""
+        """Reads bypass the local follower until this time."""
 
     def with_detours(self) -> "list[Route]":
         """Return this route and its detours."""
@@ -288,7 +288,7 @@ class Route:
         self.arrivals.clear()
 
     def count_older(self, seconds: float) -> int:
-        """Count the commands that came before a time, and in the same tick."""
+        """Count the commands that arrived before a time, or in the same tick."""
         if self.waiting_since_seconds > seconds:
             return 0
         for place, by_seconds in self.arrivals:

@@ -1,10 +1,9 @@
-"""Replies on their way back to the routers that asked.
+"""Sends replies to the routers that made the requests.
 
-The link to a router's shard is dialled by the first reply that needs it, so replies may have to
-wait until it is up, and behind large ones until there is space. What is lost all the same is asked
-for again: a router repeats a request whose answer is overdue.
+The first reply dials the link to a router's shard, so replies may wait for the connection or for
+buffer space. If one is lost, the router repeats its request.
 
-To post an item copies it. So of a reply that takes several items, one is posted in each round.
+Posting copies an item, so a long reply posts only one item per round.
 """
 
 from collections import deque
@@ -33,10 +32,7 @@ class ReplyLinks(PeerLinks, Protocol):
 
 
 class ReplySender(ReplyWriter):
-    """Brings the replies of one shard's groups to this shard's router, or to those of others.
-
-    On the shard's loop only.
-    """
+    """Delivers replies to local and remote routers. Use it only on the shard's loop."""
 
     def __init__(self, links: ReplyLinks, router: Router, scheduler: RoundScheduler) -> None:
         self._links = links
@@ -99,7 +95,7 @@ class ReplySender(ReplyWriter):
         return rest
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        """Send what waited for a link that came up; forget what one that broke would repeat."""
+        """Send the queued replies when a link comes up, and drop them when it breaks."""
         if is_up:
             self.send_waiting()
         else:

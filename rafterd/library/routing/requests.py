@@ -157,7 +157,7 @@ class ReplyWriter:
     __slots__ = ()
 
     def write(self, request: Request, reply: Reply) -> None:
-        """Bring `reply`, or a page of it, to the router that `request` came from."""
+        """Send `reply`, or a page of it, to the router that made `request`."""
         raise NotImplementedError
 
 
@@ -294,7 +294,7 @@ def _first_item_count(results: list[Any]) -> int:
 
 
 def _size(result: Any) -> int:  # noqa: ANN401 - any result value
-    """Return what a result counts towards RESULTS_BYTES_PER_ITEM."""
+    """Return a result's size for RESULTS_BYTES_PER_ITEM."""
     if type(result) is bytes or type(result) is str:
         return len(result)
     if type(result) is list:

@@ -63,7 +63,7 @@ UNITS_OUTSTANDING_MAX: Final = 32
 ATTEMPTS_BY_TIME: Final = 4
 """How often an unanswered request is sent within its timeout."""
 LONG_REPLY_SHARE: Final = 0.1
-"""A reply whose pages have come for this part of the timeout is long: it delays other commands."""
+"""A reply that streams for this fraction of the timeout is long: it delays other commands."""
 
 NO_LEADER: Final = Outcome(
     Status.UNAVAILABLE, "-CLUSTERDOWN No Raft leader for this key's group; nothing was executed"
@@ -145,7 +145,7 @@ class Router:
         self.newest_ticket = self.newest_answered = self.newest_awaited = random_bits(62)
 
     def add_group(self, group: int, members: tuple[int, ...]) -> None:
-        """Take commands for a group from now on; `members` are the nodes to ask who leads."""
+        """Start accepting commands for a group. `members` are asked for its leader."""
         if group not in self._routes:
             route = self._routes[group] = Route(group, members, self._node, self._new_session())
             route.main = route
@@ -296,10 +296,10 @@ class Router:
         self._send_waiting(route)
 
     def _is_overdue(self, outbound: OutboundBatch, now_seconds: float) -> bool:
-        """Whether an answer over a link should have come by now.
+        """Return whether a remote reply is overdue.
 
-        The answer comes over another link than the request, the link that the leader's shard dials:
-        it can be lost while the link of the request stays up.
+        Replies use a separate link, which the leader dials, so they can be lost while the request's
+        link stays up.
         """
         return (
             outbound.target not in (None, (self._node, self._shard))
@@ -334,7 +334,7 @@ class Router:
                     return
 
     def _send(self, outbound: OutboundBatch) -> None:
-        """Send one attempt; without a leader or a link the batch goes on waiting."""
+        """Send one attempt. Without a leader or a link, the batch keeps waiting."""
         outbound.results = []
         outbound.first_page_seconds = 0.0
         route = outbound.route

@@ -1,4 +1,4 @@
-"""Snapshots of the store as express sends and receives them.
+"""Adapts stored snapshots for transfer by express.
 
 Express numbers the chunks through all files of a snapshot, in the order of the manifest; files
 without bytes have none. Names of files come from the manifest alone, which is decoded by the
@@ -226,7 +226,7 @@ class FileSink:
         return self._opened(await self._recover(found, run))
 
     async def _recover(self, receiver: SnapshotReceiver, run: Run) -> int:
-        """Return how many chunks are there from before a restart; remove those of other offers."""
+        """Count the chunks received before a restart, and delete those of other offers."""
         try:
             await run(self._store.drop_kept(self._group).run)
             while await run(lambda: receiver.recover(RECOVER_BYTES)):

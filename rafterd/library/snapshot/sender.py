@@ -67,7 +67,7 @@ class TransferService(Protocol):
         """End a transfer to here; False if there is none."""
 
     def transfers(self) -> list[Transfer]:
-        """Return what is in progress or waiting."""
+        """Return the active and queued transfers."""
 
 
 class SnapshotSender(SnapshotHandler):
@@ -107,7 +107,7 @@ class SnapshotSender(SnapshotHandler):
         # By group and node: the term in which a transfer was begun, when the next one may be.
         self._terms: dict[tuple[int, int], int] = {}
         self._retry_at_seconds: dict[tuple[int, int], float] = {}
-        # Why the last transfer failed. It is begun again all the time, and that is told once.
+        # The error of the last transfer, so that repeated failures are logged once.
         self._told: dict[tuple[int, int], str] = {}
         self._installs: dict[int, asyncio.Task[None]] = {}
         self._is_closed = False

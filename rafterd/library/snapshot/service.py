@@ -222,7 +222,7 @@ class SnapshotService:
         self._taker.request(group)
 
     def lend(self, group: int) -> None:
-        """Take no snapshot of a group until `take_back`: somebody else snapshots its state."""
+        """Suspend a group's snapshots until `take_back`, while another component takes one."""
         self._taker.lend(group)
 
     def take_back(self, group: int) -> None:
@@ -249,7 +249,7 @@ class SnapshotService:
             )
 
     async def close(self) -> None:
-        """End all transfers, and give up what is being taken or installed."""
+        """Abort all transfers, snapshots and installations."""
         self._taker.close()
         await self._express.close()
         await self._snapshot_sender.close()

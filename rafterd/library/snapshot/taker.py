@@ -56,7 +56,7 @@ _thread: Final = _Thread()
 
 
 class SnapshotLimits(Protocol):
-    """What is kept of a group; the server's configuration says it in the section [snapshot]."""
+    """Retention limits for a group, from the [snapshot] section of the configuration."""
 
     @property
     def log_bytes(self) -> int:
@@ -117,7 +117,7 @@ class SnapshotTaker:
         self._is_closed = False
         # Groups whose last snapshot failed on a full disk.
         self._disk_full_groups: set[int] = set()
-        # Groups whose state somebody else snapshots, and those whose snapshot was aborted for it.
+        # Groups that another component snapshots, and those whose snapshot was aborted for it.
         self._lent: set[int] = set()
         self._disturbed: set[int] = set()
         self._worker: Worker[int] = Worker(self._take_each, capacity=max(1, groups_max))
