@@ -1,10 +1,10 @@
-"""An archive of a node: how fast logs are archived, and applied again.
+"""The speed of archiving a log, and of replaying it.
 
     python -m bench archives
 
-Clients write SETs in pipelines, of values that can be halved by compression. Then one piece is
-archived, and brought to its moment again.
-Time is the CPU time of this process, which does both; MiB are those of the log's entries.
+Clients write SETs in pipelines, of values that can be halved by compression. Then one log chunk is
+archived and replayed. Time is the CPU time of this process, which does both; MiB are those of the
+log's entries.
 """
 
 from __future__ import annotations

@@ -1,12 +1,10 @@
-"""What a backup and a restore take, and what clients notice of them.
+"""The duration of backup and restore, and their effect on client latency.
 
-One node with one shard holds keys with values of 1,000 bytes, which compress to half. A client
-sends SET, GET and PING in turn, each when it has the reply to the one before. First it is *alone*.
+One shard holds values of 1,000 bytes, which compress to half. A client sends SET, GET and PING in
+turn, without pipelining. *Alone* is its baseline.
 
-Some of what it waits for is the machine's, whose processors are busy with other work. So *held* is
-a wait less the time in which threads of the node or the client could have run, had they got a
-processor. That for a PING is how long the node's loop was busy; a GET may also wait for writes
-before it, and so for the disk.
+*Held* is the latency minus the time that runnable threads waited for a CPU. For PING, that is how
+long the node's loop was busy. A GET may also wait for earlier writes, and so for the disk.
 """
 
 from __future__ import annotations
@@ -40,7 +38,7 @@ ALONE_SECONDS = 10.0
 
 
 class Seen(NamedTuple):
-    """What a client has waited for, in seconds."""
+    """A client's latencies, in seconds."""
 
     waits: list[float]
     get_held: list[float]
@@ -108,7 +106,7 @@ def measured(name: str, node: Node, keys: int, command: list[str]) -> Iterator[F
 
 
 def latencies(name: str, seen: Seen) -> Iterator[Figure]:
-    """Show what a client has waited for."""
+    """Format a client's latencies."""
     parts = statistics.quantiles(seen.waits, n=1000, method="inclusive")
     for label, value in (("p50", parts[499]), ("p99", parts[989]), ("p99.9", parts[998])):
         yield Figure(f"{name}_{label}", value * 1e3, "ms", "")

@@ -44,7 +44,7 @@ ROUND_TARGET_US = 60.0
 
 IDLE_GROUPS = 1_000
 IDLE_TARGET_PERCENT = 1.0
-"""Of a core, for that many groups asleep."""
+"""The CPU target for the sleeping groups, in percent of a core."""
 TICKS_PER_SECOND = 10
 ELECTION_TIMEOUT_TICKS = 10
 QUIESCE_AFTER_TICKS = 20
@@ -163,7 +163,7 @@ ANSWERS = {
 
 
 def answer_to(message: Message) -> Message | None:
-    """Return what a follower answers that agrees with everything, None if nothing."""
+    """Return an agreeing follower's response, or None."""
     kind = ANSWERS.get(message.kind)
     if kind is None:
         return None

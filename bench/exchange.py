@@ -1,4 +1,4 @@
-"""What many groups cost the exchanger, against one group with as many entries.
+"""The exchanger's cost for many groups, compared with one group with as many entries.
 
 A round is what a leader's shard and a follower's do for it: appends are encoded, posted, flushed as
 one frame, carried over loopback TCP, decoded and answered, and the answers come back the same way.

@@ -1,4 +1,4 @@
-"""Snapshots by express, against a bare copy; and the pauses that they make in the loops.
+"""Snapshot transfer speed compared with a plain copy, and the event loop pauses that it causes.
 
 - *Copy*: one snapshot from the store of one process to that of another, on loopback and the real
   disk, from the offer to the answer that it is durable there. The bare copy does what cannot be
@@ -206,7 +206,7 @@ def _open_store(base: Path) -> SnapshotStore:
 
 @contextlib.contextmanager
 def _target(directory: Path) -> Iterator[Path]:
-    """Make room for a copy, with nothing left to be written of the one before."""
+    """Free space for a copy, and flush the previous one."""
     target = directory / "target"
     target.mkdir(mode=0o700)
     os.sync()

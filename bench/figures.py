@@ -1,4 +1,4 @@
-"""What the benchmarks print: figures beside their goals, as a table or as JSON."""
+"""Prints benchmark figures and their targets, as a table or as JSON."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""What three nodes take when nobody asks them anything: processor time and wake-ups, by groups.
+"""CPU time and wake-ups of three idle nodes, by number of groups.
 
-Each node has one shard. What is counted is the shard process alone, from a while after the start
-on, when groups that had nothing to do have fallen asleep.
+Each node has one shard. Only the shard process is measured, once its groups are asleep.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from tests.cluster.kit import Cluster
 
 GROUPS = (8, 64, 1000)
 EXTRA_PERCENT_MAX = 1.0
-"""What the most groups may take more than the fewest, of one processor."""
+"""The allowed CPU difference between the most and the fewest groups, in percent of a core."""
 START_SECONDS_MAX = 300.0
 SETTLE_SECONDS = 6.0
 MEASURE_SECONDS = 10.0

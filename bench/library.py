@@ -64,7 +64,7 @@ class Counter:
 
 
 async def run_rafter(number: int, first_port: int, directory: Path, seconds: float) -> None:
-    """Be one node; with the leader, propose and print what came of it."""
+    """Run one node. The leader proposes commands and prints the result."""
     peers = {node: f"127.0.0.1:{first_port + node}" for node in range(1, NODES + 1)}
     async with Node(NodeConfig(node_id=number, peers=peers, data=directory)) as node:
         group = await node.open_group(1, Counter)
@@ -92,7 +92,7 @@ async def run_rafter_alone(first_port: int, directory: Path, seconds: float) -> 
 
 
 async def propose(group: Group, at_once: int, seconds: float) -> int:
-    """Keep so many proposals under way for a time, and return how many were answered."""
+    """Keep a fixed number of proposals in flight, and return how many completed."""
     end = time.monotonic() + seconds
 
     async def one_after_the_other() -> int:

@@ -33,7 +33,7 @@ MEMBERS = 1_000_000
 ROUNDS = 3
 STRING_BYTES = 16 << 20
 FREEING_SECONDS = 0.3
-"""How long the GETs go on behind the reply: what a command has removed is freed by then."""
+"""GETs continue this long after the reply, to cover lazy freeing."""
 PART_BYTES = 4 << 20
 
 MEMBERS_OF: dict[str, tuple[bytes, Callable[[int, int], tuple[object, ...]]]] = {

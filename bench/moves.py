@@ -1,4 +1,4 @@
-"""What it takes to move a group to another node, and what a client notices of it.
+"""The cost of moving a group to another node, and its effect on client latency.
 
     python -m bench moves --mebibytes 1024
 

@@ -1,4 +1,4 @@
-"""How long an event loop is kept from going round, by itself, by other threads, by the machine.
+"""Measures event loop pauses caused by the loop itself, other threads or the machine.
 
 A timer asks for a turn of the loop every millisecond. A *pause* is how much later than that it is
 called. Some of it is the machine's, whose processors are busy with other processes. So two more
@@ -33,7 +33,7 @@ PAUSE_TARGET_MS = 50.0
 
 
 class Pauses(NamedTuple):
-    """What a probe has seen, in milliseconds."""
+    """The pauses that a probe has measured, in milliseconds."""
 
     p99_ms: float
     max_ms: float
@@ -151,10 +151,9 @@ def control() -> Iterator[dict[str, Pauses]]:
 
 
 def joined(seen: Sequence[Pauses]) -> Pauses:
-    """Return the figures of several turns: medians, and the least of the longest held.
+    """Combine several rounds: the medians, and the minimum of the longest held pauses.
 
-    What a process does itself it does in each turn; a machine that stands still, as virtual ones
-    do, cannot be told from that in a single one.
+    The process's own pauses recur in every round, while stalls of a virtual machine do not.
     """
     p99, longest, held = zip(*seen, strict=True)
     return Pauses(statistics.median(p99), statistics.median(longest), min(held))

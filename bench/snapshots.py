@@ -1,4 +1,4 @@
-"""What snapshots of a large key-value group cost the loop.
+"""The event loop pauses that snapshots of a large key-value group cause.
 
 One process holds a group of a million keys with values of a thousand bytes, and then another one
 of some values of 16 MiB (*large*). Its loop goes on writing while a probe (`bench.pauses`) looks.

@@ -1,4 +1,4 @@
-"""Transactions on three nodes: what they take beside pipelines and single writes.
+"""The cost of transactions on three nodes, compared with pipelines and single writes.
 
     python -m bench transactions
 
@@ -30,7 +30,7 @@ from rafter_kv.slots import group_by_slot, slot_of
 TURNS = 15
 CLIENTS = 16
 KEYS = (2, 10, 100, 1000)
-"""Of the transactions that show how CPU grows, half of them in each of two groups."""
+"""Transaction sizes for the CPU scaling figure. Each of two groups has half of the keys."""
 REQUESTS = 8
 """Requests of a load with other keys, so that a transaction need not wait for the one before."""
 PAUSE_SECONDS = 0.02
@@ -200,7 +200,7 @@ def measure(
 
 
 def is_answered(data: bytes, replies: int) -> bool:
-    """Tell whether so many replies of SET, MULTI and EXEC are there; raise for an error."""
+    """Return whether the expected number of replies has arrived. Raises for an error reply."""
     if b"-" in data:
         raise ValueError(f"an error: {data!r}")
     lines = data.split(b"\r\n")[:-1]

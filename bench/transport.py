@@ -1,4 +1,4 @@
-"""What carries frames between the shards of a node, in ratios.
+"""Compares the links between the shards of a node.
 
 - *Links*: a ring in shared memory against a Unix socketpair, both as a `Link` on uvloop, from one
   process to another. The two take turns, so that both meet the same neighbours on the processor. A

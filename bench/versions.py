@@ -28,15 +28,15 @@ from tests.support.raw_client import RawClient, request
 STARTS = 16
 TURNS = 20
 REQUESTS = 64
-"""Of a turn. Each client sends one, and then all wait for their replies, and so on."""
+"""Requests per round. Each client sends one, then all wait for their replies."""
 COMMANDS: dict[str, tuple[bytes, ...]] = {
     "SET": (b"SET", b"string:%d", VALUE),
     "GET": (b"GET", b"string:%d"),
     "HSET": (b"HSET", b"hash:%d", b"field", VALUE),
 }
 SIZES = (1, 16)
-"""A load has so many clients, each with as many commands in a request. Batches of many clients with
-one command each depend on who is quicker, and vary by more than versions do."""
+"""(clients, commands per request). Many clients with single commands are left out: their
+batching depends on timing, and varies more than versions do."""
 CONFIG = {"storage": 'sync = "inline"\nsegment_bytes = 33554432'}
 """By default each shard chooses how it syncs, and the two versions might choose differently."""
 

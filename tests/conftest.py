@@ -99,7 +99,7 @@ def _require_programs(report: pytest.TestReport | pytest.CollectReport) -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
-    """Hand out whole files, in order, so that what a file sets up once is set up once."""
+    """Schedule whole files in order, so that module fixtures run once."""
     from xdist.scheduler import LoadScopeScheduling
 
     class FileScheduling(LoadScopeScheduling):  # type: ignore[misc]  # xdist has no types

@@ -218,7 +218,7 @@ def _declared(node: ast.ClassDef) -> set[str]:
 
 
 def impure_core(source: str) -> list[str]:
-    """Complain of what would let the core see a clock, a disk, a network or chance."""
+    """Report any access to clocks, disks, the network or randomness in the core."""
     complaints = []
     for line, name in _imports(source):
         top = name.partition(".")[0]

@@ -22,7 +22,7 @@ KEYS_STORED = 1_000_000
 
 
 def main() -> None:
-    """Measure what the arguments ask for and print it."""
+    """Run the selected comparisons and print the results."""
     arguments = _arguments()
     servers = [server for server in SERVERS if server in (arguments.only or SERVERS)]
     if missing := missing_packages(servers):

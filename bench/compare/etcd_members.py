@@ -43,7 +43,7 @@ class EtcdMembers(Processes):
             wait_for(lambda member=member: self._status(member).get("leader"), "etcd has a leader")  # type: ignore[misc]  # mypy infers no lambda with defaults
 
     def load(self) -> list[str]:
-        """Return how the load generator is to speak to them: to the leader, which is quickest."""
+        """Return the load generator's options. It connects to the leader, which is fastest."""
         return ["-protocol", "etcd", "-addresses", self.addresses[self._leader()]]
 
     def leader_of(self, key: bytes) -> Leader:  # noqa: ARG002 - one leads them all

@@ -1,4 +1,4 @@
-"""How long nobody can write after a leader was killed.
+"""The write outage after a leader is killed.
 
 A key is written every few milliseconds through the members that stay, whether the writes before
 have been answered or not. What counts is the time from the kill to the first acknowledgement of a
@@ -34,7 +34,7 @@ class MembersWithLeader(Protocol):
     """Running servers of which one leads."""
 
     def load(self) -> list[str]:
-        """Return how the load generator is to speak to them."""
+        """Return the load generator's options."""
 
     def leader_of(self, key: bytes) -> Leader:
         """Return who leads a key now."""

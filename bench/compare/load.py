@@ -20,7 +20,7 @@ CLIENTV3 = GOPATH / "src/go.etcd.io/etcd/clientv3"
 KEYS_A_SECOND_MIN = 1000
 """A server that is filled more slowly counts as stuck."""
 SPARE_SECONDS = 60
-"""What a run may take beyond the time that it was given, before it is ended."""
+"""A run is killed if it exceeds its duration by this much."""
 
 
 class Run(NamedTuple):
@@ -93,7 +93,7 @@ def call(program: Path, arguments: Sequence[str], seconds: float = 0) -> str:
 
 
 def read(counted: dict[str, object]) -> Run:
-    """Make rates and quantiles of what the program has counted."""
+    """Compute rates and quantiles from the load generator's counts."""
     return _read(**counted)  # type: ignore[arg-type]  # as the Go program names and types them
 
 

@@ -1,4 +1,4 @@
-"""What a cluster that is compared offers, and the processes of those that are not rafter's."""
+"""The interface of a compared cluster, and process management for etcd and Redis."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Members(Protocol):
         """Return all their processes."""
 
     def load(self) -> list[str]:
-        """Return how the load generator is to speak to them."""
+        """Return the load generator's options."""
 
 
 @contextlib.contextmanager
@@ -54,7 +54,7 @@ class Processes:
         return [process.pid for process in self.running.values()]
 
     def check(self) -> None:
-        """Raise RuntimeError with the end of its log if one has ended by itself."""
+        """Raise RuntimeError with the end of its log if a member has exited."""
         for number, process in self.running.items():
             if process.poll() is not None:
                 log = (self.directory / f"{number}.log").read_text(errors="replace")

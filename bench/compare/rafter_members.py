@@ -59,7 +59,7 @@ class RafterMembers:
         return [pids[shard_of_group(group, len(pids))] for pids in shards]
 
     def load(self) -> list[str]:
-        """Return how the load generator is to speak to them."""
+        """Return the load generator's options."""
         endpoints = [node.endpoint for node in self.cluster]
         if self._route == "leader":
             endpoints = [self.cluster[self.cluster.leader_of(1)].endpoint]

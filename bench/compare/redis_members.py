@@ -52,7 +52,7 @@ class RedisMembers(Processes):
         ))  # fmt: skip
 
     def load(self) -> list[str]:
-        """Return how the load generator is to speak to them: a write waits for one replica."""
+        """Return the load generator's options. Each write waits for one replica."""
         return ["-addresses", self.address, "-wait", "1"]
 
     def _is_complete(self) -> bool:

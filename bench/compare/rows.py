@@ -25,7 +25,7 @@ class Row(NamedTuple):
 
     @property
     def servers(self) -> tuple[str, ...]:
-        """Who can take this load: etcd has neither pipelining nor other values than strings."""
+        """The servers that support this load: etcd has no pipelines, and only strings."""
         return SERVERS if self.pipeline == 1 and self.writes == "set" else ("rafter", "redis")
 
     def with_other(self, clients: int | None, keys: int | None) -> Row:

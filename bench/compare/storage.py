@@ -29,10 +29,10 @@ class Content(NamedTuple):
     title: str
     value_bytes: int
     fields: int = 0
-    """Those of a hash, each with a value; 0 for a string."""
+    """The number of hash fields; 0 for a string."""
 
     keys_share: int = 1
-    """It is measured with one key for so many strings."""
+    """The key count is divided by this."""
 
 
 CONTENTS = (

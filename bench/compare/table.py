@@ -23,7 +23,7 @@ REDIS_NOTES = (
 
 
 def cells(measured: Sequence[Measured]) -> list[tuple[str, ...]]:
-    """Return the lines of the table, those of a load one behind the other."""
+    """Return the rows of the table, grouped by load."""
     ours = {one.row.name: one.median("rate") for one in measured if one.server == "rafter"}
     lines: list[tuple[str, ...]] = []
     for one in measured:
@@ -48,7 +48,7 @@ def _times_set(one: Measured, measured: Sequence[Measured]) -> str:
 
 
 def failover_cells(seconds: Mapping[str, Sequence[float]]) -> list[tuple[str, ...]]:
-    """Return a line for each server, from the times that nobody could write."""
+    """Return a row of outage times for each server."""
     return [
         ("until the next write", NAMES[server], f"{statistics.median(one):.2f}", f"{max(one):.2f}")
         for server, one in seconds.items()
@@ -67,7 +67,7 @@ def storage_cells(stored: Sequence[Stored]) -> list[tuple[str, ...]]:
 
 
 def notes(measured: Sequence[Measured]) -> list[str]:
-    """Return what a reader must know: how it was counted, and what disturbed these runs."""
+    """Return notes on the method and on interference from other processes."""
     runs = [run for one in measured for run in one.runs]
     servers = {one.server for one in measured}
     lines = ["CPU µs: user and system time of all members together, for one command."]

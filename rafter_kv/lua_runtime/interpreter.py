@@ -92,7 +92,7 @@ class Interpreter:
         arguments: list[bytes],
         calls: ScriptCalls,
     ) -> Result:
-        """Call an entry point of the sandbox, and raise what has stopped the script."""
+        """Call an entry point of the sandbox. Re-raises the exception that stopped the script."""
         bridge, meter, tables = self._bridge, self._meter, self._tables
         bridge.protocol = 2
         result: Result = None

@@ -43,10 +43,10 @@ class LocalHub(MessageHub):
         return 0
 
     def name_added(self, kind: int, name: bytes) -> None:
-        """Called when a name gets its first subscriber."""
+        """Handle a name that got its first subscriber."""
 
     def name_removed(self, kind: int, name: bytes) -> None:
-        """Called when a name loses its last subscriber."""
+        """Handle a name that lost its last subscriber."""
 
     def subscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
         own = connection.subscriptions

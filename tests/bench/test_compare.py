@@ -1,4 +1,4 @@
-"""Tests of bench.compare: that it makes of what was measured what it says."""
+"""The calculations and tables of bench.compare."""
 
 from __future__ import annotations
 

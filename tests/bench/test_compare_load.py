@@ -1,4 +1,4 @@
-"""Tests of the load generator of bench.compare, against a server that knows what was asked."""
+"""The load generator of bench.compare, against a server that records requests."""
 
 from __future__ import annotations
 

@@ -74,7 +74,7 @@ def plain_node(node: int, directory: Path, port: int = 0, lines: str = "", shard
 
 
 def settled(cluster: Cluster, *nodes: int) -> bool:
-    """Whether the status is sound, the nodes have equally many replicas, and no others any."""
+    """Whether the status is healthy and the replicas are spread evenly over exactly these nodes."""
     found, complaint = status_and_complaint(cluster)
     counts = {each["id"]: each["replicas"] for each in found["nodes"]}
     loads = [counts.get(node, 0) for node in nodes]

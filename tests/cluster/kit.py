@@ -22,8 +22,7 @@ HOST = "127.0.0.1"
 IS_WARM = False
 """Whether nodes are forked from a process that has imported everything, which is much quicker."""
 SEGMENT_BYTES: int | None = None
-"""Of the nodes' logs, unless told otherwise; None for the default. A shard writes two of them with
-zeros when it first starts: 128 MiB by default, which no test of a few keys needs."""
+"""The WAL segment size for tests. A new shard zero-fills two segments, 128 MiB by default."""
 START_SECONDS = 30.0
 STOP_SECONDS = 20.0
 POLL_SECONDS = 0.02
@@ -125,7 +124,6 @@ class Node:
         return self.metric("rafter_feature_level") == FEATURE_LEVEL
 
     def accepts_clients(self) -> bool:
-        """Whether somebody listens on the client port."""
         try:
             socket.create_connection((HOST, self.client_port), timeout=1).close()
         except OSError:

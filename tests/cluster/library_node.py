@@ -14,7 +14,7 @@ from tests.daemon.library.machines import Counter
 
 NODES = 3
 PROXY_HOST = "127.0.0.2"
-"""Whoever calls a node goes through a proxy there."""
+"""Peers reach each node through a proxy on this host."""
 
 
 async def main(number: int, first_port: int, directory: Path) -> None:

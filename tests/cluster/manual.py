@@ -1,7 +1,6 @@
-"""Commands and configurations of the manual, to be run as they stand.
+"""Runs the commands and configurations of the manual verbatim.
 
-Their addresses are those of other machines, or ports of 127.0.0.1 on which anybody may listen. In
-the tests they become addresses of loopback that nobody else uses: all of 127.0.0.0/8 is ours.
+Their addresses are replaced with unused ones in 127.0.0.0/8.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a running node says of all nodes."""
+"""Reads the cluster status from a running node."""
 
 from __future__ import annotations
 

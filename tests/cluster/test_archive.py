@@ -58,7 +58,7 @@ class Archive:
             process.wait()
 
     def moment(self, client: Any) -> str:
-        """Wait until all that was written is archived, and return a time behind it."""
+        """Wait until all writes are archived, and return a later time."""
         now_ms = time.time() * 1000
         client.set("last", now_ms)  # nothing is archived while nothing changes
         wait_for(lambda: opened(self.path).newest_chunk_ms >= now_ms, "it is archived")

@@ -20,7 +20,7 @@ UNIT = ROOT / "deploy" / "rafter-backup.service"
 
 
 def settings_of(unit: str) -> str:
-    """Return the lines of a shell that set what a unit sets."""
+    """Return shell assignments for a systemd unit's environment."""
     return "".join(
         f"export {line}\n" for line in re.findall("^Environment=(.+)$", unit, re.MULTILINE)
     )

@@ -1,4 +1,4 @@
-"""A client that keeps what it reads until it is told to forget it."""
+"""Client-side caching, with a client that honours invalidations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The cluster's map in running nodes: who moved is found again, who was emptied stays out."""
+"""The cluster map on real nodes: moved nodes are found, and emptied nodes are refused."""
 
 import os
 import shutil
@@ -72,7 +72,7 @@ REPLACED = "its data directory was replaced"
 
 
 def assert_shut_out(emptied: Node, by: Node) -> None:
-    """Check that a node refuses an emptied one, and goes on to."""
+    """Check that a node keeps refusing an emptied one."""
     name = "rafter_peer_handshakes_refused_total"
     before = by.metric(name)
     wait_for(lambda: by.metric(name) > before + 2, f"node {by.node} refuses it")

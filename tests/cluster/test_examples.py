@@ -1,4 +1,4 @@
-"""The examples, as somebody runs them who has installed the package."""
+"""The examples, run as a user of the installed package would."""
 
 from __future__ import annotations
 

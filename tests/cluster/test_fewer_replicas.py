@@ -1,4 +1,4 @@
-"""Five nodes, three of which hold each group: what the others know, and what cluster clients do."""
+"""Status and cluster clients on five nodes with three replicas per group."""
 
 import json
 import os

@@ -74,7 +74,7 @@ def test_one_node_grows_to_three_and_five_and_back_under_load(tmp_path: Path) ->
 
 
 def has_nodes(cluster: Cluster, count: int) -> bool:
-    """Whether the status is sound, and names so many nodes."""
+    """Whether the status is healthy and lists this many nodes."""
     found, complaint = status_and_complaint(cluster)
     return complaint is None and len(found["nodes"]) == count
 

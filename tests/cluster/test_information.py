@@ -1,4 +1,4 @@
-"""INFO beside that of a real redis-server which was asked the same, and over several shards."""
+"""INFO, compared with Redis and summed over shards."""
 
 import re
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Who leads while nodes stop and start: groups are handed over, and go back."""
+"""Leadership transfers while nodes stop and start."""
 
 import re
 from collections import Counter

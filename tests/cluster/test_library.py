@@ -76,7 +76,7 @@ class Network:
         self._proxies = proxies
 
     def cut_off(self, node: int) -> None:
-        """Let a node hear nobody, and nobody hear it."""
+        """Partition a node from all others."""
         for to, proxy in self._proxies.items():
             proxy.set(CUT, CUT, node=None if to == node else node)
 

@@ -1,4 +1,4 @@
-"""Replies of thousands of values, which travel in pieces, beside those of a real redis-server."""
+"""Replies of thousands of values, compared with Redis."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The bound on memory, by real processes: what they grow by, what is refused, what goes on."""
+"""The memory limit on real processes: their growth, and which commands are refused."""
 
 from pathlib import Path
 from typing import Any

@@ -1,4 +1,4 @@
-"""Nodes with a password: clients get in with it, nobody does without, and nothing shows it."""
+"""A password is required, accepted and never disclosed."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""A majority is lost for good: the last node goes on alone, and the others join again, empty."""
+"""Recovery from permanent quorum loss: one node continues, and the others rejoin empty."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-"""Snapshots in running nodes: logs are cut, a replica that was away is brought back by express."""
+"""Log compaction and catch-up by snapshot, on real nodes."""
 
 import contextlib
 import os
@@ -78,10 +78,7 @@ def test_a_node_compacts_its_log_and_starts_from_its_snapshots(tmp_path: Path) -
 def lagging_follower(
     directory: Path, *, groups: int, keys: int, value_bytes: int, snapshot: str = ""
 ) -> Iterator[tuple[Cluster, dict[str, str]]]:
-    """Run three nodes, one of which was away while the others cut their logs; it is down.
-
-    Yields what was written, too.
-    """
+    """Yield three nodes and the written data. One is down, and the others have compacted."""
     options = OPTIONS | {"snapshot": f"{OPTIONS['snapshot']}\n{snapshot}"}
     with running_cluster(directory, 3, shards=1, groups=groups, extra=options) as cluster:
         cluster[AWAY].kill()
@@ -102,10 +99,7 @@ def lagging_follower(
 
 
 def lead_and_read(cluster: Cluster, groups: int, written: dict[str, str]) -> list[str]:
-    """Let the node that was away lead, from its own disk; return what it has not got as written.
-
-    So its state is that of the others, since each has as many keys.
-    """
+    """Make the returned node the leader, and return the keys that differ from the written data."""
     nodes = [*cluster]
 
     def are_equal() -> bool:
@@ -173,7 +167,7 @@ def received_bytes(node: Node) -> int:
 
 
 def wait_for_part(node: Node, part: float) -> int:
-    """Wait until so much of a snapshot, and not yet all of it, has come; return how much."""
+    """Wait until a snapshot is partly received, and return the bytes so far."""
 
     def has_come() -> int | None:
         came_bytes = received_bytes(node)
@@ -197,11 +191,7 @@ def sender_of(cluster: Cluster) -> Node:
 def test_a_snapshot_transfer_resumes_after_repeated_kills_of_the_receiver(
     tmp_path: Path,
 ) -> None:
-    """Bug 32: a receiver that restarts in mid-transfer. It goes on where it was.
-
-    It is the process that receives which is killed each time, and now and then the whole node with
-    it: then the next life begins without the supervisor's growing pauses.
-    """
+    """The receiving shard is killed each time. Killing its node sometimes resets the backoff."""
     with slow_transfer(tmp_path) as (cluster, written):
         away = cluster[AWAY]
         away.start()

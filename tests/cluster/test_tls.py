@@ -1,4 +1,4 @@
-"""TLS of real nodes: what works with it, and whoever is refused, counted and logged.
+"""TLS on real nodes, and how refused connections are counted and logged.
 
 Certificates are those of `rafterd cert`. Node 1 has two shards; node 3 asks its clients for
 certificates.
@@ -203,7 +203,7 @@ def test_rafter_cli_is_served_and_every_link_is_up(
 
 
 class Stranger(NamedTuple):
-    """Who dials the peer port of node 1 as another, and what the node has to say about it."""
+    """A client of node 1's peer port with a wrong identity, and the expected log message."""
 
     reason: str
     files: CertificateFiles | None

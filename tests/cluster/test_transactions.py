@@ -110,7 +110,7 @@ def test_a_watched_key_that_expires_has_changed(cluster: Cluster) -> None:
 
 
 def test_increments_apply_once_during_leader_changes(tmp_path: Path) -> None:
-    """A step is in doubt when the answer is -TIMEOUT; all others are there exactly once."""
+    """Only -TIMEOUT leaves an increment in doubt."""
     with running_cluster(tmp_path, 3, groups=1) as cluster:
         client = connect(cluster[1].client_port)
         for done in range(1, 121):

@@ -19,7 +19,7 @@ QUEUES = [b"high", b"low"]
 
 
 def connect(node: Node) -> redis.Redis:
-    """Return a client that asks once: what it gets is what the server did."""
+    """Return a client without retries."""
     return redis.Redis(port=node.client_port, socket_timeout=60, retry=Retry(NoBackoff(), 0))
 
 

@@ -15,7 +15,7 @@ PATIENT = {"client": "request_timeout_seconds = 30"}
 
 
 def connect(port: int, protocol: int = 2, seconds: float = SOCKET_SECONDS) -> redis.Redis:
-    """Return a redis-py client that repeats nothing by itself."""
+    """Return a redis-py client without retries."""
     return redis.Redis(
         host="127.0.0.1",
         port=port,
@@ -27,11 +27,10 @@ def connect(port: int, protocol: int = 2, seconds: float = SOCKET_SECONDS) -> re
 
 
 class Writer(threading.Thread):
-    """One client: SET of a new key and value, again and again, at whichever node answers.
+    """A client that keeps setting new keys, at any node that answers.
 
-    It writes as fast as it is answered, or rests for `rest_seconds` after each answer.
-
-    `acknowledged` holds what was answered OK; of everything else nothing is known.
+    It pauses for `rest_seconds` after each reply. `acknowledged` has the writes that got OK; the
+    outcome of the others is unknown.
     """
 
     def __init__(
@@ -119,7 +118,6 @@ class Workload:
         return sum(len(writer.acknowledged) for writer in self.writers)
 
     def has_more_than(self, count: int) -> bool:
-        """Whether more than `count` writes were acknowledged by now."""
         return self.acknowledged_count > count
 
     def acknowledged(self) -> dict[str, str]:

@@ -55,13 +55,13 @@ class Project:
         shutil.copytree(ROOT / "compiling", root / "compiling", ignore=ignored)
 
     def compile(self) -> list[str]:
-        """Compile, and return what was said meanwhile."""
+        """Compile, and return the output."""
         said: list[str] = []
         compiler.compile_packages(self.root, said.append)
         return said
 
     def build(self, function: str, **environment: str) -> tuple[Path, str]:
-        """Call a function of the build backend; return the wheel, and what was said."""
+        """Call a function of the build backend; return the wheel and the output."""
         program = f"from hatchling import build; print(build.{function}('dist'))"
         # Whoever runs the tests may have said whether to compile.
         inherited = {name: value for name, value in os.environ.items() if name != "RAFTER_COMPILE"}

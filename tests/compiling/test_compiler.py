@@ -1,4 +1,4 @@
-"""Compiling a small project for real, and what is said where that cannot be done."""
+"""Compiles a small project, and checks the messages when that is impossible."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def names_for_several_errors(source: str) -> list[str]:
-    """Complain of a function that gives errors of two types one name.
+    """Report functions that bind exceptions of two types to one name.
 
     mypyc gives a name one type, that of the first: the second `except` raises TypeError.
     """
@@ -55,9 +55,9 @@ def f():
 
 
 def lists_in_disguise(source: str) -> list[str]:
-    """Complain of generator expressions that are not gone through where they stand.
+    """Report generator expressions that are not consumed immediately.
 
-    mypyc makes a list at once where they stand: what was to be done in slices is done in one step.
+    mypyc evaluates them eagerly, which turns incremental work into one step.
     """
     tree = ast.parse(source)
     used_up = {

@@ -217,7 +217,7 @@ def draw_faults(draw: random.Random) -> Faults:
 
 
 def inject(cluster: Cluster) -> None:
-    """Let happen to the cluster what the faults of this step want."""
+    """Inject the faults of this step."""
     draw, faults = cluster.generator, cluster.faults
     if draw.random() < faults.crash:
         _crash_or_start(cluster)
@@ -282,10 +282,10 @@ def _is_valid(node: Node, change: ConfChange) -> bool:
 
 
 def keeps_majority(membership: Membership, change: ConfChange) -> bool:
-    """Return whether a majority of the voters goes on voting, as an operator has to see to.
+    """Return whether a majority of the voters remains, which an operator must ensure.
 
-    Otherwise those who do not know yet that a change is committed may need the vote of somebody
-    who left with a longer log, and who can neither lead nor give it: the group is dead.
+    Otherwise nodes that have not seen the commit may need the vote of a removed node with a longer
+    log, and the group can never elect a leader.
     """
     try:
         after = changer.change_membership(membership, change).membership

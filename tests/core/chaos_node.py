@@ -193,7 +193,7 @@ class Node:
         return self.draw.randrange(self.cluster.faults.response_delay_steps_max)
 
     def check_durable(self, entries: Sequence[Entry]) -> None:
-        """Check that what is about to be applied is stored here, and a whole."""
+        """Check that the entries to apply are completely stored on this node."""
         storage = self.storage
         for position, entry in enumerate(entries, entries[0].index):
             assert entry.index == position, "gap in what is to be applied"

@@ -1,7 +1,6 @@
-"""What the core decodes, as targets of `make fuzz`; and its values, for properties of all kinds.
+"""Fuzz targets for the core's decoders, and generators of their values.
 
-Whatever is fed is decoded to values that keep the promised ranges and encode to the same again, or
-is refused with DecodeError.
+Any input either raises DecodeError, or decodes to values that are in range and round-trip.
 """
 
 from __future__ import annotations
@@ -235,7 +234,6 @@ def assert_message(group: int, decoded: Message) -> None:
 
 
 def assert_snapshot(decoded: Snapshot) -> None:
-    """A snapshot of something, for somebody."""
     assert type(decoded) is Snapshot
     assert _is_number(decoded.index, 1)
     assert _is_number(decoded.term, 1)

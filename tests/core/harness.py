@@ -324,7 +324,7 @@ class Cluster:
         return len(applied) == 1 and min(applied) >= target and not is_leaving
 
     def _keep_in_use(self) -> None:
-        """Wake who sleeps, and stop who was removed if nothing restrains its campaigns."""
+        """Wake sleeping nodes, and stop removed nodes that could disrupt elections."""
         if self.now % ELECTION_TIMEOUT_TICKS == 0:
             self.read(is_anywhere=True)
         if not self.options.step_down_on_removal:

@@ -38,7 +38,7 @@ SETTLING_TICKS_MAX = 100
 
 
 class Host:
-    """One node with its storage and what came out of it. The driver's work is done at once."""
+    """One node with its storage and outputs, driven synchronously."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class Host:
         self.restart()
 
     def restart(self, **changes: Any) -> None:
-        """Start anew from what is stored; the applied entries are kept (a durable machine)."""
+        """Restart from storage. Applied entries are kept, as in a durable machine."""
         self.config.update(changes)
         applied = self.applied[-1].index if self.applied else self.storage.first_index() - 1
         self.node = RawNode(

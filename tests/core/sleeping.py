@@ -21,7 +21,6 @@ AFTER = 15
 
 
 def led(count: int = 3, **config: Any) -> Network:
-    """Return a group with leader 1 that sleeps after a while."""
     config = {"quiesce_after_ticks": AFTER, "heartbeat_ticks": 2} | config
     network = Network(count=count, election_timeout_ticks=TIMEOUT, **config)
     network.campaign(1)

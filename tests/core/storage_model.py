@@ -66,7 +66,7 @@ class ChaosStorage(MemoryStorage):
         return super().snapshot()
 
     def newest_snapshot(self) -> Snapshot | None:
-        """Return what is stored, without whims."""
+        """Return the stored snapshot, without injected failures."""
         return self._snapshot if self._snapshot.index else None
 
     def entries(self, low: int, high: int, bytes_max: int) -> list[Entry]:
@@ -102,10 +102,10 @@ def is_same(left: Entry, right: Entry) -> bool:
 
 
 class History:
-    """What was applied anywhere, and therefore must be everywhere."""
+    """The entries applied on any node, which all nodes must agree on."""
 
     def __init__(self, base: Snapshot | None, founders: int) -> None:
-        """Begin after a founding snapshot, or with a log whose first entries are the founders."""
+        """Start after a bootstrap snapshot, or with a log that begins with the initial members."""
         self.base = 0 if base is None else base.index
         self.base_term = 0 if base is None else base.term
         # Founding entries are in force before they are applied, on the founders alone.

@@ -55,7 +55,7 @@ def log_of(*terms: int) -> list[Entry]:
 
 
 class Driven:
-    """A node with the driver's duties done at once, and everything that came out of it.
+    """A node whose Readys are processed immediately, with all of its outputs.
 
     Works in both modes: `async_storage_writes` in the configuration decides, as for a real driver.
     """
@@ -83,7 +83,7 @@ class Driven:
         self.restart()
 
     def restart(self, **changes: Any) -> None:
-        """Start (anew) from what is stored, with nothing applied unless `applied` says so."""
+        """Restart from storage, with `applied` entries already applied."""
         self._config.update(changes)
         self.events: list[TraceEvent] = []
         self.committed: list[Entry] = []

@@ -327,7 +327,7 @@ def test_every_reachable_configuration_is_sound(steps: list[tuple[str, list[Chan
 
 @st.composite
 def memberships(draw: st.DrawFn) -> Membership:
-    """Draw any sound configuration."""
+    """Draw a valid configuration."""
     nodes = range(1, 8)
     voters = draw(st.sets(st.sampled_from(nodes), min_size=1))
     outgoing = draw(st.sets(st.sampled_from(nodes)))

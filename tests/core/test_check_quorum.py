@@ -1,4 +1,4 @@
-"""A leader that hears no quorum steps down; followers keep to a leader that they hear."""
+"""A leader without a quorum steps down, and followers stay with a live leader."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def timed(*timeouts: int, **config: bool) -> Network:
 
 
 def expire(network: Network, node: int) -> None:
-    """Let just so much time pass for a node that its election timer runs out."""
+    """Tick a node until its election timer expires."""
     raft = network[node].node._raft
     network.tick(node, max(0, raft.election_timeout - raft.election_elapsed))
 

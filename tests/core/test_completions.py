@@ -1,5 +1,3 @@
-"""What a replica does when something was stored or applied."""
-
 from __future__ import annotations
 
 from rafter_core import Entry, EntryKind, MessageKind

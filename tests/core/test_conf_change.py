@@ -1,4 +1,4 @@
-"""Changes of the membership as payloads: round trips, and what is not one."""
+"""Round trips and invalid payloads of membership changes."""
 
 from __future__ import annotations
 

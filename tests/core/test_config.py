@@ -1,4 +1,4 @@
-"""What a configuration may hold, and what the error says about the rest."""
+"""Valid configurations, and the errors for invalid ones."""
 
 from __future__ import annotations
 

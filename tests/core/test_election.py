@@ -1,7 +1,4 @@
-"""One node's side of an election: when it stands, and what it counts.
-
-What the paper and the thesis say of it is in tests/paper, and not repeated here.
-"""
+"""When a node campaigns and how it counts votes. See also tests/paper."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""The follower's side: what it appends, what it refuses, what it commits, and how it answers.
-
-What the paper and the thesis say of it is in tests/paper, and not repeated here.
-"""
+"""How a follower appends, rejects and commits. See also tests/paper."""
 
 from __future__ import annotations
 

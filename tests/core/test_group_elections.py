@@ -1,4 +1,4 @@
-"""Elections among several nodes: who wins, what the loser is left with, and that somebody wins."""
+"""Elections among several nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes that leave a group: what they may still do, and what the rest can do without them."""
+"""Removing nodes from a group."""
 
 from __future__ import annotations
 

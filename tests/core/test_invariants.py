@@ -1,4 +1,4 @@
-"""Promises that hold between any two inputs: whoever breaks one stops the next input."""
+"""A broken invariant stops the node at its next input."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Leases: how long a leader answers reads alone, and everything that ends this.
-
-What the paper and the thesis say of it is in tests/paper, and not repeated here.
-"""
+"""The duration of read leases, and the events that end them. See also tests/paper."""
 
 from __future__ import annotations
 
@@ -53,7 +50,7 @@ def echo(driven: Driven, context: bytes, *senders: int) -> None:
 
 
 def answers_at_once(driven: Driven) -> bool:
-    """Ask for a read, and tell whether it needed nobody."""
+    """Request a read, and return whether it was served without messages."""
     count = len(driven.reads)
     driven.node.read_index(b"r")
     out = driven.pump()

@@ -143,7 +143,7 @@ def test_the_budget_counts_everything_that_is_not_applied_yet() -> None:
 
 
 def test_a_batch_that_was_cut_short_waits_for_some_of_it_to_be_applied() -> None:
-    """Room was left for a part of an entry: without waiting each batch would be a single one."""
+    """With only part of an entry's space free, each batch would otherwise hold a single entry."""
     log = log_behind_snapshot(stored=6, commit=6, limit=3 * SIZE - 1)
     assert taken(log) == [4, 5]
     assert not log.has_committed()

@@ -1,4 +1,4 @@
-"""Configurations as values: their halves, their nodes, and what is wrong with bad ones."""
+"""Membership values and their validation."""
 
 from __future__ import annotations
 

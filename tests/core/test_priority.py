@@ -1,4 +1,4 @@
-"""Priority: among equals the preferred node leads, and nobody waits for one that does not."""
+"""Among equal candidates the preferred one wins, without delaying elections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Ready loop as a driver sees it: what is handed out when, and what its completions do."""
+"""The Ready loop from a driver's side."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Linearizable reads: confirmed by a quorum, with the commit index of their arrival.
-
-What the paper and the thesis say of it is in tests/paper, and not repeated here.
-"""
+"""ReadIndex reads, confirmed by a quorum. See also tests/paper."""
 
 from __future__ import annotations
 

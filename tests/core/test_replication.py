@@ -1,7 +1,4 @@
-"""The leader's side: what it counts, what it commits, and what it sends because of an answer.
-
-What the paper and the thesis say of it is in tests/paper, and not repeated here.
-"""
+"""How a leader counts acknowledgements, commits and sends. See also tests/paper."""
 
 from __future__ import annotations
 

@@ -1,5 +1,3 @@
-"""What is sent to a follower, seen from the functions that send it."""
-
 from __future__ import annotations
 
 from rafter_core import (

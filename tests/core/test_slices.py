@@ -1,4 +1,4 @@
-"""Work in slices: how much is done between two turns of the loop, and who gets to do it."""
+"""The budget and scheduling of incremental work."""
 
 from __future__ import annotations
 

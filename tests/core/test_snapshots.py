@@ -324,7 +324,7 @@ def test_a_snapshot_of_what_is_committed_is_ignored(index: int) -> None:
 
 
 def test_a_snapshot_of_what_the_log_holds_only_commits_it() -> None:
-    """What stands behind it stays (Alluxio#12179)."""
+    """Later entries are kept (Alluxio#12179)."""
     driven = Driven(terms=[1, 1, 1, 1], hard_state=HardState(1, 0, 1))
     out = restored(driven, Snapshot(3, 1, Membership((1, 2))), term=1)
     assert [(m.kind, m.index) for m in out] == [(APPEND_RESPONSE, 3)]

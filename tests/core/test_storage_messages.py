@@ -1,4 +1,4 @@
-"""The message form of the asynchronous mode: what is asked of the threads, and what comes back."""
+"""The storage messages of the asynchronous mode, and their responses."""
 
 from __future__ import annotations
 

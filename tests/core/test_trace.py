@@ -1,5 +1,3 @@
-"""What an observer is told."""
-
 from __future__ import annotations
 
 from rafter_core import TraceEvent

@@ -1,7 +1,4 @@
-"""Orderly hand-over of leadership: whom it reaches, what it holds back, and how it ends.
-
-What the paper and the thesis say of it is in tests/paper, and not repeated here.
-"""
+"""Leadership transfer. See also tests/paper."""
 
 from __future__ import annotations
 

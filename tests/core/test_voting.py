@@ -1,7 +1,4 @@
-"""One node's side of others' elections: whom it votes for, and whom it does not listen to.
-
-What the paper and the thesis say of it is in tests/paper, and not repeated here.
-"""
+"""When a node grants, refuses or ignores a vote request. See also tests/paper."""
 
 from __future__ import annotations
 

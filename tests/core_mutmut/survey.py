@@ -17,7 +17,7 @@ HUNK = re.compile(r"@@ -(?P<start>\d+)")
 
 
 class Mutant(NamedTuple):
-    """One changed function, as mutmut names it, and what the tests made of it."""
+    """One mutated function, by its mutmut name, and the test result."""
 
     name: str
     outcome: str

@@ -10,7 +10,7 @@ import pytest
 
 @pytest.fixture(autouse=True)
 def silence() -> Iterator[None]:
-    """Hear nothing of what thousands of recoveries log, and again all that comes after the test."""
+    """Suppress the logs of thousands of recoveries for the duration of a test."""
     logger = logging.getLogger("rafter")
     level = logger.level
     logger.setLevel(logging.CRITICAL + 1)

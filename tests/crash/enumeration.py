@@ -1,19 +1,17 @@
-"""A crash after every operation of a workload, and what is on the disk then: ``make crash``.
+"""Simulates a crash after every disk operation of a workload: ``make crash``.
 
-While a drawn workload runs (``workload``), every operation that changes the disk is followed by
-crashes of a copy of it, in each mode of the fake file system. Of each state, the log and the
-snapshots are opened, everything is read back from the disk and held against the model (``model``),
-then every group is written to, and the log closed, opened and checked again. KILLED is the mode in
-which only the process stops: what is pending stays so, and the machine stops after the further
-writes. Of a sample of states, recovery itself is stopped after each of its operations.
+After each operation of a random ``workload``, a copy of the disk crashes in each mode of the fake
+file system. The log and snapshots are recovered and compared with the ``model``. Then every group
+is written to, and the log is reopened and checked again. In KILLED mode only the process stops, and
+the machine crashes after those further writes. For a sample of states, recovery itself crashes
+after each of its operations.
 
-States that were seen before, under the same claims, are not counted and not tried again. A disk
-that was recovered a short while ago is only held against the claims of now: what is read from
-it, and how it goes on, does not depend on them. A part of all states are those of changes of
-the number of shards (``layouts``).
+Repeated states with the same expectations are skipped. A recently recovered disk is only compared
+with the current expectations, since recovery does not depend on them. Some states come from
+changing the number of shards (``layouts``).
 
-The last line is ``N crash states, 0 lost, 0 unbootable, 0 divergent``. The number of an operation
-depends on the code that is tested, so a violation is to be replayed before anything is changed.
+The last line is ``N crash states, 0 lost, 0 unbootable, 0 divergent``. Operation numbers depend on
+the code, so replay a violation before changing anything.
 """
 
 from __future__ import annotations
@@ -203,7 +201,7 @@ class Enumeration:
         return files.crash(CrashMode[mode.partition(":")[0].upper()], draw)
 
     def _judge(self, name: str, files: FakeFileSystem, disk: int | None) -> None:
-        """Judge one state; ``disk`` is its fingerprint, None if something is pending there."""
+        """Check one state. ``disk`` is its fingerprint, or None if it has pending writes."""
         self.states += 1
         draw = random.Random(f"{self._seed} {self._operation} {name} after")
         is_crashed_again = draw.random() < 0.5
@@ -234,10 +232,7 @@ class Enumeration:
     def _examine(
         self, files: FakeFileSystem, draw: random.Random, *, is_crashed_again: bool
     ) -> Groups:
-        """Recover, hold what is there against the model, go on, and recover once more.
-
-        Return what the log said at first.
-        """
+        """Recover, compare with the model, write, and recover again. Return the first state."""
         manager = self._open(files, draw)
         seen = observe(manager)
         store = self._hold_against_claims(files, seen)
@@ -265,7 +260,7 @@ class Enumeration:
         return seen
 
     def _hold_against_claims(self, files: FakeFileSystem, seen: Groups) -> SnapshotStore:
-        """Hold what a log said, and the snapshots beside it, against the claims of now."""
+        """Compare a recovered log and its snapshots with the current expectations."""
         node = self._node
         node.history.check(seen)
         store = open_store(files)

@@ -1,4 +1,4 @@
-"""What a crash showed to be wrong."""
+"""The violations that a crash can reveal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What clients sent and what was acknowledged, and whether that fits what is read afterwards."""
+"""Records sent and acknowledged writes, and checks later reads against them."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ class KeyHistory:
         self._allowed: list[bytes | None] = [None]
 
     def send(self, value: bytes) -> None:
-        """Take note of a write on its way; values must differ."""
+        """Record a write in flight. Values must be unique."""
         self._allowed.append(value)
 
     def acknowledge(self, value: bytes) -> None:
-        """Take note of an answer OK: nothing older than `value` may be read from now on."""
+        """Record an OK: no value older than `value` may be read from now on."""
         del self._allowed[: self._allowed.index(value)]
 
     def allows(self, found: bytes | None) -> bool:
@@ -39,7 +39,7 @@ class KeyHistory:
         return found in self._allowed
 
     def settle(self, found: bytes | None) -> None:
-        """Take note of what was read when no write was on its way: only that may be read again."""
+        """Record a read with no write in flight, which fixes the value."""
         self._allowed = [found]
 
     def describe(self) -> str:
@@ -58,7 +58,6 @@ class CounterHistory:
         self.highest_answer = 0
 
     def acknowledge(self, answer: int) -> None:
-        """Take note of an answered INCR."""
         self.acknowledged += 1
         self.highest_answer = max(self.highest_answer, answer)
 
@@ -77,7 +76,7 @@ class CounterHistory:
         return self.lowest <= int(found or b"0") <= self.highest
 
     def settle(self, found: bytes | None) -> None:
-        """Take note of what was read when no INCR was on its way."""
+        """Record a read with no INCR in flight."""
         self.base = int(found or b"0")
         self.sent = self.acknowledged = self.highest_answer = 0
 

@@ -1,4 +1,4 @@
-"""What is done to a node, and when: a pure function of seed and number, and how strace is told."""
+"""Derives a fault from a seed and run number, and translates it to strace options."""
 
 from __future__ import annotations
 

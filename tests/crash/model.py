@@ -53,7 +53,7 @@ class Lost(Violation):
 
 
 class Divergent(Violation):
-    """What is there was never the state of the log."""
+    """The recovered state never existed."""
 
 
 class GroupModel(NamedTuple):
@@ -74,7 +74,7 @@ class GroupModel(NamedTuple):
         return self.metadata.base_term if index == base else self.entries[index - base - 1].term
 
     def allows(self, seen: GroupModel) -> bool:
-        """Tell whether this may be what is seen on disk."""
+        """Return whether this state could be seen on disk."""
         state, commit = seen.hard_state, seen.hard_state.commit
         return (
             state[:2] == self.hard_state[:2]
@@ -192,12 +192,12 @@ class History:
         self.top = max(self.top, number)
 
     def restart(self, seen: Groups) -> None:
-        """Go on from what was recovered, which is durable from now on."""
+        """Continue from the recovered state, which is now durable."""
         self.states = [seen]
         self.floor = self.top = 0
 
     def check(self, seen: Groups) -> None:
-        """Raise ``Lost`` or ``Divergent`` unless a crash now may leave what is seen."""
+        """Raise ``Lost`` or ``Divergent`` unless a crash could have left this state."""
         for number in range(self.top, self.floor - 1, -1):
             if _allows(self.states[number], seen):
                 return

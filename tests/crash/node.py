@@ -1,4 +1,4 @@
-"""The log and the snapshots of a shard, used as a node uses them, and what was promised of them.
+"""Uses a shard's log and snapshots as a node does, and tracks what must survive.
 
 ``Node`` keeps the model of what must survive up to date with every step it takes.
 """
@@ -111,7 +111,7 @@ class SnapshotClaims:
         self.required -= {(group, index) for index in indexes}
 
     def check(self, store: SnapshotStore, seen: Groups) -> None:
-        """Hold what is found against the claims, and against what the logs say."""
+        """Compare the recovered snapshots with the expectations and the logs."""
         for damaged in store.damaged:
             raise Lost(f"a snapshot is damaged: {damaged}")
         infos = [info for group in store.groups() for info in store.snapshots(group)]
@@ -216,10 +216,9 @@ class Node:
             self._reconcile(group)
 
     def _reconcile(self, group: int) -> None:
-        """Do with the snapshots that are a step ahead of the log as a start of the daemon does.
+        """Handle snapshots that are ahead of the log, as the daemon does at startup.
 
-        What was taken is used, though the log does not name it. What was received and not installed
-        is set aside.
+        A locally taken one is used. A received one that was not installed is set aside.
         """
         state = self.history.newest.get(group)
         if state is None:
@@ -299,7 +298,7 @@ class Node:
     def receive_snapshot(self, group: int, index: int, term: int, data: bytes) -> Iterator[None]:
         """Receive a snapshot, and yield before each chunk; it is durable at the end.
 
-        Who breaks it off calls this again after the restart, and it goes on.
+        After an interruption, call it again to resume.
         """
         file = snapshot_file("state", data, SNAPSHOT_CHUNK_BYTES)
         manifest = Manifest(group, index, term, FOUNDING, 0, (file,))

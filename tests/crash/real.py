@@ -5,10 +5,9 @@
 Each run starts one node under strace, which strikes at the N-th call of some kind, while clients
 write. What no sync had covered by then is lost, as in a power cut. Mostly the node then starts
 again without strace, and every acknowledged write must be there; sometimes the next run strikes
-first. The data directory goes on into the next run, so that recoveries of recoveries are met; every
-20 runs a new one is taken.
+first. The data directory is reused for 20 runs, to cover crashes during recovery.
 
-Where the blow falls depends on timing, the rest on seed and number. A failed run keeps its
+The exact point of the fault depends on timing, the rest on seed and number. A failed run keeps its
 directory, and prints the command that does the same again. A failed sync is taken for what it may
 be on Linux: what it covered is gone, even if a later sync succeeds.
 """
@@ -65,7 +64,7 @@ def say(text: str) -> None:
 
 
 class Outcome(NamedTuple):
-    """What one run came to. `sites` are the calls that were struck; `problems` what was lost."""
+    """The result of one run: the `sites` of the faults, and any lost data in `problems`."""
 
     injection: Injection
     sites: list[str]
@@ -189,9 +188,9 @@ class Life:
         return damaged + [str(loss) for loss in losses]
 
     def _damaged_snapshots(self) -> list[str]:
-        """Return what is wrong with the snapshots on disk: no crash leaves one that is not whole.
+        """Report damaged snapshots, which no crash may leave.
 
-        The node goes on with the one before, or with the whole log, and nothing else would tell.
+        The node would silently fall back to an older snapshot or the log.
         """
         published = [
             path for path in self._node.data_directory.glob("snapshots/*/*") if "." not in path.name
@@ -209,7 +208,6 @@ class _Tail:
         self._rest = b""
 
     def read(self) -> None:
-        """Take in what is there."""
         while data := os.read(self._descriptor, 1 << 20):
             *lines, self._rest = (self._rest + data).split(b"\n")
             for line in lines:

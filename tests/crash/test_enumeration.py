@@ -146,7 +146,7 @@ def test_a_node_that_acknowledges_before_the_write_is_caught() -> None:
 
 
 class OnceRetired(Enumeration):
-    """Tries no state in which all segments that ever were are there: none of them can be missed."""
+    """Skips states in which no segment has been retired."""
 
     def _try(self, mode: str, name: str) -> bool:
         return self._node.counts["RetireSegment"] > 0 and super()._try(mode, name)

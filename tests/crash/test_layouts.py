@@ -1,5 +1,3 @@
-"""Tests of tests.crash.layouts, which are those of the change itself, too."""
-
 from __future__ import annotations
 
 import pytest

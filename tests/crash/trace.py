@@ -1,4 +1,4 @@
-"""Reads what strace writes: which injection struck where, and which bytes no sync had covered.
+"""Parses strace output for the injected faults and the unsynced bytes.
 
 The lines are those of `strace -f -q -y -s 0`. A line is written before the traced process goes on,
 so a sync whose success a process could have seen is always in the trace.

@@ -20,11 +20,10 @@ _REPORTED = (
 
 
 class WatchedFileSystem:
-    """Hands every call to a fake file system; calls ``watch`` after each that changed something.
+    """Wraps a fake file system, and calls ``watch`` after each change.
 
-    And between the two halves of each call that writes and syncs. Calls of the methods in
-    ``omitted`` do nothing: what a program would be that forgot them. A program without sync_data
-    forgets to sync what it writes in the same call, too.
+    It also does so between the write and the sync of a combined call. Methods in ``omitted`` do
+    nothing, to model a program that forgets them. Omitting sync_data affects combined calls too.
     """
 
     def __init__(
@@ -64,10 +63,7 @@ class WatchedFileSystem:
 
 
 def killed(files: FakeFileSystem) -> FakeFileSystem:
-    """Return the same file system for a process that comes after: all is pending as it was.
-
-    The machine goes on, so that nothing was lost, and nothing became durable either.
-    """
+    """Return the file system after a process kill: pending writes stay pending."""
     # What watches the one does not watch the other.
     hook = files.synced_write_hook
     files.synced_write_hook = None

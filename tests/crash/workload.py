@@ -1,7 +1,4 @@
-"""A drawn workload: everything that a node may ask of its log and its snapshots, in any order.
-
-Everything follows from the seed. What is asked is always legal: the model tells what is.
-"""
+"""A seeded random workload of valid log and snapshot operations."""
 
 from __future__ import annotations
 
@@ -96,10 +93,7 @@ class Workload:
         self._node.do([write], [change])
 
     def clean(self) -> None:
-        """What an idle log does: rewrite forward what is cold, and let go of old segments.
-
-        A job that rolls is on its way behind it.
-        """
+        """Copy cold records forward and retire old segments, with a segment roll in flight."""
         node, draw = self._node, self._draw
         if not node.manager.needs_cleaning:
             return
@@ -120,7 +114,7 @@ class Workload:
     # Snapshots, and groups that come and go.
 
     def take_snapshot(self) -> None:
-        """Take one of what is committed, tell the log, cut the log, retire older ones."""
+        """Snapshot the committed entries, compact the log, and retire older snapshots."""
         node, draw = self._node, self._draw
         group, state = self._drawn_group()
         newest = node.store.newest(group)
@@ -141,7 +135,7 @@ class Workload:
         node.retire_snapshots(group)
 
     def install_snapshot(self) -> None:
-        """Receive one beyond the log, and begin anew behind it, perhaps with entries."""
+        """Install a snapshot beyond the log's end, optionally followed by entries."""
         node, draw = self._node, self._draw
         group, state = self._drawn_group()
         newest = node.store.newest(group)
@@ -185,7 +179,7 @@ class Workload:
                 node.crash(draw.choice(_MODES), draw)
 
     def remove_group(self) -> None:
-        """Forget a group; what is written to it later makes it anew."""
+        """Remove a group. A later write creates it again."""
         node = self._node
         present = sorted(node.history.newest)
         if len(present) < 4:
@@ -219,7 +213,7 @@ class Workload:
         self._node.start()
 
     def crash_in_job(self) -> None:
-        """Let the machine stop in a job; then work goes on, perhaps with the same writes."""
+        """Crash during a job, then continue, possibly repeating its writes."""
         writes = self._break_off()
         self._node.crash(self._draw.choice(_MODES), self._draw)
         self._repeat(writes)
@@ -246,7 +240,7 @@ class Workload:
         self._repeat(writes)
 
     def fill_disk(self) -> None:
-        """Let there be no room for the next segment, or for a write into one, once."""
+        """Fail the next segment allocation or write with ENOSPC."""
         is_new = ".tmp", ".free"
         files = self._node.files.fake
         if self._draw.random() < 0.5:

@@ -120,7 +120,7 @@ class WatchedStore(SegmentManager):
 
 
 class ForgetfulEngine(Engine):
-    """The real engine. A test can have it lose what the log is to be told."""
+    """The real engine, with an option to drop updates to the log."""
 
     loses_changes = False
 
@@ -246,7 +246,7 @@ class Journal:
 
 
 class Waiter(Proposal):
-    """A proposal, or everything that waits at a replica: writes down what it hears."""
+    """Records the callbacks of a proposal or another waiter."""
 
     def __init__(self, heard: list[str], name: str) -> None:
         self.heard, self.name = heard, name

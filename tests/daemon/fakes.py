@@ -1,9 +1,8 @@
 """Stand-ins for the world around routers and group services, in virtual time.
 
-`FakeConnection` takes replies, `FakeScheduler` is asked for rounds. `Fabric` connects shards by
-links as the exchanger does: for each link and direction items arrive in order, after a delay. When
-a link breaks, what has not arrived is lost, its sender hears of it some time later, and what is
-posted until then is lost too.
+`FakeConnection` collects replies, and `FakeScheduler` records requests for rounds. `Fabric`
+delivers items in order per link and direction, after a delay. A broken link loses items until its
+sender is notified, some time later.
 """
 
 from __future__ import annotations
@@ -183,7 +182,7 @@ class Fabric:
         return endpoint
 
     def detach(self, place: ShardAddress) -> None:
-        """End the process at this place: the others hear of it like of a broken link."""
+        """End this process. Its peers see broken links."""
         del self.endpoints[place]
         for link in [link for link in self.up if place in link]:
             if link[0] == place:
@@ -194,7 +193,7 @@ class Fabric:
                 self.break_link(link)
 
     def break_link(self, link: tuple[ShardAddress, ShardAddress]) -> None:
-        """Lose what is under way; the sender hears of it later."""
+        """Drop the items in flight, and notify the sender later."""
         self._queues.pop(link, None)
         if link in self.up and link not in self._broken:
             delay = self._generator.randint(0, self.detection_steps_max)

@@ -38,7 +38,7 @@ from tests.daemon.fakes import Fabric, ShardAddress, reraise, script_environment
 STEP_SECONDS = 0.01
 STEPS_PER_TICK = 2
 STEPS_PER_LOOK = 20
-"""How often it is looked for transactions that nobody ends."""
+"""The interval of the checks for in-doubt transactions."""
 ELECTION_TIMEOUT_TICKS = 6
 REQUEST_TIMEOUT_STEPS = 60
 ROUNDS_PER_STEP_MAX = 40
@@ -338,7 +338,7 @@ class Cluster:
                 assert digest == machine.hash(), f"group {group} diverged at {applied}"
 
     def check_idle(self) -> None:
-        """Nobody keeps anything of what was asked."""
+        """Check that no state of past requests remains."""
         for process in self.shards.values():
             assert process.router.is_idle
             assert not process.router._tickets

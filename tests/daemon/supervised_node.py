@@ -23,7 +23,7 @@ from rafterd.shard.links import end_from_message
 from rafterd.supervisor.node import run_node
 
 SEGMENT_BYTES = 8 << 20
-"""Of its logs, unless told otherwise: each shard's is written with zeros before it starts."""
+"""The WAL segment size. Each shard zero-fills its segments at startup."""
 
 
 def say(boot: ShardBoot, *words: object) -> None:

@@ -39,7 +39,7 @@ Drawn = Sequence[bytes] | Sequence[Sequence[bytes]]
 CONTAINERS = {name.partition(b"|")[0] for name in DATA_COMMANDS if b"|" in name}
 KEYS = (b"k1", b"k2", b"k3", b"k4", b"k5")
 ABSENT = frozenset((b"none", b"nothing", b"absent"))
-"""Keys that no command makes: what would be answered by chance is asked of them."""
+"""Keys that never exist, for commands whose replies would otherwise be random."""
 WORDS = (
     b"", b"0", b"1", b"2", b"-1", b"3.5", b"x", b"a", b"b", b"-inf", b"(1", b"9223372036854775807",
     b"COUNT", b"limit", b"STORE", b"GET", b"ASC", b"WITHSCORES", b"*", b"HELP",

@@ -1,4 +1,4 @@
-"""Make lists of commands until enough were compared, and gather what is answered otherwise."""
+"""Generates and compares command lists, and collects the differences."""
 
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -8,9 +8,9 @@ from tests.differential.servers import Difference, Servers
 from tests.differential.writes import in_every_context
 
 COMMANDS_AT_ONCE = 10_000
-"""So many are made of what was drawn once."""
+"""The number of commands generated from one draw."""
 DIFFERENCES_MAX = 40
-"""So many kinds are enough to begin with."""
+"""Stop after this many kinds of differences."""
 
 
 class Piece(NamedTuple):

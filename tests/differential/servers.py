@@ -40,7 +40,7 @@ class Difference:
 
     @property
     def kind(self) -> tuple[bytes, bytes, bytes]:
-        """What is the same of differences that have one cause, most likely."""
+        """A key that groups differences with the same likely cause."""
         return self.commands[-1][0].upper(), self.ours[:12], self.theirs[:12]
 
     def __str__(self) -> str:

@@ -1,8 +1,7 @@
-"""A proxy for TCP on loopback that does to connections what bad networks do, when it is told to.
+"""A loopback TCP proxy that injects network faults.
 
-It stands between whoever dials it and its target. It runs in a thread of its own and its methods
-may be called from any other: by a test that blocks, or by one on an event loop, since none of
-them waits for anything but that thread.
+It runs in a thread of its own and its methods may be called from any other: by a test that blocks,
+or by one on an event loop, since none of them waits for anything but that thread.
 
 TCP neither doubles nor reorders within a connection. A framed proxy does so with whole frames (a
 little-endian u32 and as many bytes), behind the first of each direction, which is the handshake.
@@ -31,21 +30,20 @@ _HEADER_BYTES = 4
 
 
 class Way(Enum):
-    """A direction: of what the dialling side sends, or of what the target sends."""
+    """A direction: from the client or from the target."""
 
     THERE = "there"
     BACK = "back"
 
 
 class Faults(NamedTuple):
-    """What is done to one direction of each connection; as it is, nothing.
+    """The faults of one direction of each connection; none by default.
 
-    `delay_seconds` passes between a byte's arrival and its leaving, whatever the throughput.
-    `is_stalled`: nothing more is read, so the sender's window fills up. `is_cut`: bytes and
-    ends are swallowed in silence; a connection that has lost a byte gets no later one through.
-    `piece_bytes`: so many bytes at a time. `bytes_left`: the connection is reset behind so many
-    further bytes, counted for each connection from here on. `doubled` and `swapped` are how
-    probable it is that a frame comes twice, or behind the next one if that is there already.
+    `delay_seconds` adds latency without limiting throughput. `is_stalled` stops reading, so the
+    sender's window fills. `is_cut` silently drops data and closes; a connection that has lost a
+    byte stays cut. `piece_bytes` limits the size of writes. `bytes_left` resets each connection
+    after that many more bytes. `doubled` and `swapped` are the probabilities that a frame is
+    duplicated, or swapped with an already received successor.
     """
 
     delay_seconds: float = 0.0
@@ -334,7 +332,7 @@ class _Direction:
                 self.wake()
 
     async def write(self) -> None:
-        """Write what is due, with all that is done to it; return at the end of the stream."""
+        """Write the due units with their faults applied, until the stream ends."""
         loop = asyncio.get_running_loop()
         while True:
             await self._until(lambda: bool(self._held))
@@ -436,6 +434,6 @@ class _Direction:
             await self._woken.wait()
 
     def wake(self) -> None:
-        """Look again at what is waited for: the faults or what is held have changed."""
+        """Check the wait conditions again, after the faults or the queue have changed."""
         self._woken.set()
         self._woken = asyncio.Event()

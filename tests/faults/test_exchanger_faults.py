@@ -104,9 +104,9 @@ class Pair:
         return sum(not is_up for _, _, is_up in self.first.recorder.states)
 
     def check(self) -> None:
-        """Of what was posted on a connection its beginning came, once, in order, before the next's.
+        """Check that each connection delivered a prefix of its items, once and in order.
 
-        On the last connection all of it; and the states and counts add up.
+        The last connection must deliver all of them, and the counters must agree.
         """
         for channel, posted in self.posted.items():
             arrived = self.arrived(channel)

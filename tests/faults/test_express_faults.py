@@ -33,7 +33,7 @@ LASTING: dict[str, tuple[Faults, Faults]] = {
     "frames swapped": (Faults(swapped=0.2, delay_seconds=0.02), Faults()),
     "answers doubled": (Faults(), Faults(doubled=0.2)),
 }
-"""Through which a transfer comes to its end."""
+"""Faults during which a transfer completes."""
 
 
 def _refuse_all(proxy: Proxy) -> None:
@@ -49,7 +49,7 @@ PASSING: dict[str, Callable[[Proxy], None]] = {
     "answers cut": lambda proxy: proxy.set(back=CUT),
     "all cut": lambda proxy: proxy.set(there=CUT, back=CUT),
 }
-"""Behind which a transfer comes to its end."""
+"""Faults after which a transfer completes."""
 
 
 @contextlib.asynccontextmanager

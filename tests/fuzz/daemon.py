@@ -1,4 +1,4 @@
-"""What the daemon decodes of other nodes' shards: items of requests and replies."""
+"""Fuzz targets for the requests and replies between nodes."""
 
 import random
 from typing import Any

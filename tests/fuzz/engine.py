@@ -28,7 +28,7 @@ PEAK_BYTES_MAX = 32 << 20
 PEAK_BYTES_PER_BYTE = 64
 GROWTH_BYTES_MAX = 8 << 20
 PEAK_EVERY = 64
-"""Every so many inputs one is traced: that takes ten times as long."""
+"""One in this many inputs is traced for memory, which is ten times slower."""
 GROWTH_EVERY = 2_000
 WARM_UP_SHARE = 0.5
 REDUCTIONS_MAX = 2_000
@@ -110,10 +110,9 @@ def _inputs(target: Target, inputs: int, generator: random.Random) -> Iterator[t
 
 @contextlib.contextmanager
 def cpu_limit(seconds: float = CPU_SECONDS_MAX) -> Iterator[Callable[[], None]]:
-    """Let what runs between two calls of the yielded function take so much time and no more.
+    """Limit the CPU time between two calls of the yielded function. Main thread only.
 
-    It is the time of this process alone, so a busy machine fails nothing. Raises HangError where
-    the time ends, or at the return from whatever is not Python. Main thread only.
+    A busy machine does not affect it. Raises HangError at the limit, or when native code returns.
     """
 
     def ended(_signal: int, _frame: FrameType | None) -> None:

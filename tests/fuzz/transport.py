@@ -1,4 +1,4 @@
-"""What the transport decodes: what comes from another node, or out of a ring."""
+"""Fuzz targets for the transport's network and ring decoders."""
 
 import functools
 import itertools

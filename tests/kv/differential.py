@@ -23,7 +23,7 @@ from tests.support.redis_server import running_redis_port
 class Pair:
     """Our machine and two real servers in the same state, one for each protocol.
 
-    A command that Redis 7.0 lacks or answers by chance is not for this; test it by itself.
+    Commands that Redis 7.0 lacks or answers randomly need separate tests.
     """
 
     def __init__(self, ports: tuple[int, int]) -> None:
@@ -38,7 +38,6 @@ class Pair:
             client.socket.close()
 
     def clear(self) -> None:
-        """Begin anew on both sides."""
         self.machine = KeyValueMachine()
         self._index = 0
         for client in self.clients:

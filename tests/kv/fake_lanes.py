@@ -1,4 +1,4 @@
-"""The way of transactions to the groups of a FakeFrontEnd. Nobody else is ever in the way."""
+"""Routes transactions to the groups of a FakeFrontEnd, without contention."""
 
 from __future__ import annotations
 

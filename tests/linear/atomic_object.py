@@ -1,7 +1,7 @@
-"""Histories that are sound by construction: random clients on one atomic object.
+"""Generates linearizable histories, with random clients on one atomic object.
 
-Each operation takes effect at a moment of chance between its invocation and its completion. Some
-clients stop waiting; their operation took effect, or does so later, or never.
+Each operation takes effect at a random time between its invocation and completion. Some clients
+time out; their operations take effect at any time, or never.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class _Run:
     operations: list[Operation] = field(default_factory=list)
 
     def step(self) -> None:
-        """Let one client, or one operation nobody waits for, go one step on."""
+        """Advance one client, or one abandoned operation, by a step."""
         self.now += 1
         if self.abandoned and self.random.random() < 0.1:
             self.apply(self.abandoned.pop(self.random.randrange(len(self.abandoned))))
@@ -86,7 +86,7 @@ class _Run:
         return pending
 
     def choose(self, value: bytes) -> tuple[str, tuple[Any, ...]]:
-        """Return an operation of chance; what it writes, if anything, is this value."""
+        """Return a random operation. A write uses this value."""
         chance = self.random.random()
         match self.sort:
             case "counter":

@@ -1,4 +1,4 @@
-"""The definition of what is checked, word for word: all orders are tried. For a few operations."""
+"""The definition of linearizability: tries all orders of a few operations."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Checks of histories whose cost is about that of reading them: they cannot blow up.
+"""Checks of histories that run in about linear time.
 
-Each finds some violations of linearizability, and nothing else: a history they have nothing
-against may still be wrong. They take every key for absent at first.
+They find some violations of linearizability, without false positives. All keys start absent.
 """
 
 from __future__ import annotations

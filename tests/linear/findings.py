@@ -1,5 +1,3 @@
-"""What the cheap checks report."""
-
 from __future__ import annotations
 
 from dataclasses import dataclass

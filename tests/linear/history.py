@@ -171,7 +171,7 @@ class History:
         return split
 
     def add_reads(self, reads: History, client: int, invoked: int, completed: int) -> None:
-        """Add what a copy of the data has answered that is of a moment between two times."""
+        """Add the reads of a copy of the data that was taken between two times."""
         for read in reads.operations:
             if read.outcome is Outcome.OK:
                 self.append(

@@ -28,7 +28,7 @@ _OVERWRITES = {
 
 
 def are_overwrites(operations: Sequence[Operation]) -> bool:
-    """Tell whether marks say all there is to say about these operations."""
+    """Return whether marks fully describe these operations."""
     return all(operation.kind in _OVERWRITES for operation in operations)
 
 

@@ -66,7 +66,7 @@ class _QueueOfHistory(Queue):
         return (operation.result,) if is_known_pop else arguments
 
     def _fits_behind(self, state: tuple[bytes, ...], value: bytes) -> bool:
-        """Tell whether a value can come behind those that are there."""
+        """Return whether a value can follow the existing ones."""
         last = state[-1] if state else None
         if self._previous.get(value, last) != last:
             return False

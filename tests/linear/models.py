@@ -26,7 +26,7 @@ from tests.linear.shapes import (
 )
 
 UNTOLD: Any = object()
-"""Stands for what a client was not told: any answer explains it."""
+"""An unknown result, which matches any answer."""
 
 
 class Model(abc.ABC):

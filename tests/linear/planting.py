@@ -1,4 +1,4 @@
-"""Negative controls: anomalies planted in histories that are sound by construction.
+"""Negative controls: anomalies planted in linearizable histories.
 
 A planter changes the operations of one key so that no order can explain them, and its docstring
 says why. All planters rely on `sound_history`: every value, and every token, is written by one
@@ -25,7 +25,7 @@ HISTORIES_TRIED_MAX = 100
 
 
 def plant(name: str, random: Random) -> History:
-    """Return a history that is sound but for the anomaly of this name (of `PLANTERS`)."""
+    """Return a history whose only anomaly is the named one of `PLANTERS`."""
     sort, planter = PLANTERS[name]
     for _ in range(HISTORIES_TRIED_MAX):
         history = sound_history(sort, random, operations=random.randrange(20, 60))
@@ -204,7 +204,7 @@ def same_number_twice(operations: list[Operation], random: Random) -> bool:
 
 
 def reordered_pipeline(operations: list[Operation], random: Random) -> bool:
-    """Of two additions, the one that the connection was asked for first answers more."""
+    """Of two pipelined increments, the first returns the larger value."""
     adds = _known(operations, "add")
     if len(adds) < 2:
         return False

@@ -11,7 +11,7 @@ _FOREVER = float("inf")
 
 
 def given_once(history: History) -> list[Violation]:
-    """Report values of pools that were given twice, to nobody, or before anybody had put them.
+    """Report pool values that were delivered twice, never, or before they were put.
 
     A `take` of unknown outcome may have one value, which nobody sees until it is put back.
     """

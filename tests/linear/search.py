@@ -38,8 +38,6 @@ from tests.linear.unknown import Narrowed, narrow
 
 
 class Verdict(enum.Enum):
-    """What the search found."""
-
     OK = "ok"
     VIOLATION = "violation"
     UNDECIDED = "undecided"  # The steps were used up first. It proves nothing: a failure.
@@ -63,7 +61,7 @@ class Result:
 
 
 def search(operations: Sequence[Operation], model: Model, steps_max: int) -> Result:
-    """Search an order of these operations, all of one key, in at most so many calls of the model.
+    """Search for a valid order of one key's operations, within a budget of model calls.
 
     Raises HistoryError if an operation is not the model's.
     """
@@ -247,10 +245,7 @@ class _Search:
         self.next_open = self.bounded_count
 
     def _take_back(self) -> bool:
-        """Take the last operation that acts out of the order, and walk on behind it.
-
-        Return whether there was one.
-        """
+        """Backtrack over the last operation with an effect. Return whether there was one."""
         if self.entry > self.furthest:
             self.furthest = self.entry
             self.furthest_order = [index for index, _, _ in self.placed]
@@ -298,10 +293,10 @@ class _Search:
 
 
 def _predecessors(operations: Sequence[Operation]) -> list[int]:
-    """Return for each known operation the one that its connection was asked for before it, or -1.
+    """Return each known operation's predecessor on its connection, or -1.
 
-    They are in the order of invocation. What was asked at one moment has no order among itself; and
-    what is unknown may come late, when the connection is long gone.
+    Operations are in invocation order. Simultaneous invocations are unordered, and an unknown
+    operation may take effect after its connection has closed.
     """
     newest: dict[int, int] = {}
     found: list[int] = []

@@ -112,9 +112,9 @@ def _ends_of_later_pushes(operations: Sequence[Operation]) -> dict[bytes, int]:
 
 
 def _removals_for_draws(operations: Sequence[Operation]) -> Iterator[Operation]:
-    """Put a removal of each member in the place of a draw of unknown outcome.
+    """Replace a draw of unknown outcome with a removal of each member.
 
-    That explains more than one draw could, so it refuses no sound history.
+    That allows more than one draw could, so it rejects no valid history.
     """
     members = sorted({member for one in operations for member in one.arguments})
     for one in operations:

@@ -1,1 +1,1 @@
-"""The judge is judged: known bugs, put into the product one at a time, that the tests must find."""
+"""Known bugs that are injected one at a time, and that the tests must find."""

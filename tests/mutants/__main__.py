@@ -1,4 +1,4 @@
-"""Judge the judge: `python -m tests.mutants`, or with the names of some mutants."""
+"""Runs all mutants, or the named ones: `python -m tests.mutants [NAME]...`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def main(names: tuple[str, ...], seeds: int, processes: int) -> None:
 
 
 def survey(mutants: Iterable[Mutant], seeds: int, processes: int) -> int:
-    """Judge mutants, print what found each, and return the exit code."""
+    """Run mutants, print the check that found each, and return the exit code."""
     mutants = [*mutants]
     for judge in dict.fromkeys(mutant.judge for mutant in mutants):
         silent = judging.acquit(judge)

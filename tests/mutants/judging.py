@@ -1,4 +1,4 @@
-"""Judging one mutant: run what is to find it, until it is found, and again without the bug."""
+"""Runs a mutant's check until it fails, and again without the mutant."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from tests.sim.plans import make_plan
 
 ROOT = Path(__file__).parents[2]
 VARIABLE = "RAFTER_MUTANT"
-"""The name of the mutant that `tests.mutants.plugin` puts in force."""
+"""Names the mutant that `tests.mutants.plugin` applies."""
 SCRIPT_SECONDS_MAX = 300
 _FAILED = re.compile(r"^FAILED (.*)$", re.MULTILINE)
 
 
 class Verdict(NamedTuple):
-    """Whether a judge saw something wrong."""
+    """The result of a check."""
 
     seen: str
-    """The first line of what was wrong; empty if nothing was."""
+    """The first line of the failure; empty if the check passed."""
     found_by: str
     seeds: int = 0
     """How many were run."""
@@ -43,11 +43,11 @@ class Verdict(NamedTuple):
 
 
 class JudgeFailed(Exception):
-    """A judge could not do its work."""
+    """A check could not be run."""
 
 
 def judge(mutant: Mutant, seeds: int, processes: int) -> Verdict:
-    """Judge the product with a mutant's bug in it."""
+    """Run a mutant's check with the bug injected."""
     if isinstance(mutant.judge, Script):
         return run_script(mutant.judge, mutant.name)
     with changed(mutant.changes):
@@ -55,7 +55,7 @@ def judge(mutant: Mutant, seeds: int, processes: int) -> Verdict:
 
 
 def acquit(judge: Judge, verdict: Verdict | None = None) -> Verdict:
-    """Judge the product as it is, by the seed or the tests that have found a bug; or by a few."""
+    """Run a check without any mutant, on the seed that found one or on the first seed."""
     if isinstance(judge, Script):
         return run_script(judge, "")
     if verdict is None:
@@ -81,7 +81,7 @@ def _summary(violation: str) -> str:
 
 
 def fitting_seeds(judge: Sim, first: int) -> Iterator[int]:
-    """Yield the seeds whose plan a judge takes, without end."""
+    """Yield the seeds whose plans suit a check, indefinitely."""
     for seed in itertools.count(first):
         plan = make_plan(random.Random(seed), judge.kinds)
         if set(plan.fault_kinds) == set(judge.kinds) and judge.fits(plan):

@@ -1,4 +1,4 @@
-"""What a mutant is: a known bug as a change of the product, and who is to find it."""
+"""A mutant: a patch that injects a known bug, and the check that must find it."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ def as_drawn(plan: Plan) -> Plan:
 
 @dataclass(frozen=True)
 class Sim:
-    """Judged by the simulator.
+    """A check by the simulator.
 
-    `kinds` are the faults that there are, and only seeds whose plan has all of them and `fits` are
-    run: so that seeds are spent where the bug can show. They run the plan that `change` returns.
+    Only seeds whose plan has exactly the fault `kinds` and `fits` are run, after `change` is
+    applied to the plan.
     """
 
     kinds: tuple[str, ...]
@@ -34,7 +34,7 @@ class Sim:
 
 @dataclass(frozen=True)
 class Script:
-    """Judged by tests, named as pytest does: the bug is found if one of them fails."""
+    """A check by pytest node IDs, one of which must fail."""
 
     tests: tuple[str, ...]
 

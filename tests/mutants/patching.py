@@ -1,9 +1,7 @@
-"""Changing the source of one function, for as long as a context lasts.
+"""Patches the source of a function for the duration of a context.
 
-A function is compiled again from its own source with one text replaced, and given the new code. So
-whoever holds the function, in a table or under another name, runs the changed one. Processes that
-are forked meanwhile have the change too. What is written here is text of the product as it stands:
-when that text is not there any more, the change is outdated, and says so.
+The function is recompiled with one text replaced, and its code object is swapped. So all references
+to it, and forked processes, run the patch. A patch whose text is missing raises Outdated.
 """
 
 from __future__ import annotations
@@ -18,7 +16,7 @@ from typing import NamedTuple
 
 
 class Outdated(Exception):
-    """The product is not what a change was written for."""
+    """A patch no longer matches the source."""
 
 
 class Change(NamedTuple):
@@ -34,7 +32,7 @@ class Change(NamedTuple):
 
 
 def changed_code(change: Change) -> tuple[FunctionType, CodeType]:
-    """Return the function that a change is of, and the code it is to have. Raises Outdated."""
+    """Return the function to patch, and its new code. Raises Outdated."""
     function = _find(change.target)
     source = textwrap.dedent(inspect.getsource(function))
     count = source.count(change.old)
@@ -57,7 +55,7 @@ def changed_code(change: Change) -> tuple[FunctionType, CodeType]:
 
 @contextlib.contextmanager
 def changed(changes: Sequence[Change]) -> Iterator[None]:
-    """Put changes in force, all or none, until the context ends. Raises Outdated."""
+    """Apply all patches or none, until the context ends. Raises Outdated."""
     codes = [changed_code(change) for change in changes]
     functions = [function for function, _ in codes]
     if len(set(functions)) != len(functions):

@@ -1,4 +1,4 @@
-"""Mutants are really found, and the sound product is not condemned."""
+"""Mutants are found, and the unmodified code passes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `make mutants` prints, and how it ends, with judges that are made up."""
+"""The output and exit code of `make mutants`, with fake checks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changes of functions: in force where they should be, undone behind, refused when outdated."""
+"""Patches are applied, undone, and refused when outdated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The mutants themselves: each applies and is undone, and has somebody who can find it."""
+"""Each mutant applies, can be undone, and has a check."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The judge on real processes: clusters on loopback, faults, clients, and checks of what they saw.
+"""Fault injection on real clusters on loopback, with checks of the client histories.
 
-`python -m tests.nemesis --minutes N` runs rounds of a minute or so. `plan` draws from a seed what a
-round is; `cluster` and `faults` do it to real nodes, while `clients` run the operations that
-`workload` makes up and write down what they are told. Then `judge` compares that with what a store
-may do, `page` draws it, and `main` adds it up. `references` points the same judge at other stores.
+`python -m tests.nemesis --minutes N` runs rounds of about a minute. `plan` derives a round from a
+seed. `cluster` and `faults` execute it, while `clients` run the `workload` and record replies.
+`judge` checks the history, `page` plots it, and `main` summarizes. `references` runs the same
+checks on etcd and Redis.
 """

@@ -1,4 +1,4 @@
-"""Clients: each has one connection at a time, to any node, and writes down what it is told."""
+"""Clients that record their replies. Each has one connection at a time, to any node."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ ANSWER_SECONDS = 3.0
 """Longer than the server itself waits before it says that it does not know."""
 RETRY_SECONDS = 0.05
 REFUSALS_MAX = 3
-"""So many errors in a row, and a client tries another node."""
+"""A client switches nodes after this many consecutive errors."""
 TURNS_OF_CONNECTION = (20, 200)
-"""After so many a client goes on at another node: else all would end where no fault strikes."""
+"""A client also switches after this many turns, or all would end up at healthy nodes."""
 PIPELINE_PART = 0.2
 PIPELINE_MAX = 3
 _READ_BYTES = 1 << 16

@@ -94,7 +94,7 @@ class SmallDisk:
 
     @contextlib.contextmanager
     def filled(self) -> Iterator[None]:
-        """Leave no room, and take what becomes free, until the end of the with statement."""
+        """Keep the disk full until the context ends."""
         is_over = threading.Event()
 
         def refill() -> None:
@@ -142,11 +142,11 @@ class Ground:
         self.cuts = Cuts(network)
         self.disks = disks
         self.locks: defaultdict[int, threading.Lock] = defaultdict(threading.Lock)
-        """Who does something to the processes of a node holds the lock of its place."""
+        """One lock per node position, held while its processes are manipulated."""
         self.one_lost = threading.Lock()
         """Held while a node is without its data."""
         self.addresses = [(HOST, node.client_port) for node in cluster]
-        """Of all nodes that there ever were, for clients. It grows."""
+        """The client addresses of all past and present nodes."""
         self.further_places = itertools.count(shape.nodes + 1)
         self._network = network
         self._stack = stack
@@ -158,7 +158,7 @@ class Ground:
         return [*self.cluster.nodes]
 
     def put(self, place: int, node: Node | None) -> None:
-        """Have another node, or none, in a place. Who goes through the nodes is not disturbed."""
+        """Replace or remove a node, without disturbing concurrent iteration."""
         with self._changing:
             nodes = {**self.cluster.nodes}
             if node is None:
@@ -212,7 +212,7 @@ def others_of(ground: Ground, node: Node | None) -> list[Node]:
 
 
 def restart_if_ended(node: Node) -> bool:
-    """Do what a service manager does with a node that has ended by itself; tell whether it had."""
+    """Restart a node that has exited, as a service manager would; return whether it had."""
     if node.is_running:
         return False
     node.kill()  # whatever is left of its shards

@@ -166,5 +166,4 @@ class EtcdCluster:
         os.kill(self._processes[node].pid, signal.SIGSTOP)
 
     def go_on(self, node: int) -> None:
-        """Let a paused node go on."""
         os.kill(self._processes[node].pid, signal.SIGCONT)

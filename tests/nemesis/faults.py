@@ -105,10 +105,7 @@ def _shard_paused(ground: Ground, event: Event, record: FaultRecord) -> Iterator
 
 @contextlib.contextmanager
 def _waking_alone(ground: Ground, event: Event, record: FaultRecord) -> Iterator[None]:
-    """Pause nodes, and cut them off before they go on: leaders that do not know they were replaced.
-
-    This is where reads are stale if they are not confirmed.
-    """
+    """Pause nodes and resume them inside a partition, where unconfirmed reads would be stale."""
     with _partitioned(ground, event, record):
         with _paused(ground, event, record):
             yield
@@ -343,8 +340,7 @@ FAULT_OF_NAME: dict[str, Fault] = {
 class Nemesis:
     """Does the events of a plan, each in a thread, from `start` to `finish`.
 
-    A context manager, since no fault may go on when the cluster has gone: what is left undone when
-    the with statement ends stays undone.
+    A context manager, which cancels the remaining events before the cluster stops.
     """
 
     def __init__(self, ground: Ground, plan: Plan) -> None:

@@ -31,9 +31,9 @@ from tests.nemesis.workload import DATABASES, Object, reading
 Value = TypeVar("Value")
 
 RECOVERY_SECONDS = 30.0
-"""So long after the last fault everything must be as if there had been none."""
+"""The cluster must have recovered this long after the last fault."""
 MOVE_SECONDS = 60.0
-"""So long replicas may still move when all nodes are where they should be."""
+"""Replicas may keep moving this long after all nodes are up."""
 RETRY_SECONDS = 0.1
 READERS_FROM = 900
 """The clients that read everything in the end are numbered from here on."""
@@ -42,10 +42,7 @@ READ_BACK_PIPELINE = 100
 
 @dataclass
 class Check:
-    """One thing that was looked at, and what is wrong with it.
-
-    Each of `problems` is a violation; so many of them are `lost` writes that were acknowledged.
-    """
+    """The result of one check. Of its `problems`, `lost` are lost acknowledged writes."""
 
     name: str
     examined: str

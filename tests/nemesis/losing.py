@@ -1,6 +1,6 @@
-"""A node that loses its data, and the operator who has an empty one take its place.
+"""Deletes a node's data, and replaces the node as an operator would.
 
-Only one node at a time has lost its data: of two there may have been no third copy.
+Only one node at a time loses data, since a write may have just two copies.
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ def _is_back(others: list[Node], lost: Node) -> bool:
 
 
 def _empty(directory: Path) -> None:
-    """Remove what is in a directory; itself it may be a file system of its own."""
+    """Remove a directory's contents. It may be a mount point."""
     for path in directory.iterdir():
         if path.is_dir():
             shutil.rmtree(path)

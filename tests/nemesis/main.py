@@ -97,7 +97,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def attempt(plan: Plan, directory: Path) -> Round:
-    """Run a round. One that cannot be brought to its end is a violation, and others may follow."""
+    """Run a round. A round that cannot finish counts as a violation."""
     try:
         return run_round(plan, directory)
     except Exception:  # noqa: BLE001  # told in the verdict, whatever it is

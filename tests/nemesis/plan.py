@@ -98,9 +98,8 @@ class Shape(NamedTuple):
 class Event(NamedTuple):
     """One fault: when it begins, counted from the first operation, and for how long it lasts.
 
-    `nodes` are those it strikes. A partition parts them from all others; a one-way cut keeps what
-    the first of them says from the others of them. `choice` is a number for what must be chosen
-    once the fault begins, as which shard, or whose leader.
+    A partition separates `nodes` from all others. A one-way cut drops traffic from the first of
+    them to the rest. `choice` decides details at run time, such as which shard or leader.
     """
 
     at_seconds: float

@@ -1,7 +1,7 @@
 """Redis as a counterexample: a primary, two asynchronous replicas, and a failover by force.
 
-A replica that is promoted knows only what had reached it. What the primary acknowledged after its
-link to the replicas was cut is lost, and a judge that is worth anything must say so.
+Writes that the primary acknowledges after its replicas are cut off are lost, and the checker must
+report that.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""The judge pointed at other stores: `python -m tests.nemesis.references etcd|redis`.
+"""Validates the checker on other stores: `python -m tests.nemesis.references etcd|redis`.
 
-At etcd it must find nothing, at a Redis that fails over by force it must find something; at a Redis
-that nothing happens to, nothing again. A judge that always says the same proves nothing.
+It must pass etcd and a fault-free Redis, and must find a violation after a forced Redis failover.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ def values(reply: Any) -> tuple[bytes | None, ...]:
 
 
 def so_many_values(count: int) -> Callable[[Any], tuple[bytes | None, ...]]:
-    """Return what takes a list of exactly so many values."""
+    """Return a parser for a list of exactly this many values."""
 
     def of_all(reply: Any) -> tuple[bytes | None, ...]:
         found = values(reply)

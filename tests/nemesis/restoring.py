@@ -1,7 +1,7 @@
 """A backup that is taken while faults strike, and restored into a cluster of another shape.
 
-What that cluster answers joins the history, as reads that took as long as the backup did. So the
-judge of all operations tells whether it is of a moment in between.
+Reads of the restored cluster join the history with the backup's start and end times, so the checker
+verifies that it is one point in time.
 """
 
 from __future__ import annotations

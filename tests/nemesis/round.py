@@ -67,7 +67,7 @@ class Round:
         return self.outcomes.total()
 
     def forget(self) -> None:
-        """Let go of what grows with the number of operations: it has been kept elsewhere."""
+        """Free the per-operation data, which is already saved."""
         self.history = History()
 
     @property

@@ -1,7 +1,7 @@
-"""Nodes that are broken on purpose: `python -m tests.nemesis --sabotage NAME` must find them out.
+"""Deliberately broken nodes, which `python -m tests.nemesis --sabotage NAME` must detect.
 
-Each sabotage is a program that Python runs before a node's own, and that replaces one method by a
-wrong one. Nothing of it is in the server, nor in the process that judges.
+Each sabotage runs before the node's own code, and replaces one method. Neither the server nor the
+checker contains any of it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What nodes say of their groups, and who led them when, as somebody saw it who asked all along."""
+"""Polls the nodes' status, and records the leaders of each group over time."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class GroupStatus(NamedTuple):
 
 
 class Led(NamedTuple):
-    """That a leader was first seen, in nanoseconds. Node 0 is nobody."""
+    """When a leader was first seen, in nanoseconds. Node 0 means no leader."""
 
     at: int
     group: int
@@ -116,7 +116,7 @@ class LeaderWatch:
                     await is_over.wait()
 
     def take(self, status: GroupStatus) -> None:
-        """Take in what a node says. One that was left behind knows older terms: that is no news."""
+        """Record a node's status, ignoring outdated terms."""
         news = (status.term, status.leader)
         if news > self._latest.get(status.group, (0, 0)):
             self._latest[status.group] = news

@@ -1,4 +1,4 @@
-"""The checks: each says what is wrong when something is, and nothing when all is well."""
+"""Each check reports its violation, and passes a correct history."""
 
 import asyncio
 from pathlib import Path

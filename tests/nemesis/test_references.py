@@ -1,4 +1,4 @@
-"""The judge can say both: nothing against etcd, and something against Redis's failover."""
+"""The checker passes etcd, and finds lost writes after a Redis failover."""
 
 from pathlib import Path
 

@@ -1,9 +1,8 @@
 """The operations that clients run: on what keys, which commands, and what the replies mean.
 
-An *object* is one key, or some that commands take together, and is what a history is split by.
-Clients work in teams. Each team has a few objects at a time and takes new ones when these have had
-as many operations as a checker can bear; so keys are met by faults when young and old, and
-what was written to them long ago is read again in the end.
+Histories are split by *object*: one key, or several that commands use together. Each team of
+clients uses a few objects until they reach the checker's operation limit, then takes new ones. All
+objects are read again at the end.
 """
 
 from __future__ import annotations
@@ -24,9 +23,9 @@ Words = tuple[bytes, ...]
 TEAM_CLIENTS = 8
 OBJECTS_AT_A_TIME = 3
 OPERATIONS_MAX = 400
-"""Of one object; the reads in the end come on top."""
+"""Per object, excluding the final reads."""
 UNKNOWN_WRITES_MAX = 8
-"""An object with so many writes of unknown outcome is left alone: each may happen at any time."""
+"""An object is retired after this many writes of unknown outcome."""
 PARTS = ("a", "b", "c")
 """The keys of a batch, under one hash tag."""
 SPREAD_PARTS = (*PARTS, "d", "e")
@@ -423,7 +422,7 @@ def reading(sort: str, name: str) -> Step:
 
 @dataclass(slots=True)
 class Object:
-    """What a history is split by, and how often it was used."""
+    """A unit of the history, with its operation counts."""
 
     sort: str
     name: str

@@ -257,6 +257,5 @@ class SeededHost(Host):
         super().__init__(node_id, group(3))
 
     def restart(self, **changes: bool) -> None:
-        """Start anew, with the seed."""
         super().restart(**changes)
         self.node._raft.generator.seed(self.seed)

@@ -17,7 +17,7 @@ _READ_MODES = {"safe": ReadMode.SAFE, "lease-based": ReadMode.LEASE}
 
 @dataclass(frozen=True, slots=True)
 class NodeOptions:
-    """What the next nodes have in common. No snapshot: they start blank."""
+    """The shared options of the next nodes. Without a snapshot they start empty."""
 
     config: Config
     snapshot: Snapshot | None

@@ -39,14 +39,14 @@ class Output:
             self._parts.append(text)
 
     def take(self) -> str:
-        """Return what was printed, and begin anew."""
+        """Return and clear the output."""
         text = "".join(self._parts)
         self._parts = []
         return text
 
     @contextmanager
     def indented(self) -> Iterator[None]:
-        """Print what is printed inside two columns further right, line by line."""
+        """Indent the output of the block by two columns."""
         outer = self._parts
         self._parts = []
         try:

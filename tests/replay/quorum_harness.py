@@ -1,4 +1,4 @@
-"""Runs quorum transcripts: what a majority, or two at once, make of acknowledgements and votes.
+"""Runs etcd's quorum transcripts, for simple and joint majorities.
 
 Each directive stands alone. The answer is checked against other ways to arrive at it; a way that
 disagrees is printed, and no transcript expects that.

@@ -107,7 +107,7 @@ def run_one(seed: int, change: Callable[[Plan], Plan], trace: bool, history: Pat
 
 
 def changed(plan: Plan, changes: Iterable[Callable[[Plan], Plan]]) -> Plan:
-    """Return the plan as it was drawn, but for what the options say."""
+    """Return the drawn plan, with the options applied."""
     for change in changes:
         plan = change(plan)
     return plan

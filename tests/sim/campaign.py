@@ -1,4 +1,4 @@
-"""Many runs, side by side, and what they amount to."""
+"""Runs many seeds in parallel, and summarizes them."""
 
 from __future__ import annotations
 

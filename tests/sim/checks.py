@@ -51,7 +51,7 @@ ASLEEP = "replica fell asleep"
 
 
 class Checks:
-    """What was seen so far, and whether it goes together."""
+    """Records observations, and checks that they are consistent."""
 
     def __init__(self, world: World, groups: int = 1) -> None:
         self._world = world
@@ -59,7 +59,7 @@ class Checks:
         self._leaders: dict[tuple[int, int], int] = {}
         self._elected: set[tuple[int, int, int]] = set()
         self._electors: dict[tuple[int, int, int], Membership] = {}
-        """Of each leader the members that there were when it was elected."""
+        """The membership at the election of each leader."""
         self._votes: dict[tuple[int, int, int], set[int]] = {}
         self._terms: dict[tuple[int, int], int] = {}
         self._looks: dict[tuple[int, int, int], tuple[int, int]] = {}
@@ -80,7 +80,7 @@ class Checks:
     # ---- messages -----------------------------------------------------------------------------
 
     def saw_damage(self, node: int, group: int, error: CorruptionError) -> None:
-        """See that no log lacks what it has acknowledged: no disk here forgets what was synced."""
+        """Check that no log has lost acknowledged entries: simulated disks keep synced data."""
         if "truncated or lost" in str(error):
             self._world.violated(f"group {group}: node {node} stops: {error}")
 
@@ -170,7 +170,7 @@ class Checks:
             self._is_complete(node, replica)
 
     def saw_event(self, replica: Replica, event: TraceEvent) -> None:
-        """Keep who elects a leader: a voter that was alone may have others at the first look."""
+        """Record the membership at an election, since it may change before the next check."""
         if event.name == "became_leader":
             self._electors[replica.group, event.term, event.node] = replica.node.membership
 
@@ -242,7 +242,7 @@ class Checks:
             )
 
     def forgot(self, node: int) -> None:
-        """Take note that a node has lost its disk; what it said before may still be on its way."""
+        """Record that a node has lost its disk. Its earlier messages may still be in flight."""
         self.lives[node] += 1
         for (each, group), replica in self._replicas.items():
             if each == node:

@@ -26,13 +26,13 @@ NOT_EXECUTED = (b"nothing was executed", b"needs feature level")
 CONNECT_SECONDS = 1.0
 PAUSE_SECONDS_MIN = 0.01
 DATABASE_CHANCE = 0.5
-"""Of a connection, to work in another database than 0."""
+"""The probability that a connection uses a database other than 0."""
 PATIENCE_SECONDS = 12.0
 """More than a request may take by the node's own measure; then the client gives up."""
 READER_DEPTH = 16
-"""Who only reads asks for little at once, and often: some read is always where it may do harm."""
+"""Readers send short, frequent pipelines, so that a read is always in flight."""
 READER_PATIENCE_SECONDS = 0.25
-"""Who only reads asks elsewhere soon: who waits for one group asks nothing of the others."""
+"""Readers time out early, so that one stuck group does not stop their other reads."""
 
 
 class Call:
@@ -64,7 +64,6 @@ class SimClient(asyncio.Protocol):
         self.answered: dict[tuple[bytes, ...], Any] = {}
         """The commands that were answered, each with its last reply."""
         self.database = 0
-        """That of the connection."""
         is_reader = number < plan.clients and workload.is_reader(number)
         self._patience_seconds = READER_PATIENCE_SECONDS if is_reader else PATIENCE_SECONDS
         self.node = 0

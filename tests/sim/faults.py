@@ -226,7 +226,7 @@ class Faults:
         return lambda: _start(node)
 
     def crash_of_a_sender(self) -> End | None:
-        """End a node right after something it said is heard: whatever that rests on is durable."""
+        """Crash a node just after one of its messages arrives, to check that it synced first."""
         draw = self._world.draw
         kind = draw.choice(_PROMISES)
         action = draw.choice((SimNode.kill, SimNode.lose_power))

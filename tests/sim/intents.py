@@ -1,4 +1,4 @@
-"""What a client of a simulation asks: one command, and what it means for the history."""
+"""A simulated client's command, and its meaning for the history."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What clients of a simulation ask of values with members: of lists, sets and hashes.
+"""Simulated client operations on lists, sets and hashes.
 
-Beside what the history judges there are commands of all types whose answers nobody judges: they are
-there for the states of the replicas, and for the snapshots, which have to be equal.
+Further commands of all types have unchecked replies. They exercise the comparison of replicas and
+snapshots.
 """
 
 from __future__ import annotations

@@ -1,5 +1,4 @@
-"""Who changes a cluster all the time: lets nodes join, drains and removes them, and wants more or
-fewer replicas.
+"""An operator who keeps adding, draining and removing nodes, and changing the replica count.
 
 At the end all nodes serve, with the replicas spread evenly, and none has a replica that the map
 does not know.
@@ -31,9 +30,9 @@ PAUSE_SECONDS = (0.2, 2.0)
 LOOK_SECONDS = 0.05
 FINISH_SECONDS = 90.0
 NODES_MAX = 7
-"""So many are there at a time: more take longer, and show nothing new."""
+"""The maximum number of nodes; more would only be slower."""
 MOVED = "placement settled"
-"""Counted for each group that has come to where it should be."""
+"""Counts the groups that have reached their placement."""
 OF_DISKS = frozenset({"bit flip", "damage", "misdirected read", "lost disk"})
 
 
@@ -109,20 +108,19 @@ class Mover:
         self._world.after(LOOK_SECONDS, self._look)
 
     def _count(self, state: MapState) -> None:
-        """Count the groups that have come to where they should be: a campaign without any would not
-        test moves."""
+        """Count completed moves: a campaign without any would not test them."""
         for group, placement in state.layout.placements.items():
             if placement.is_settled and placement.version > self._settled.get(group, 0):
                 self._settled[group] = placement.version
                 self._world.tally[MOVED] += 1
 
     def steps(self) -> set[str]:
-        """Return what is under way, by the newest map."""
+        """Return the changes in progress, according to the newest map."""
         state = newest_map(self._nodes)
         return set() if state is None else in_flight(state)
 
     def finish(self) -> None:
-        """Let all nodes serve that are not to leave, and see that it comes to that."""
+        """Return all remaining nodes to service, and wait until the cluster settles."""
         self._is_over = True
         self._insist()
         self._world.wait(FINISH_SECONDS, self._is_finished)
@@ -136,7 +134,7 @@ class Mover:
         return not is_late and not self._unfinished()
 
     def _insist(self) -> None:
-        """Ask for what is not yet as it should be, again and again."""
+        """Repeat the requests that have not taken effect."""
         state = newest_map(self._nodes)
         if state is None:
             return
@@ -154,13 +152,13 @@ class Mover:
         self._world.after(0.5, self._insist)
 
     def _replication(self, state: MapState) -> int:
-        """Return how many replicas there are to be in the end: as at first, if there is room."""
+        """Return the final replica count: the initial one, if there are enough nodes."""
         serving = len(serving_nodes(state))
         # Who goes on alone is to have all groups.
         return serving if self._plan.ends_alone else min(self._plan.replication, serving)
 
     def _unfinished(self) -> str:
-        """Return what is not as it should be, empty if nothing is."""
+        """Describe the unfinished changes; empty if there are none."""
         state = newest_map(self._nodes)
         if state is None or replication_of(state) != self._replication(state):
             return "another number of replicas is wanted"

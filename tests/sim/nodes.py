@@ -79,9 +79,7 @@ class SimNode:
         self.shards: dict[int, SimShard] = {}
         self.is_up = False
         self.is_kept_down = False
-        """Whether nobody starts it again for now."""
         self.is_retired = False
-        """Whether nobody starts it again ever."""
         self.is_damaged = False
         """Whether bits have rotted here: some of its groups may be out of service."""
         self.is_lost = False
@@ -290,7 +288,6 @@ class SimNode:
         self._invitation = Invitation(self.host, token.text(), member)
 
     def retire(self) -> None:
-        """End all processes for good."""
         self.is_retired = True
         if self.is_up:
             self.kill()

@@ -34,9 +34,9 @@ class Operator:
         """Of the newest map that was seen since the first loss."""
 
     def can_lose(self, node: SimNode) -> bool:
-        """Whether it has started with the disk that it has, and all others know it since.
+        """Whether it has started with its current disk, and all other nodes know that.
 
-        Who has never heard of it would let in another one under its id, and count its vote.
+        A node that has never met it would accept a replacement's vote under the same ID.
         """
         others = [other for other in self._nodes.values() if other is not node]
         return node.incarnation != 0 and all(

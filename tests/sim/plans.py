@@ -22,16 +22,16 @@ WORK_SECONDS = 0.7
 REST_TIMEOUTS = 5
 """Groups sleep after two election timeouts without work at the earliest."""
 LEASE_SHARE = 0.25
-"""Of the plans, those whose reads are answered by leases."""
+"""The share of plans with lease reads."""
 OLD_SHARE = 0.25
-"""Of the plans, those that begin with an older version."""
+"""The share of plans that start with an older version."""
 DATABASES_SHARE = 0.25
-"""Of the plans, those whose clients use several databases: each makes snapshots take longer."""
+"""The share of plans with several databases, which slow down snapshots."""
 DATABASES = 3
 MOVES_SHARE = 0.25
-"""Of the plans that begin with this version, those whose nodes come and go."""
+"""The share of current-version plans with membership changes."""
 TRANSACTIONS_SHARE = 0.5
-"""Of the plans that begin with this version, those with further clients that run transactions."""
+"""The share of current-version plans with transaction clients."""
 LEAD_SECONDS = 2.0
 """The faults begin no later than this after the start."""
 

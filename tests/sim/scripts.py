@@ -10,7 +10,7 @@ from tests.sim.intents import Intent
 
 SCRIPTS_EXECUTED = "scripts executed"
 SCRIPTS_SHARE = 0.2
-"""Of the operations, in runs with transactions."""
+"""The share of operations that are scripts, in runs with transactions."""
 
 _CALL = b"return redis.call(unpack(ARGV))"
 # These write what they computed from a read, so a stale read loses an update.

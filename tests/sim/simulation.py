@@ -76,8 +76,6 @@ MODELS: dict[str, Model] = {
 
 
 class Result(NamedTuple):
-    """What came of one run."""
-
     seed: int
     plan: Plan
     violation: str
@@ -463,7 +461,7 @@ class Cluster:
             self._census.finish(DRAIN_SECONDS)
 
     def _await_transactions(self) -> None:
-        """See that no group holds keys, or keeps an outcome, if all are there to end them."""
+        """Check that no locks or outcomes remain, if all groups are available."""
         if self._live_groups() == self._groups():
             self.world.wait(DRAIN_SECONDS, lambda: not self._groups_in_transactions())
             for group in self._groups_in_transactions():
@@ -485,7 +483,7 @@ class Cluster:
         ]
 
     def _finish_takers(self, takers: Takers) -> None:
-        """See that those who wait get what there is, in their order."""
+        """Check that blocked clients get the available values, in order."""
         live = set(self._live_groups())
         tags = [tag for tag in self.workload.tags if self._group_of(tag) in live]
         if not takers.clients or not tags or not self._is_level_raised:

@@ -1,8 +1,7 @@
-"""Clients that wait for values, as workers at a queue do, and go away now and then.
+"""Clients that block on queues and sometimes disconnect.
 
-What they are given is in the history, and judged as that of a pool: each value once. When the
-faults have ended, two more things are judged: nobody waits where there is something to take, and
-who came first is served first.
+The history checks that each value is delivered once. After the faults, no client may wait at a
+non-empty queue, and clients must be served in order of arrival.
 """
 
 from __future__ import annotations
@@ -72,10 +71,9 @@ class Takers:
     ) -> None:
         """Let all wait for one key, one after the other, and see that they are served in order.
 
-        A leader hears of a client late if the link to its shard has just been lost, and serves whom
-        it knows. So the key stays empty until the leader knows as many as wait, by `count_waiting`.
-        Nothing is judged where the leader changes meanwhile, or a client lost its connection, since
-        its node has left the cluster.
+        After a lost link, a leader may learn of a waiter late. So the key stays empty until
+        `count_waiting` shows all of them. The check is skipped if the leader changes, or a client's
+        node leaves the cluster.
         """
         name = self._workload.pool_key(tag) + b" of turns"
         before = leader()

@@ -1,4 +1,4 @@
-"""The checks of raft's properties see what they are there for."""
+"""The checks of Raft's properties detect violations."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ ELECTION_SECONDS = 0.15
 """For the votes, their syncs, and the ticks by which two nodes differ."""
 FAILOVER_SECONDS = 3.0
 MANY_SEEDS = range(1, 25)
-"""For what chance decides: enough to tell one in twelve from one in six."""
+"""Enough seeds to distinguish a probability of 1/12 from 1/6."""
 
 
 def with_split_votes(cluster: Cluster, without: int) -> set[int]:

@@ -26,7 +26,7 @@ READS: dict[str, Callable[[str, bytes], Intent]] = {
 }
 KEY_CONCURRENCY = 16
 READERS = 3
-"""One of so many clients only reads: no write that cannot commit holds up what it asks next."""
+"""One in this many clients only reads, so no stuck write delays its requests."""
 SUB_KEYS = (b"a", b"b", b"c")
 
 

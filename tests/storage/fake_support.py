@@ -62,10 +62,7 @@ def fingerprint(files: FakeFileSystem) -> int:
 def once_per_disk(
     look: Callable[[FakeFileSystem], _Result],
 ) -> Callable[[FakeFileSystem], _Result]:
-    """Let one look at each disk: at an equal one it would see the same.
-
-    It must depend on nothing but what can be read, and not on what is pending: no crash.
-    """
+    """Run a check once per distinct disk state. It must ignore pending writes."""
     seen: dict[int, _Result] = {}
 
     def look_once(files: FakeFileSystem) -> _Result:

@@ -29,7 +29,7 @@ def contents(index: int) -> dict[str, bytes]:
 
 
 def snapshot_file(name: str, data: bytes, chunk_bytes: int = CHUNK_BYTES) -> SnapshotFile:
-    """What the manifest says of a file with these bytes, by another way than the writer's."""
+    """Compute a file's manifest entry independently of the writer."""
     chunks = [data[start : start + chunk_bytes] for start in range(0, len(data), chunk_bytes)]
     checksums = b"".join(xxh3_64_intdigest(chunk).to_bytes(8, "little") for chunk in chunks)
     return SnapshotFile(name, len(data), chunk_bytes, checksums, xxh3_64_intdigest(data))
@@ -77,7 +77,7 @@ def receive(store: SnapshotStore, index: int) -> SnapshotInfo:
 
 
 def begin_to_receive(store: SnapshotStore, index: int) -> SnapshotReceiver:
-    """Take an offer as the daemon does: what is there counts, what is there of others goes."""
+    """Accept an offer as the daemon does: resume its own draft, and delete the others."""
     receiver = store.receive(manifest_of(index))
     assert not isinstance(receiver, SnapshotInfo)
     store.drop_kept(GROUP).run()

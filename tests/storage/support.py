@@ -123,7 +123,7 @@ def records_in(data: bytes, seed: int) -> list[tuple[int, RecordPrefix]]:
 
 
 def abandon(manager: SegmentManager) -> None:
-    """Let go of the files as a killed process does: nothing more is synced or marked."""
+    """Close the files like a killed process, without syncing or marking."""
     with contextlib.suppress(StorageError):
         manager.begin([])
     manager.close()

@@ -62,7 +62,7 @@ def snapshot(node: Path) -> Path:
 
 
 class ReadOnlyFiles(RealFileSystem):
-    """A disk that is mounted for reading alone, and says so to all who try."""
+    """A disk that is mounted read-only."""
 
     def _refuse(self) -> OSError:
         return OSError(errno.EROFS, os.strerror(errno.EROFS))

@@ -18,7 +18,7 @@ ENTRIES, GROUP, RESET, COPY, REMOVED = (
 
 
 class Told:
-    """A history, what was said against its records, and where the next one is."""
+    """A history with its reported faults and its next offset."""
 
     def __init__(self) -> None:
         self.history = GroupHistory(1)

@@ -218,7 +218,6 @@ def test_other_failures_pause_without_a_full_disk() -> None:
 def test_disk_is_not_full_for_ever_when_no_spare_is_left_to_be_made(
     spares_max: int, is_retired_meanwhile: bool
 ) -> None:
-    """Simulated seed 4742: there was room again, and a node refused all writes until a restart."""
     files = FakeFileSystem()
     keeper = keeper_of(files, spares_max)
     do_all(keeper)

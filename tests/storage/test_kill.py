@@ -1,4 +1,4 @@
-"""A writing process is killed for real; what it said was durable is there."""
+"""Acknowledged writes survive a real kill of the writing process."""
 
 import os
 import subprocess

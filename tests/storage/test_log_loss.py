@@ -1,4 +1,4 @@
-"""Tests of rafter_storage.log_loss, and of who asks: a lost log is never taken for a new one."""
+"""A lost log is never mistaken for a new one."""
 
 import contextlib
 import errno

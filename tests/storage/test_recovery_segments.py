@@ -1,4 +1,4 @@
-"""Logs of several segments: what is missing, damaged, recycled or forged is met and told."""
+"""Missing, damaged, recycled and forged segments are detected."""
 
 import os
 import shutil

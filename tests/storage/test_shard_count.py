@@ -385,7 +385,7 @@ def test_any_failing_call_leaves_the_old_or_the_new_logs_valid(
 
 
 def starts_after_failure(path: Path, files: FakeFileSystem) -> None:
-    """Hold what is valid after a failed start against the model, and start again."""
+    """Compare the state after a failed start with the model, and start again."""
     found, held = present(path, clone(files))
     assert held == MODEL
     # A start with the old number goes on as before, one with the new one tries again.

@@ -47,7 +47,7 @@ def chunk_of(name: str, number: int) -> bytes:
 
 
 def killed_after(count: int, data: Mapping[str, bytes] | None = None) -> FakeFileSystem:
-    """Return the disk of a process that was killed behind so many chunks."""
+    """Return the disk of a process that was killed after this many chunks."""
     files = FakeFileSystem()
     data = contents(10) if data is None else data
     receiver = receiver_on(files, manifest_of(10, data))
@@ -350,7 +350,7 @@ def test_an_abandoned_draft_can_be_aborted() -> None:
 
 
 def test_bytes_behind_a_failed_sync_are_written_again() -> None:
-    """The cache calls them clean, and a sync of what is read there would prove nothing."""
+    """The page cache marks them clean, so another sync would not write them."""
     for nth in (2, 3):
         files = FakeFileSystem()
         files.fail("sync_data", nth, errno.EIO)

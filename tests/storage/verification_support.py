@@ -67,7 +67,7 @@ def add_record(
     entries_range: tuple[int, int, int],
     body: bytes = b"",
 ) -> int:
-    """Write a record behind the last, as sound as the writer would make it; return its offset."""
+    """Append a valid record, and return its offset."""
     found = records_of(path)
     offset, chain = HEADER_BYTES, header_of(path).seed
     if found:
@@ -83,7 +83,7 @@ def add_record(
 
 @contextlib.contextmanager
 def patched(path: Path, offset: int, data: bytes) -> Iterator[None]:
-    """Other bytes in a file, for a while."""
+    """Temporarily replace bytes in a file."""
     with path.open("r+b") as file:
         file.seek(offset)
         before = file.read(len(data))
@@ -99,7 +99,7 @@ def patched(path: Path, offset: int, data: bytes) -> Iterator[None]:
 
 @contextlib.contextmanager
 def flipped(path: Path, offset: int) -> Iterator[None]:
-    """One byte of a file, other than it was, for a while."""
+    """Temporarily corrupt one byte of a file."""
     with path.open("rb") as file:
         file.seek(offset)
         byte = file.read(1)[0]

@@ -27,7 +27,7 @@ def collected() -> Iterator[None]:
 
 @contextmanager
 def uncollected() -> Iterator[None]:
-    """Do as `collected`, and collect nothing before the end: as a shard does with what is old."""
+    """Like `collected`, with the collector disabled until the end, as for a shard's old objects."""
     with collected():
         gc.disable()
         try:

@@ -21,7 +21,7 @@ def free_ports(count: int = 1) -> int:
 
 
 class PortRange:
-    """Ports of which nobody else takes any."""
+    """A range of ports that is reserved for this process."""
 
     def __init__(self, first: int, count: int) -> None:
         self._first = first

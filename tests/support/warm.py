@@ -1,4 +1,4 @@
-"""Our programs in processes that start quickly: somebody has imported everything before.
+"""Starts rafter's programs quickly, by forking a process that has already imported them.
 
 A fresh interpreter takes half a second of CPU to import rafter, and a node of two shards one and a
 half; the tests start hundreds. Here a *template* has done the imports, and nothing else: it
@@ -177,7 +177,7 @@ def _template() -> tuple[socket.socket, subprocess.Popen[bytes]]:
 
 
 def serve(descriptor: int) -> None:
-    """Fork for each request, and tell how the children end, until nobody can ask any more."""
+    """Fork for each request and report exit codes, until the socket closes."""
     for name in PRELOADED:
         importlib.import_module(name)
     gc.collect()

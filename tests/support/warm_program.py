@@ -1,5 +1,3 @@
-"""What the processes of test_warm.py do."""
-
 from __future__ import annotations
 
 import os
@@ -9,7 +7,6 @@ from typing import NoReturn
 
 
 def main() -> NoReturn:
-    """Do what the first argument says."""
     word, *rest = sys.argv[1:]
     if word == "tell":
         variables = " ".join(f"{name}={value}" for name, value in sorted(os.environ.items()))

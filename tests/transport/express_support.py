@@ -192,7 +192,7 @@ class Station:
         self._changed.set()
 
     async def until(self, predicate: Callable[[], bool]) -> None:
-        """Wait for what this station is told; looked at anew with each event and now and then."""
+        """Wait for a condition, checking it after each event and periodically."""
         while not predicate():
             self._changed.clear()
             try:

@@ -25,7 +25,7 @@ IDLE_SECONDS = 12.0
 
 
 class Clock:
-    """A loop of which only the time goes on: its calls are made when they are due, or later."""
+    """A fake loop with a manual clock, whose timers may fire late."""
 
     def __init__(self) -> None:
         self.now_seconds = 1000.0
@@ -50,7 +50,7 @@ class Clock:
         return
 
     def go_to(self, seconds: float, *, is_asleep: bool = False) -> None:
-        """Let the time come; with `is_asleep`, what was due meanwhile comes only then."""
+        """Advance the clock. With `is_asleep`, timers fire only at the end."""
         while due := [call for call in self._calls if call[0] <= seconds]:
             when, handle = call = min(due, key=lambda call: call[0])
             self._calls.remove(call)

@@ -57,13 +57,13 @@ class Authority:
         return TlsFiles("peer", *self.issue(name), self.ca)
 
     def tls(self, node: int, pattern: str = "node-{id}") -> PeerTls:
-        """What a node has that is in order."""
+        """A node's valid TLS configuration."""
         name = pattern.replace("{id}", str(node))
         return PeerTls(node, self.files(name), pattern)
 
 
 class CarelessTls(PeerTls):
-    """TLS of a node that does not look: at its own certificate, nor at that of the others."""
+    """TLS without any certificate checks."""
 
     def __init__(self, contexts: Any) -> None:
         self._contexts = contexts

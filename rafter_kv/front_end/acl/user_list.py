@@ -32,7 +32,7 @@ class ClusterSettings(Protocol):
 
 
 class UserList:
-    """This node's users in Redis's `aclfile` format, used until `cluster` has any.
+    """A node's users in Redis's `aclfile` format, used until `cluster` has any.
 
     A subclass in `rafterd` shares the text between the shards of a node.
     """

@@ -1,4 +1,4 @@
-"""What the map makes of nodes that come and go, and of replicas that move."""
+"""How the cluster map handles added and removed nodes, and moved replicas."""
 
 from __future__ import annotations
 

@@ -62,7 +62,7 @@ def record_of_node(node: int, **changes: Any) -> NodeRecord:
 
 
 class World:
-    """What the service sees of the exchanger: who is connected, and what came of the map."""
+    """A fake exchanger that tracks connected nodes and published maps."""
 
     def __init__(self) -> None:
         self.hellos = {1: hello_of(1)}

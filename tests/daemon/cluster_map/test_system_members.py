@@ -1,4 +1,4 @@
-"""Who is in the system group, and who of them votes."""
+"""The members and voters of the system group."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The token of a node that joins: what it says, and what is wrong with a damaged one."""
+"""Valid and damaged join tokens."""
 
 from __future__ import annotations
 

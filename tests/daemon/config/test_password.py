@@ -1,4 +1,4 @@
-"""The file of the password: what is taken out of it, and which ones are refused."""
+"""Parsing and refusing password files."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""TLS as the configuration of a node says: what is read, when it counts, and for whom."""
+"""The TLS settings of a node."""
 
 from __future__ import annotations
 
@@ -134,10 +134,7 @@ def test_with_an_authority_a_client_has_to_show_a_certificate_of_it(
 
 
 def test_a_client_that_needs_a_certificate_needs_tls_1_3_as_well(authority: Authority) -> None:
-    """With TLS 1.2 it came back later without showing any: its session was resumed.
-
-    The server's cache of sessions is on by default, and what had been tried was always new.
-    """
+    """TLS 1.2 session resumption must not bypass the client certificate."""
     tls = NodeTls(config_with(**client_keys(authority, ca=authority.ca)))
     context = client_tls(authority)
     context.load_cert_chain(*authority.issue("app"))

@@ -75,7 +75,7 @@ class Line:
         (self.called if is_called else self.queued).append(waiter[2])
 
     def begin(self, number: int, *keys: bytes, kind: str = "list", seen: bytes = b"") -> None:
-        """Let a waiter begin whose number tells when its command came."""
+        """Register a waiter, whose number is also its arrival time."""
         awaited = AwaitedKeys(1, 0, kind, list(keys), [seen] * len(keys) if seen else [])
         self.list.begin((1, 0, number), awaited, number)
 
@@ -83,7 +83,7 @@ class Line:
         self.list.end((1, 0, number))
 
     def push(self, key: bytes, size: int, kind: str = "list") -> list[int]:
-        """Let a key have so many members, and return who is called."""
+        """Set a key's member count, and return the woken waiters."""
         self.machine.set(key, size, kind)
         self.called.clear()
         self.list.poll()

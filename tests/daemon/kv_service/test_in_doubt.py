@@ -1,4 +1,4 @@
-"""Transactions that nobody else ends, as the leaders of their groups end them."""
+"""Recovery of in-doubt transactions."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Shard:
         self.steps.append((group, commands, slot))
 
     def answer(self, result: Result = OK) -> list[tuple[int, list[list[bytes]]]]:
-        """Answer the steps under way; return what each group was to do behind TOGETHER."""
+        """Answer the steps in flight, and return each group's commands after TOGETHER."""
         steps, self.steps = self.steps, []
         for _, commands, slot in steps:
             slot.replies = [result if result == UNKNOWN else OK, *[result] * (len(commands) - 1)]

@@ -1,4 +1,4 @@
-"""Who waits for keys that transactions hold."""
+"""Waiting for the key locks of transactions."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -85,7 +85,7 @@ def test_a_retry_finds_the_waiting_attempt() -> None:
 
 
 class Model:
-    """Knows what was asked for, and checks all that the locks let go."""
+    """Tracks all requests, and checks each one that the lock table admits."""
 
     def __init__(self) -> None:
         self.locks = KeyLocks()

@@ -9,8 +9,6 @@ from pathlib import Path
 
 
 class Counter:
-    """Adds up what it is told."""
-
     def __init__(self) -> None:
         self.value = 0
         self.commands = 0

@@ -48,10 +48,7 @@ def test_inspecting_a_running_node_needs_force(node: Path) -> None:
 def test_damage_that_is_found_while_a_node_starts_is_not_believed(
     node: Path, monkeypatch: pytest.MonkeyPatch, is_damaged: bool
 ) -> None:
-    """A node that starts meanwhile writes what is being read; what is sound is sound nevertheless.
-
-    The first look at the lock finds nobody.
-    """
+    """The node starts after the first check of the lock, and writes while files are read."""
     started: list[DataDirectory] = []
 
     def starting(verify: Callable[..., object]) -> Callable[..., object]:

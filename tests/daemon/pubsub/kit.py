@@ -104,7 +104,7 @@ class Shard:
 
 
 def _later(slot: ReplySlot, result: Result) -> Callable[[], Result]:
-    """Return what tells the result: PENDING until it is there."""
+    """Return a function that returns the result, or PENDING."""
     if result is not PENDING:
         return lambda: result
     return lambda: PENDING if slot.waiting else slot.replies[0]
@@ -132,7 +132,7 @@ class World:
         return len(self.fabric.up) == len(self.shards) * (len(self.shards) - 1)
 
     def run(self, steps: int = 1000, until: Callable[[], object] = lambda: False) -> None:
-        """Let time pass: so many steps, or until a condition holds, which it then has to."""
+        """Advance a number of steps, or until a condition holds. Fails if it never does."""
         for _ in range(steps):
             if until():
                 return

@@ -1,5 +1,3 @@
-"""Questions about the channels of all shards."""
-
 from __future__ import annotations
 
 from rafter_kv.front_end.message_hub import CHANNEL, PATTERN

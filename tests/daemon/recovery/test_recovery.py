@@ -1,4 +1,4 @@
-"""A recovery keeps all entries, leaves this node alone, and happens as a whole or not at all."""
+"""A recovery is atomic, keeps all entries, and makes this node the only member."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Images for backups: of one moment, read in parts, and dropped when nobody reads."""
+"""Snapshots for backups are consistent, read in chunks, and dropped when idle."""
 
 from __future__ import annotations
 

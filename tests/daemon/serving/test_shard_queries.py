@@ -1,4 +1,4 @@
-"""Questions between three shards, whose links the test carries."""
+"""Queries between three shards over fake links."""
 
 from __future__ import annotations
 

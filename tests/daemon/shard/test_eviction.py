@@ -1,4 +1,4 @@
-"""What a group owes. tests/cluster/test_eviction.py has the evictor at work."""
+"""Eviction debt. tests/cluster/test_eviction.py tests the evictor itself."""
 
 from rafterd.shard.eviction import Debt
 

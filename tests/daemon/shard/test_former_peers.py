@@ -1,4 +1,4 @@
-"""Which calls make a sole founder stand down."""
+"""Which calls stop an emptied sole initial member."""
 
 import pytest
 

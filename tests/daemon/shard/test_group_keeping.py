@@ -1,4 +1,4 @@
-"""A shard follows the map: it gives replicas away with their data, and begins others anew."""
+"""A shard adds and removes replicas as the cluster map changes."""
 
 from __future__ import annotations
 

@@ -239,7 +239,7 @@ def test_a_stopped_shard_does_not_make_up_for_the_ticks_it_missed(
 
 
 def test_a_process_without_descriptors_keeps_its_heartbeat(start: StartShard) -> None:
-    """The tick opened a file each second: without a free descriptor it failed, for good."""
+    """The tick opens a file each second, which fails without a free descriptor."""
 
     def run_with_few_descriptors(boot: ShardBoot) -> int:
         # Leave 48 free, whichever numbers the descriptors of earlier tests occupy.
@@ -361,7 +361,6 @@ def test_a_busy_peer_port_is_reported_to_the_supervisor(start: StartShard, tmp_p
 def test_a_shard_that_could_not_start_does_not_serve_before_it_ends(
     start: StartShard, tmp_path: Path
 ) -> None:
-    """It did when a tick came between; other tests see that only where one happens to come."""
     config = make_config(tmp_path)
     with socket.create_server((config.peer.host, config.peer.port)):
         shard = start(config=config, entry_point=run_failing_at_a_tick)

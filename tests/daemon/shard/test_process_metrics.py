@@ -1,5 +1,3 @@
-"""What a shard process publishes about itself."""
-
 from __future__ import annotations
 
 import mmap

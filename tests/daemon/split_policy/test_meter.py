@@ -1,5 +1,3 @@
-"""What a shard measures."""
-
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import slot_of
 from rafterd.library.counters import Counter

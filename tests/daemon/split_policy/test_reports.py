@@ -1,5 +1,3 @@
-"""What a round of reports says."""
-
 import msgspec
 import pytest
 

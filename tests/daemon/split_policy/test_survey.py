@@ -1,5 +1,3 @@
-"""Rounds of questions and reports."""
-
 import msgspec
 import pytest
 

@@ -1,4 +1,4 @@
-"""State machines for simulations: a sound one, and ones with the faults that people make."""
+"""State machines for simulations: a correct one, and others with typical bugs."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Store:
 
 
 class AnswersByNumber(Store):
-    """Is sound, and returns dicts whose keys are numbers."""
+    """Correct, and returns dicts with integer keys."""
 
     def execute(self, name: str, number: str) -> Any:
         return {super().execute(name, number): name}
@@ -61,7 +61,7 @@ class ReadsDate(Store):
 
 
 class DrawsNumber(Store):
-    """Gives its names numbers by chance."""
+    """Assigns random numbers to names."""
 
     def execute(self, name: str, number: str) -> Any:
         return super().execute(name, str(random.randint(1, 1000)))
@@ -77,7 +77,7 @@ class IteratesSet(Store):
 
 
 class WritesSet(Store):
-    """Has a state that is sound, and writes it in any order."""
+    """Serializes a correct state in an undefined order."""
 
     def snapshot(self) -> Iterable[bytes]:
         yield json.dumps({name: self.numbers[name] for name in {*self.numbers}}).encode()
@@ -108,7 +108,7 @@ class ForgetsCount(Store):
 
 
 class ForgetsAnswer(ForgetsCount):
-    """Shows the count only to those who ask."""
+    """Exposes the count only through queries."""
 
     def execute(self, name: str, number: str) -> Any:
         super().execute(name, number)
@@ -137,7 +137,7 @@ class Raises(Store):
 
 
 class ChangesInQuery(Store):
-    """Remembers who has asked."""
+    """Modifies its state in queries."""
 
     def query(self, question: Any) -> Any:
         self.numbers["asked"] = self.numbers.get("asked", 0) + 1
@@ -158,7 +158,7 @@ class Live:
 
 
 class CapturesLive(Store):
-    """Writes a snapshot while it goes on."""
+    """Snapshots its live state while that changes."""
 
     def snapshot(self) -> Any:
         return Live(self.numbers)

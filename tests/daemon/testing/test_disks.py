@@ -1,4 +1,4 @@
-"""The disk of a node: what the end of a process and a power cut leave of it."""
+"""A simulated disk after a process exit or a power loss."""
 
 from __future__ import annotations
 

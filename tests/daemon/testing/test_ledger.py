@@ -1,5 +1,3 @@
-"""What is seen of machines while nodes use them."""
-
 from __future__ import annotations
 
 import contextlib

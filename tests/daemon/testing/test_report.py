@@ -1,5 +1,3 @@
-"""What a user reads of a simulation."""
-
 from __future__ import annotations
 
 from rafterd.testing.report import (

@@ -1,4 +1,4 @@
-"""Whole simulations of state machines: sound ones pass, and each planted fault is named."""
+"""Simulations pass for correct machines, and name each planted bug."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.daemon.testing.faulty import AnswersByNumber, Notes, Store, commands,
 
 ROOT = Path(__file__).parents[3]
 CALLS_MAX = 1_000_000
-"""Of functions, in three seeds with fixed members. `make bench-library` says how long they take."""
+"""The function call budget for three seeds with fixed members."""
 
 
 def failure(make: Callable[[], Any], seed: int = 0) -> str:
@@ -184,7 +184,7 @@ def test_faults_can_be_chosen() -> None:
 
 def test_a_skipped_cross_process_check_is_reported() -> None:
     class Local(Store):
-        """Nobody else can find it."""
+        """Cannot be imported by another process."""
 
     with pytest.warns(UserWarning, match="the order of sets was not tested"):
         simulate(Local, commands, seeds=[1])

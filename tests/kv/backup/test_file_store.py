@@ -1,4 +1,4 @@
-"""What a `FileStore` promises, tried with a local folder."""
+"""The `FileStore` contract, on a local folder."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What a `FileStore` promises, and more, tried with a folder in a real storage."""
+"""The `FileStore` contract and S3 specifics, on a real object store."""
 
 from __future__ import annotations
 

@@ -246,7 +246,6 @@ def test_unavailable_names_every_endpoint_with_its_reason() -> None:
 
 
 def test_an_unresolvable_host_is_reported_like_other_failures(other: RespServer) -> None:
-    """It came out as a traceback: only hosts that a resolver could not find had been tried."""
     with Client([Endpoint("a..b", 1), other.endpoint]) as client:
         assert client.get("k") is None
     with (

@@ -464,10 +464,7 @@ def test_pipelines_and_large_values_pass_through_tls(
 def test_clients_in_the_middle_of_their_tls_handshake_count_towards_the_limit(
     authority: Authority,
 ) -> None:
-    """The event loop's TLS told of a connection when its handshake was over, so nobody counted it.
-
-    Clients had been tried in the clear alone.
-    """
+    """Connections count toward the limit before their TLS handshake completes."""
     front_end = FakeFrontEnd(limits=ClientLimits(connections_max=2))
     with serving(front_end, tls=server_tls(authority)) as server:
         with RawClient(server.port), RawClient(server.port) as silent:

@@ -1,5 +1,3 @@
-"""What the tests of all types compare with."""
-
 from collections.abc import Iterator
 
 import pytest

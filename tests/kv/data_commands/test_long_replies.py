@@ -1,4 +1,4 @@
-"""Long replies: made in portions, and equal to what the collection was when they were asked for."""
+"""Long replies are built in pages, and reflect the collection at the time of the command."""
 
 from __future__ import annotations
 

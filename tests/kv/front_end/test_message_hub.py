@@ -1,5 +1,3 @@
-"""What a connection knows of its own subscriptions."""
-
 from rafter_kv.front_end.message_hub import (
     CHANNEL,
     PATTERN,

@@ -55,7 +55,7 @@ def test_a_script_that_only_reads_leaves_nothing_and_is_found_by_name() -> None:
 
 
 def test_a_logged_call_ignores_scripts_that_only_one_replica_knows() -> None:
-    """Its chance would be drawn at that replica alone, and the next SPOP would differ."""
+    """Otherwise only one replica would draw random numbers, and the next SPOP would differ."""
     group, script = Group(replicas=2), b"return redis.call('srandmember','set')"
     group.run("SADD", "set", *range(100))
     group.run("EVAL_RO", script, 0)

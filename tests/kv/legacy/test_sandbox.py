@@ -1,4 +1,4 @@
-"""What scripts cannot reach, and what is not left of one for the next."""
+"""Scripts are isolated from the host and from each other."""
 
 import pytest
 

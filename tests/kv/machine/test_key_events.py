@@ -93,7 +93,7 @@ def test_a_write_that_finds_an_expired_key_emits_expired_first(line: str, events
 
 
 def _heard(subscriber: RawClient) -> Messages:
-    """Return what Redis has told: the answer to PING comes behind it."""
+    """Return the messages that Redis sends before its reply to a PING."""
     messages = []
     subscriber.send(request(b"PING"))
     while (reply := subscriber.reply()).startswith(b"*4"):

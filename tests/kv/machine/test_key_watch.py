@@ -1,4 +1,4 @@
-"""What the owners of caches hear of entries."""
+"""The invalidations that log entries cause."""
 
 import pytest
 
@@ -9,8 +9,6 @@ from tests.kv.machine.test_machine import Log, apply
 
 
 class Owners(CacheOwners):
-    """Remembers what it is told."""
-
     def __init__(self) -> None:
         self.is_there = True
         self.told: list[list[bytes] | None] = []

@@ -1,4 +1,4 @@
-"""The state machine as a replica runs it: the same log, the same state, however it came by it."""
+"""The same log gives the same state, with or without snapshots."""
 
 import threading
 from collections.abc import Callable, Sequence, Sized
@@ -72,7 +72,7 @@ def image(machine: KeyValueMachine) -> bytes:
 
 
 def slices_late_after(commands: int, call_soon: Callable[[Any], object] = print) -> Slices:
-    """Return slices whose clock goes on with each look, so that a turn has so many commands."""
+    """Return slices whose clock advances on each read, to limit the commands per iteration."""
     looks = count()
     slices = Slices(call_soon, print, lambda: next(looks) * TURN_SECONDS / (commands - 0.5))
     slices.give_time()
@@ -266,10 +266,7 @@ def test_an_abandoned_image_causes_no_more_copies() -> None:
 
 
 def test_an_image_ends_in_an_error_when_the_state_is_replaced_meanwhile() -> None:
-    """It went on with what was left of the old state, and was short of keys without a word.
-
-    Images and recoveries were tested one after the other.
-    """
+    """Otherwise the snapshot would silently lack keys."""
     machine, log = KeyValueMachine(), Log()
     write(machine, log, 1, *[b"SET k%d v" % number for number in range(3000)])
     other = KeyValueMachine()

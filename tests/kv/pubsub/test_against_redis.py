@@ -81,7 +81,7 @@ RESET
 SUBSCRIBE a
 QUIT
 """
-"""What a client sends, and behind `>` another one. All that the client is sent by then is read."""
+"""Commands of one client, or after `>` of another. All output is read after each."""
 
 TRACKING = """
 CLIENT TRACKINGINFO

@@ -11,8 +11,6 @@ from tests.kv.pubsub.test_subscriptions import Listener
 
 
 class Noted(LocalHub):
-    """Remembers which names came and went."""
-
     def __init__(self) -> None:
         self.turns: deque[Callable[[], None]] = deque()
         super().__init__(Slices(self.turns.append, lambda _: None))

@@ -1,5 +1,3 @@
-"""Who gets a message."""
-
 import pytest
 
 from rafter_kv.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, Subscriber

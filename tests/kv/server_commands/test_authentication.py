@@ -1,4 +1,4 @@
-"""A server with a password: who gets in, what others may do, and what guessing costs."""
+"""Password authentication, and the delay after wrong guesses."""
 
 from __future__ import annotations
 

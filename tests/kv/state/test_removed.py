@@ -1,4 +1,4 @@
-"""What was removed is freed in small steps, however large it is and whatever held it last."""
+"""Removed values of any size are freed in small steps."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def buckets_in(parts: list[Sized]) -> list[Sized]:
 
 
 class Machine:
-    """A state machine, and what it has let go of."""
+    """A state machine that collects its lazily freed values."""
 
     def __init__(self, *commands: list[bytes]) -> None:
         self.machine = KeyValueMachine()
@@ -55,7 +55,7 @@ class Machine:
         self.machine.update([Update(self._index, pack_payload(timestamp_ms, [batch]))])
 
     def steps(self) -> list[int]:
-        """Free what was let go of, and return the size of each step."""
+        """Free the collected values, and return the size of each step."""
         return list(freeing(self.parts))
 
 

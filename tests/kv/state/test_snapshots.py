@@ -1,4 +1,4 @@
-"""Images: whole or refused, whatever happens to their bytes, and readable for good."""
+"""Snapshots load whole or are refused, and old formats stay readable."""
 
 from typing import Any
 

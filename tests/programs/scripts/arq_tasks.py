@@ -17,8 +17,6 @@ async def square(_context: object, number: int) -> int:
 
 
 class WorkerSettings:
-    """What the worker takes from this module."""
-
     functions = (square,)
     redis_settings = SETTINGS
 

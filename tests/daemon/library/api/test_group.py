@@ -187,7 +187,7 @@ class Fickle(Counter):
 
 
 class ClosedLate:
-    """Raises only when it is let go."""
+    """Raises only when it is closed."""
 
     def chunks(self) -> list[bytes]:
         return [b"[1, 1]"]

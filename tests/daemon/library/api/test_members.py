@@ -1,4 +1,4 @@
-"""What the leader of a group does for nodes that come and go."""
+"""How a group's leader adds and removes members."""
 
 from __future__ import annotations
 

@@ -1,5 +1,3 @@
-"""What a node counts."""
-
 from __future__ import annotations
 
 import asyncio

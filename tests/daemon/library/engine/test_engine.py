@@ -1,4 +1,4 @@
-"""The engine over a real log: what leaves when, and what is synced together."""
+"""The engine on a real log: message timing and shared syncs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The engine and groups that sleep: who is looked at, and who is woken by what."""
+"""Which sleeping groups the engine visits, and what wakes them."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def test_a_node_that_can_be_reached_again_is_told_who_leads(tmp_path: Path) -> N
 def test_a_leader_that_goes_out_of_service_wakes_its_followers_until_one_is_awake(
     tmp_path: Path,
 ) -> None:
-    """The shard lives on and gives signs of life: nobody would miss the one group."""
+    """The shard still sends keepalives, so its peers would not miss one group."""
 
     async def main() -> None:
         bench = await asleep(tmp_path)

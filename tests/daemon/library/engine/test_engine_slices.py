@@ -1,4 +1,4 @@
-"""The engine while a group does what takes long: raft goes on, and no entry is seen half done."""
+"""During long work, Raft continues and no entry is visible half applied."""
 
 from __future__ import annotations
 
@@ -154,7 +154,7 @@ def test_a_call_between_entries_never_runs_within_one(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("before", [[], [b"a"]])
 def test_a_suspended_entry_is_finished_incrementally(tmp_path: Path, before: list[bytes]) -> None:
-    """What comes behind it waits, a change of the members and a look at the state too."""
+    """Later entries, membership changes and reads wait for it."""
 
     async def main() -> None:
         bench = StoppingBench(tmp_path)

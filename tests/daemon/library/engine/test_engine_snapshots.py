@@ -29,8 +29,6 @@ SNAPSHOT = MessageKind.SNAPSHOT
 
 
 class Handler:
-    """Writes down what the engine asks for."""
-
     def __init__(self) -> None:
         self.asked: list[Snapshot] = []
 

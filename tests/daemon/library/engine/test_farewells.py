@@ -25,7 +25,6 @@ class Bench:
         self.farewells.add(1, [message])
 
     def sent(self) -> int:
-        """Send what there is to send, and return how many messages that were."""
         self.links.sent.clear()
         has_sent = self.farewells.send(self.sender)
         self.sender.flush()

@@ -1,4 +1,4 @@
-"""Leases against real time: what a shard makes of ticks that are late, many at once, or missing."""
+"""Leases with late, bunched or missing ticks."""
 
 from __future__ import annotations
 

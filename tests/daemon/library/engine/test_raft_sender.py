@@ -15,7 +15,7 @@ HEARTBEAT = MessageKind.HEARTBEAT
 
 
 class Posted:
-    """The exchanger's face: what was posted since the last flush, as its receiver would see it."""
+    """A fake exchanger that decodes the items posted since the last flush."""
 
     def __init__(self) -> None:
         self.items: list[tuple[int, int, Channel, Any]] = []

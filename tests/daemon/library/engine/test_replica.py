@@ -1,4 +1,4 @@
-"""A replica between its node and its service: who hears what, in which order, exactly once."""
+"""A replica notifies its service in order, exactly once."""
 
 from __future__ import annotations
 

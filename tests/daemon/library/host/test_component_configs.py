@@ -1,5 +1,3 @@
-"""What the configuration says to the parts of a host."""
-
 from pathlib import Path
 
 from rafter_core import ReadMode

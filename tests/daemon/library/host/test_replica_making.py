@@ -90,7 +90,7 @@ def test_a_snapshot_brings_state_members_and_place(tmp_path: Path) -> None:
 
 
 class JournalOnDisk(Journal):
-    """Has the log up to some entry by itself."""
+    """Stores a prefix of the log itself."""
 
     def __init__(self, index: int) -> None:
         super().__init__()

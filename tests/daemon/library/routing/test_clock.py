@@ -27,7 +27,7 @@ class Hands:
 
     @property
     def error(self) -> int:
-        """How wrong the time of day is taken for."""
+        """The estimated error of the wall clock."""
         return self.clock.epoch_ms - NOON
 
 

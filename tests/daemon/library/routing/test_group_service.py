@@ -36,8 +36,6 @@ A, B = (2, 0), (3, 0)
 
 
 class Replies(ReplyWriter):
-    """Keeps what the service answers."""
-
     def __init__(self, bench: Bench) -> None:
         self._bench = bench
 
@@ -471,7 +469,7 @@ def test_a_leader_that_hands_over_turns_writes_away_and_names_itself() -> None:
 
 
 def test_a_dropped_proposal_keeps_its_position_in_the_queue() -> None:
-    """Simulated seed 561: sent away, a large batch starved, as smaller ones took the room."""
+    """If it were refused, a large batch would starve behind smaller ones."""
     bench = Bench(uncommitted_bytes_max=150).lead()
     bench.submit("a", "SET k 1")
     bench.turn()

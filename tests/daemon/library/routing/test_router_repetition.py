@@ -1,4 +1,4 @@
-"""Second attempts of the router: what is sent again, in which session, which answers count."""
+"""Retries of the router: their sessions, and which replies count."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions over groups whose logs tell different times: each client is told the time of day."""
+"""Cross-group transactions report wall-clock times, even if the groups' clocks differ."""
 
 from __future__ import annotations
 

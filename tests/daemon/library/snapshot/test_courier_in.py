@@ -253,7 +253,7 @@ def test_heartbeats_are_answered_while_a_snapshot_is_being_installed(tmp_path: P
 
 
 def test_two_snapshots_in_quick_succession_end_in_the_second(tmp_path: Path) -> None:
-    """Bug 33, etcd#18055: the second came while the first was being installed."""
+    """The second arrives while the first is being installed (etcd#18055)."""
 
     async def main() -> None:
         bench = SnapshotBench(tmp_path)

@@ -270,7 +270,6 @@ def test_a_failed_snapshot_transfer_is_logged_once(
         caplog.set_level("INFO", "rafter.rafterd.library.snapshot.sender")
 
         async def transfer(outcome: Outcome) -> list[str]:
-            """Return what is told of one transfer."""
             bench.now_seconds += RETRY_SECONDS
             await lag(bench)
             bench.express.end(node=3, outcome=outcome)

@@ -1,4 +1,4 @@
-"""What a start makes of snapshots, and whole shards that bring one another back by them."""
+"""Snapshots at startup, and catch-up between whole shards."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class Shelf:
         self._do([], (GroupChange(1, snapshot=(index, 1), compact_to=index),))
 
     def start(self, make_machine: Callable[[], Journal] = Journal) -> Recovered[Journal] | None:
-        """Start anew: what is in memory is forgotten."""
+        """Restart, losing the state in memory."""
         self.store = SnapshotStore(self.directory / "snapshots", chunk_bytes=64)
         self.store.open()
 
@@ -142,10 +142,7 @@ def test_without_a_valid_snapshot_a_compacted_log_is_not_served(shelf: Shelf) ->
 def test_an_image_that_the_state_machine_refuses_is_passed_over(
     shelf: Shelf, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """One group's image of a later version kept the whole shard from starting.
-
-    Images were damaged in the tests, never sound and refused.
-    """
+    """A valid snapshot of a later version must stop only its own group."""
     shelf.take(4)
     shelf.take(8)
     made: list[Journal] = []

@@ -378,10 +378,7 @@ def test_a_lost_commit_index_does_not_prevent_a_snapshot(
 
 
 def test_the_log_after_a_snapshot_in_transfer_is_kept(tmp_path: Path) -> None:
-    """Its receiver has to go on from there, or it gets one snapshot after the other for ever.
-
-    Earlier tests sent snapshots while nothing was written.
-    """
+    """Otherwise its receiver would need one snapshot after another."""
 
     async def main() -> None:
         bench = SnapshotBench(tmp_path)

@@ -1,4 +1,4 @@
-"""Who is told to forget which key."""
+"""Which clients get an invalidation for which key."""
 
 import pytest
 
