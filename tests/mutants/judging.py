@@ -54,12 +54,10 @@ def judge(mutant: Mutant, seeds: int, processes: int) -> Verdict:
         return run_simulations(mutant.judge, 1, seeds, processes)
 
 
-def acquit(judge: Judge, verdict: Verdict | None = None) -> Verdict:
-    """Run a check without any mutant, on the seed that found one or on the first seed."""
+def acquit(judge: Judge, verdict: Verdict) -> Verdict:
+    """Run a check without the mutant, on the tests or the seed that found it."""
     if isinstance(judge, Script):
         return run_script(judge, "")
-    if verdict is None:
-        return run_simulations(judge, 1, 1, 1)
     return run_simulations(judge, verdict.seed, 1, 1)
 
 

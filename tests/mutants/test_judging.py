@@ -34,7 +34,7 @@ def test_a_test_finds_a_mutant_and_nothing_without_it() -> None:
     mutant = MUTANTS["late-completion"]
     verdict = judge(mutant, 1, 1)
     assert verdict.is_found
-    assert not acquit(mutant.judge).is_found
+    assert not acquit(mutant.judge, verdict).is_found
 
 
 def test_a_script_that_is_not_there_is_an_error() -> None:

@@ -17,14 +17,13 @@ NOTHING = Verdict("", "simulation", 300)
 def survey(
     monkeypatch: pytest.MonkeyPatch,
     verdicts: dict[str, Verdict],
-    sound: Verdict = NOTHING,
-    sound_again: Verdict = NOTHING,
+    without_bug: Verdict = NOTHING,
 ) -> int:
     def judge(mutant: Mutant, _seeds: int, _processes: int) -> Verdict:
         return verdicts[mutant.name]
 
-    def acquit(_judge: Judge, verdict: Verdict | None = None) -> Verdict:
-        return sound if verdict is None else sound_again
+    def acquit(_judge: Judge, _verdict: Verdict) -> Verdict:
+        return without_bug
 
     monkeypatch.setattr(judging, "judge", judge)
     monkeypatch.setattr(judging, "acquit", acquit)
@@ -56,14 +55,7 @@ def test_a_mutant_that_nobody_finds_is_a_failure(
 def test_a_failure_that_also_occurs_without_the_mutant_does_not_count(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert survey(monkeypatch, {"first": SEEN, "second": SEEN}, sound_again=SEEN) == 1
+    assert survey(monkeypatch, {"first": SEEN, "second": SEEN}, without_bug=SEEN) == 1
     lines = capsys.readouterr().out.splitlines()
     assert lines[-1] == "2 mutants, 0 found"
     assert "the same is seen without the bug: two leaders" in lines[0]
-
-
-def test_a_check_that_fails_on_the_unchanged_product_stops_the_survey(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert survey(monkeypatch, {}, sound=SEEN) == 1
-    assert capsys.readouterr().out == "without any bug, simulation sees: two leaders\n"
