@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import dataclasses
 from collections.abc import Callable, Iterator
@@ -38,7 +39,7 @@ def scripted(
 
 
 def send(
-    cluster: Cluster, node: int, *lines: str, port: int = CLIENT_PORT
+    cluster: Cluster, node: int, *lines: str, port: int = CLIENT_PORT, gap_seconds: float = 0.0
 ) -> Callable[[], list[str]]:
     """Send a pipeline on a new connection. The result waits for the replies, and returns them."""
     replies: list[str] = []
@@ -47,7 +48,11 @@ def send(
         try:
             address = cluster.nodes[node].host, port
             with contextlib.closing(await Connection.open(address)) as connection:
-                connection.send([tuple(line.encode().split()) for line in lines])
+                commands = [tuple(line.encode().split()) for line in lines]
+                while gap_seconds and len(commands) > 1:
+                    connection.send([commands.pop(0)])
+                    await asyncio.sleep(gap_seconds)
+                connection.send(commands)
                 for _ in lines:
                     reply = await connection.receive(20.0)
                     replies.append(reply.decode() if isinstance(reply, bytes) else str(reply))

@@ -102,7 +102,7 @@ def test_a_later_write_of_the_connection_does_not_overtake_a_follower_read(group
     group.cluster.nodes[group.follower].shards[0].services.host.router._batches_outstanding_max = 2
     del group.replicas[1]
     group.at_leader("SET other v")
-    replies = group.at_follower(READ, "MULTI", "SET k v", "RANDOMKEY", "EXEC", READ)
+    replies = send(group.cluster, group.follower, READ, "SET k v", READ, gap_seconds=0.005)()
     assert (replies[0], replies[-1]) == ("0", "1")
 
 
