@@ -446,7 +446,8 @@ class KeySpace:
     def _pack(self, key: bytes) -> None:
         value = self.table.get_object(key)
         if isinstance(value, Collection) and not isinstance(value, PackedCollection):
-            packed = pack(value)
+            # The running command may have emptied it, and will then remove the key.
+            packed = pack(value) if value.is_to_stay else None
             if packed is not None:
                 self._exchange(key, packed)
 

@@ -228,3 +228,22 @@ def test_every_data_command_has_a_valid_template() -> None:
             assert is_error(result) == is_refused, (template, result)
             names.add(name)
     assert names == set(DATA_COMMANDS), "add templates to tests/kv/command_templates.py"
+
+
+@pytest.mark.parametrize("kind", ["list", "set", "hash", "zset", "geo", "stream"])
+def test_packing_a_value_in_the_middle_of_a_command_changes_no_result(kind):
+    """Creating or unpacking one key can pack another, which the command may have just emptied."""
+
+    def run(live_bytes_max):
+        draw, bench = random.Random(1), ScriptBench()
+        bench.machine.databases.first.live_bytes_max = live_bytes_max
+        templates = f"{TEMPLATES[kind]};{GENERIC}".split(";")
+        for template, size, count in itertools.product(templates, (1, 2), (1, 2)):
+            lines = [(line, [key]) for key in KEYS[:count] for line in filling(kind, size)]
+            lines = [("DEL a b", KEYS), *lines, (template, KEYS[:2])]
+            commands = [routed(expand(line, draw, keys, size, NOW_MS)) for line, keys in lines]
+            bench.send("all", [TOGETHER], *commands, [b"DUMP", b"a"], [b"DUMP", b"b"])
+            bench.run()
+            yield template, bench.answers.pop()[1].results
+
+    assert [*run(0)] == [*run(1 << 30)]
