@@ -444,7 +444,17 @@ class KvService(GroupService):
 
     def _begin_entry(self, first: Request) -> bool:
         self._entry_keys = None
+        self._refuse_late(first)
         return not first.has_scripts or self._evaluate(first)
+
+    def _refuse_late(self, first: Request) -> None:
+        """Refuse all overdue writes together. With one commit each, a backlog would never drain."""
+        elapsed_ms = self._clock.elapsed_ms()
+        for request in self._queue:
+            if 0 < request.start_by_ms < elapsed_ms and not request.timestamp_ms:
+                has_begun = request is first and self._chunks is not None
+                if not has_begun and self.is_late(request):
+                    refuse(request, NOT_STARTED)
 
     def _evaluate(self, first: Request) -> bool:
         """Have the scripts at the head of the queue evaluated; return whether that is done."""
@@ -470,8 +480,6 @@ class KvService(GroupService):
         have, it is refused in the log, since an earlier attempt may have been executed. `now_ms`
         will be the timestamp of the entry.
         """
-        if not request.timestamp_ms and self._chunks is None and self.is_late(request):
-            refuse(request, NOT_STARTED)
         header = request.batch.commands[0]
         if header[0] != TOGETHER or len(header) == 1 or request.timestamp_ms:
             return True

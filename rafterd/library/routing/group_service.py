@@ -356,7 +356,7 @@ class GroupService(ReplicaListener):
                     if chunks is not None and not chunks.are_proposed:
                         self._propose_chunk(chunks, taken, now_ms)
                         return False
-                if request.origin in readers_after:
+                if request.origin in readers_after and not request.refusal:
                     break  # that read must not see this write
                 if not self._may_enter(request, writes, now_ms):
                     break

@@ -21,6 +21,19 @@ def test_a_write_that_has_waited_too_long_behind_a_script_is_refused() -> None:
     bench.check_follower()
 
 
+def test_a_backlog_of_overdue_scripts_is_refused_in_one_entry():
+    bench = evaluating(SLOW_COUNT)
+    first = bench.node.last_index
+    for number in range(20):
+        bench.send(f"read {number}", "GET k", sequence=0)
+        bench.send(f"script {number}", COUNT)
+    bench.wait(4.1)
+    answers = bench.settle()
+    assert all(answers[f"script {number}"] == NOT_STARTED for number in range(20))
+    assert bench.node.last_index == first + 2  # the first is the long script's
+    bench.check_follower()
+
+
 def test_no_script_of_a_batch_starts_after_the_deadline() -> None:
     bench = ScriptBench()
     bench.send("both", SLOW_COUNT, COUNT)
