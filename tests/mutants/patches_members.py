@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
+
 from tests.mutants.mutant import Mutant, Script, Sim, has_followers
 from tests.mutants.patching import Change
-from tests.sim.plans import Plan
+from tests.sim.plans import Plan, light
 
 BLOCKED = "tests/sim/test_blocked_clients.py::"
 
@@ -14,13 +17,16 @@ def has_members(plan: Plan) -> bool:
     return has_followers(plan) and not plan.starts_old
 
 
-def takes_snapshots(plan: Plan) -> bool:
-    """Take plans whose groups take many snapshots."""
-    return has_members(plan) and plan.settings["snapshot.log_entries"] in (10, 50)
+def with_busy_snapshots(plan: Plan) -> Plan:
+    """Return a plan with frequent snapshots, and many commits during each."""
+    settings = plan.settings | {"snapshot.log_entries": 50}
+    fast = {"delay_seconds": (50e-6, 500e-6), "sync_seconds": (100e-6, 3e-3)}
+    return replace(light(plan, 1, 3000), settings=settings, fault_seconds=2.0, **fast)
 
 
-LEADERS = Sim(("leader transfer", "node crash"), has_members)
-SNAPSHOTS = Sim(("node crash", "snapshot storm"), takes_snapshots)
+EMPTY_QUEUES = partial(light, groups=1, operations=10)
+LEADERS = Sim(("leader transfer",), change=EMPTY_QUEUES)
+SNAPSHOTS = Sim(("shard crash",), change=with_busy_snapshots)
 ANY = Sim(("leader transfer",), has_members)
 
 MUTANTS = (
@@ -63,7 +69,7 @@ MUTANTS = (
                 "pass",
             ),
         ),
-        Sim(("reset",), has_members),
+        Sim(("reset",), change=EMPTY_QUEUES),
     ),
     Mutant(
         "turns-not-kept",

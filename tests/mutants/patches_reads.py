@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
-from tests.sim.plans import Plan, quick_with_transactions, small_with_migrations
+from tests.sim.plans import Plan, light, quick_with_transactions, small_with_migrations
 
 ROUTER = "tests/daemon/library/routing/test_router.py::"
 AGAIN = "tests/daemon/library/routing/test_router_repetition.py::"
@@ -13,7 +15,8 @@ LEASES = "tests/sim/test_leases.py::"
 CORE_LEASES = "tests/core/test_leases.py::"
 BARRIER = "tests/daemon/kv_service/test_read_barrier.py::"
 REPEATERS = Sim(("reset", "shard crash"))
-DEPOSED = Sim(("partition", "pause"))
+READS = partial(light, groups=4, operations=1500)
+DEPOSED = Sim(("wake alone",), lambda plan: "raft.read_mode" not in plan.settings, READS)
 RENEWALS = Sim((), change=quick_with_transactions)
 FOLLOWER = "rafterd.kv_service.follower_reads:FollowerReads."
 FOLLOWER_TESTS = "tests/sim/test_follower_reads.py::"
@@ -121,8 +124,13 @@ MUTANTS = (
                 "if raft.log.committed < raft.term_start_index:",
                 "if False:",
             ),
+            Change(  # the service has a second guard
+                "rafterd.library.routing.group_service:GroupService.advance",
+                "if not self._may_propose():",
+                "if self._queued_writes and not self._may_propose():",
+            ),
         ),
-        DEPOSED,
+        Sim(("power loss",), change=READS),
     ),
     Mutant(
         "read-of-another-index",

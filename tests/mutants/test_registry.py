@@ -13,7 +13,7 @@ from tests.mutants.judging import fitting_seeds
 from tests.mutants.mutant import Mutant, Sim
 from tests.mutants.patching import changed, changed_code
 from tests.mutants.registry import MUTANTS
-from tests.sim.faults import KINDS
+from tests.sim.faults import KINDS, SPECIAL_KINDS
 
 ROOT = Path(__file__).parents[2]
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS.values(), ids=MUTANTS)
@@ -59,7 +59,7 @@ def is_for_the_simulator(mutant: Mutant) -> bool:
 def test_the_check_of_each_mutant_exists(mutant: Mutant) -> None:
     judge = mutant.judge
     if isinstance(judge, Sim):
-        assert set(judge.kinds) <= set(KINDS)
+        assert set(judge.kinds) <= set(KINDS | SPECIAL_KINDS)
         # Not one seed of many only.
         assert list(itertools.islice(fitting_seeds(judge, 1), 3))[-1] < 60
     else:

@@ -114,7 +114,7 @@ class Faults:
     def _begin_one(self, steps: set[str]) -> None:
         world = self._world
         kind = world.draw.choice(self._plan.fault_kinds)
-        end = self.damage() if kind == "damage" else KINDS[kind](self)
+        end = (KINDS | SPECIAL_KINDS)[kind](self)
         if end is None:
             return
         world.note(f"fault {kind}")
@@ -286,6 +286,16 @@ class Faults:
             return None
         shard.loop.pause(1e6)
         return shard.loop.resume
+
+    def wake_alone(self) -> End | None:
+        """Pause a node until its groups have new leaders, and resume it inside a partition."""
+        node = self._up_node()
+        if node is None or self._active:
+            return None
+        for shard in node.shards.values():
+            shard.loop.pause(3 * self._plan.election_timeout_seconds)
+        others = [each.host for each in self._nodes.values() if each is not node]
+        return self._cut([way for host in others for way in ((node.host, host), (host, node.host))])
 
     def restart_with_other_limits(self) -> End | None:
         node = self._up_node()
@@ -463,6 +473,8 @@ class Faults:
         return _nothing
 
 
+SPECIAL_KINDS = {"damage": Faults.damage, "wake alone": Faults.wake_alone}
+"""Faults that only plans which ask for them have."""
 KINDS: dict[str, Callable[[Faults], End | None]] = {
     "drop": Faults.drop,
     "duplicate": Faults.duplicate,

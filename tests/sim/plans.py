@@ -166,6 +166,15 @@ def small(plan: Plan) -> Plan:
     )
 
 
+def light(plan: Plan, groups: int, operations: int) -> Plan:
+    """Return a plan of three nodes with frequent faults, few keys and no pipelines."""
+    return dataclasses.replace(
+        small(plan), nodes=3, replication=3, shards=1, groups=groups, operations=operations,
+        depth=1, clients=10, fault_interval_seconds=0.2, databases=1, starts_old=False,
+        has_rests=False, has_moves=False, has_transactions=False,
+    )  # fmt: skip
+
+
 def with_shape(plan: Plan, nodes: int | None, groups: int | None) -> Plan:
     """Return a plan that begins with so many nodes and groups; None leaves what was drawn."""
     nodes = nodes or plan.nodes
