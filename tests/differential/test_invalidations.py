@@ -106,6 +106,8 @@ def differences(servers, commands, context, options=b""):
         ours, theirs = (server.observe(CONTEXTS[context](command)) for server in servers)
         if command[0].upper() in STALE_IN_REDIS:
             ours = ours[0], ours[1] & theirs[1], ours[2] & theirs[2], ours[3]
+        if command[0] == b"XREAD" and theirs[0].startswith(b"*1\r\n-ERR value is not"):
+            theirs = *theirs[:3], set()  # Redis tracks its keys, although it has read none
         if ours[1:] != theirs[1:]:
             yield command[:9], ours[0][:30], theirs[0][:30], ours[1:], theirs[1:]
 
