@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 
 from tests.mutants.mutant import Mutant, Script, Sim
@@ -27,6 +28,14 @@ def reads_at_followers(plan: Plan) -> bool:
     return plan.replication > 1 and plan.buggify_chance > 0
 
 
+def with_long_locks(plan: Plan) -> Plan:
+    """Return a plan in which reads are much faster than commits, and followers answer many."""
+    return replace(
+        light(plan, 4, 10), has_transactions=True, has_observers=True, buggify_chance=0.02,
+        fault_seconds=2.0, delay_seconds=(50e-6, 500e-6), sync_seconds=(1e-3, 30e-3),
+    )  # fmt: skip
+
+
 MUTANTS = (
     Mutant(
         "follower-read-too-early",
@@ -50,7 +59,7 @@ MUTANTS = (
         "follower-read-ignores-locks",
         "a follower answers with the old value of a key that a committed transaction has locked",
         (Change(FOLLOWER + "_are_locked", "not holds", "True"),),
-        Sim((), reads_at_followers, quick_with_transactions),
+        Sim((), change=with_long_locks),
     ),
     Mutant(
         "follower-read-of-moved-slot",

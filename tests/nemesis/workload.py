@@ -469,6 +469,10 @@ class Team:
         if chosen.is_used_up:
             chosen = self._current[place] = self._new_object()
         chosen.operations += 1
+        if self._only_reads and chosen.sort == "spread":
+            part = self._generator.choice(_parts_of(chosen.name))
+            key = f"{chosen.name}.{part}".encode()
+            return chosen, Step("read", (part,), (b"GET", key), replies.value)
         if self._only_reads:
             return chosen, reading(chosen.sort, chosen.name)
         self._values += 1

@@ -79,6 +79,8 @@ class Plan:
     """Whether further clients run transactions, on keys of any groups."""
     has_migrations: bool = False
     """Whether slots move between groups all the time. Clients then start once the cluster is up."""
+    has_observers: bool = False
+    """Whether transactions have one writer, and clients that keep reading its single keys."""
 
     @property
     def has_repairs(self) -> bool:

@@ -50,6 +50,8 @@ class Transactors:
         self._group_of = group_of
         sorts = world.draw.sample(OF_SEVERAL_GROUPS, len(OF_SEVERAL_GROUPS))
         self._team = Team(int(plan.databases > 1), world.draw, sorts)
+        if plan.has_observers:
+            self._team = Team(0, world.draw, ["spread"], at_a_time=1)
         self._recorder = Recorder(lambda: int(world.now * NANOSECONDS))
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -58,6 +60,10 @@ class Transactors:
         return self._recorder.history
 
     def begin(self) -> None:
+        if self._plan.has_observers:
+            self._start(self._team, 1, LEASE_THINK_SECONDS)
+            self._start(self._team.observers(), CLIENTS, LEASE_THINK_SECONDS / 5)
+            return
         turns = min(max(self._plan.operations // 100, TURNS[0]), TURNS[1])
         think_seconds = self._plan.work_seconds / turns
         self._start(self._team, CLIENTS, think_seconds)
