@@ -85,6 +85,7 @@ class KeyValueMachine(MachineState):
         """Takes each PUBLISH and SPUBLISH of scripts, in entries that this replica has proposed."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
+        self._emits_events = False
         self._feed_writer: FeedWriter | None = None
         self._replies = ReplyBudget()
         self._stores = StoreBudget()
@@ -202,10 +203,12 @@ class KeyValueMachine(MachineState):
         if databases.feeds.feeds:
             self._feed_writer = FeedWriter(databases, now_ms, paused or [], deliver)
             deliver = self._feed_writer.record
-        if deliver is not None:
-            sink = EventSink(deliver, now_ms)
-            for keyspace in databases.used():
-                keyspace.events = sink
+        if deliver is None and not self._emits_events:
+            return
+        self._emits_events = deliver is not None
+        sink = None if deliver is None else EventSink(deliver, now_ms)
+        for keyspace in databases.used():
+            keyspace.events = sink
 
     def _append_to_feeds(self, before: Arguments | None = None) -> bool:
         """Append some recorded changes; return whether the next command may run.
@@ -213,7 +216,7 @@ class KeyValueMachine(MachineState):
         They wait for a run of SETs to end, since those cannot tell.
         """
         writer, feeds = self._feed_writer, self._databases.feeds
-        if writer is None and feeds.feeds:  # this entry created the first feed
+        if writer is None and feeds.feeds:  # this entry has brought the first feed
             self._begin_events(None)
         if writer is None or not feeds.is_due:
             return True
@@ -224,8 +227,8 @@ class KeyValueMachine(MachineState):
 
     def _end_entry(self, batches: list[Batch] | None) -> None:
         self._is_mid_entry = False
-        self._feed_writer = None
-        if self._databases.first.events is not None:
+        if self._feed_writer is not None:
+            self._feed_writer = None
             for keyspace in self._databases.used():
                 keyspace.events = None
         if self._watch is not None:
