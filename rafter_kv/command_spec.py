@@ -179,6 +179,7 @@ class Trait(Flag):
     CLUSTER_MODE = auto()  # refused in standalone mode
     SUBSCRIBES = auto()  # implies WHILE_SUBSCRIBED
     WHILE_SUBSCRIBED = auto()  # allowed on a RESP2 connection that has subscriptions
+    UNSUBSCRIBES = auto()
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,8 +20,7 @@ from rafter_kv.server_commands.table import commands_with
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection, Groups
 
-_UNSUBSCRIBES: Final = frozenset((b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"))
-_FIRST_IN_SLOT: Final = commands_with(Trait.SETS_PROTOCOL) | _UNSUBSCRIBES
+_FIRST_IN_SLOT: Final = commands_with(Trait.SETS_PROTOCOL) | commands_with(Trait.UNSUBSCRIBES)
 _INDEPENDENT: Final = commands_with(Trait.INDEPENDENT)
 _SMALL_BYTES_MAX: Final = 32 << 10
 _ARGUMENTS_MAX: Final = {Routing.KEY: ARGUMENTS_PER_PART_MAX, Routing.SPLIT_SUM: 2}

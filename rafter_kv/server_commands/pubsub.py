@@ -34,6 +34,7 @@ _NAMES_PER_PAGE: Final = 1024
 _KINDS: Final = {b"": CHANNEL, b"P": PATTERN, b"S": SHARD_CHANNEL}
 """By the prefix of SUBSCRIBE or UNSUBSCRIBE."""
 _SUBSCRIPTION: Final = ("pubsub", "noscript", "loading", "stale")
+_UNSUBSCRIBES: Final = Trait.UNSUBSCRIBES | Trait.WHILE_SUBSCRIBED
 _PER_CHANNEL: Final = "O(N) where N is the number of channels."
 _PUBLICATION: Final = ("pubsub", "loading", "stale", "fast")
 _PUBLISH_COST: Final = "O(N+M) where N is the number of subscribers and M that of patterns."
@@ -68,12 +69,11 @@ def _subscribe(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 @local(b"UNSUBSCRIBE", -1, _SUBSCRIPTION, "2.0.0", "Unsubscribes from channels.", _PER_CHANNEL,
-       traits=Trait.WHILE_SUBSCRIBED, arguments_max=UNLIMITED)  # fmt: skip
+       traits=_UNSUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
 @local(b"PUNSUBSCRIBE", -1, _SUBSCRIPTION, "2.0.0", "Unsubscribes from channel patterns.",
-       _PER_CHANNEL, traits=Trait.WHILE_SUBSCRIBED, arguments_max=UNLIMITED)  # fmt: skip
+       _PER_CHANNEL, traits=_UNSUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
 @local(b"SUNSUBSCRIBE", -1, _SUBSCRIPTION, "7.0.0", "Unsubscribes from shard channels.",
-       _PER_CHANNEL, positions=EACH, traits=Trait.WHILE_SUBSCRIBED,
-       arguments_max=UNLIMITED)  # fmt: skip
+       _PER_CHANNEL, positions=EACH, traits=_UNSUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
 def _unsubscribe(connection: ClientConnection, command: list[bytes]) -> Result:
     kind = _KINDS[command[0].removesuffix(b"UNSUBSCRIBE")]
     own, is_silent = connection.subscriptions, _is_silent(connection)
