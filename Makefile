@@ -198,7 +198,7 @@ format: $(STAMP) ## Format the code and apply automatic lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-dist: ## Build and check the sdist, and a manylinux wheel for each of PYTHONS (needs patchelf)
+dist: ## Build and check the sdist, and a manylinux wheel for each of PYTHONS
 	compiling/dist.sh $(PYTHONS)
 
 # Build the container image, and save it in dist/.

@@ -16,7 +16,8 @@ for python in "$@"; do
   rm -rf venv raw wheel data
   "$python" -m venv venv
   RAFTER_COMPILE=1 venv/bin/pip wheel --quiet --no-cache-dir --no-deps --wheel-dir raw "$root"/dist/*.tar.gz
-  tools/bin/auditwheel repair --wheel-dir wheel raw/*.whl
+  # No library has to be bundled, so patchelf is not needed.
+  tools/bin/auditwheel repair --patcher none --wheel-dir wheel raw/*.whl
 
   SECONDS=0 host=127.0.3.15
   PATH=$work/venv/bin pip install --quiet --only-binary :all: "$(echo wheel/*.whl)[server]"

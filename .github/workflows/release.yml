@@ -19,7 +19,6 @@ jobs:
             3.12
             3.13
             3.14
-      - run: sudo apt-get update && sudo apt-get install -y patchelf
       - run: make dist image PYTHONS='python3.11 python3.12 python3.13 python3.14'
       - run: gh release create "$GITHUB_REF_NAME" --draft --notes 'See CHANGELOG.md.' dist/*
         env:
