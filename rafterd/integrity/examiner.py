@@ -6,8 +6,8 @@ A query is a name, which the leader repeats until it has the answer:
     1 if the log is damaged, else 0.
 `check-keys FIRST END TOKEN`
     The digest of these buckets, where the log has a RAFTER.MARK of this name.
-`check-map INDEX VERSION`
-    The digest of group 0, if it is at this index and the node runs this version.
+`check-map INDEX ENCODING`
+    The digest of group 0, if it is at this index and the node uses this encoding.
 
 Work starts with the first query, so marks in a replayed log cost almost nothing.
 """
@@ -25,7 +25,6 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.state.digest import StateDigest
 from rafter_kv.state.table.hashing import BUCKET_COUNT
 from rafter_storage.errors import StorageError
-from rafterd import __version__
 from rafterd.integrity.stored_files import StoredFiles
 from rafterd.library.engine.replica import Replica
 from rafterd.library.placement import SYSTEM_GROUP
@@ -34,6 +33,8 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 FILES: Final = b"check-files"
 KEYS: Final = b"check-keys"
+MAP_ENCODING: Final = b"0.1.0"
+"""Change it if equal maps get a different digest. Released nodes send their version here."""
 WORKING: Final = -1
 UNKNOWN: Final = -2
 """The answer of a replica that has not applied the mark, or cannot finish the work."""
@@ -48,7 +49,7 @@ _MARK: Final = re.compile(KEYS + rb" (\d{1,4}) (\d{1,4}) ")
 
 def map_query(replica: Replica) -> bytes:
     """Return the query for the present state of a replica of group 0."""
-    return b"check-map %d %s" % (replica.node.applied, __version__.encode())
+    return b"check-map %d %s" % (replica.node.applied, MAP_ENCODING)
 
 
 @dataclass(slots=True)
