@@ -148,6 +148,8 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
         return STRING_TOO_LONG
     if deadline_ms and deadline_ms <= now_ms:
         keyspace.remove(key)
+        if keyspace.events is not None:
+            keyspace.events.arrived_expired(key, value)
         return OK
     keyspace.put(key, value, b"restore")
     if keyspace.usage is not None:

@@ -38,4 +38,7 @@ def event_scope(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Resul
     elif sink is not None:
         for event in sink.end(arguments[3:]):
             keyspace.notify(event, key)
+        if sink.expired_value is not None:
+            sink.expired_value = None
+            keyspace.notify(b"expired", key)
     return OK

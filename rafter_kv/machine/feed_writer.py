@@ -65,7 +65,10 @@ class FeedWriter:
                 feeds.record(feed, event, key, name, value)
 
     def _value_field(self, database: int, event: bytes, key: bytes) -> tuple[bytes, bytes]:
-        value = self._databases.open(database).table.get(key)
+        keyspace = self._databases.open(database)
+        value: object = keyspace.table.get(key)
+        if value is None and keyspace.events is not None:
+            value = keyspace.events.expired_value
         if not isinstance(value, (bytes, LongString)):
             return b"", b""
         if event != b"set":

@@ -11,12 +11,14 @@ class EventSink:
     Between `begin` and `end`, several writes to one key emit the events of a single command.
     """
 
-    __slots__ = ("_deliver", "_held", "_key", "now_ms")
+    __slots__ = ("_deliver", "_held", "_key", "expired_value", "now_ms")
 
     def __init__(self, deliver: Callable[[int, bytes, bytes], None], now_ms: int) -> None:
         self._deliver = deliver
         self._key: bytes | None = None
         self._held: dict[bytes, None] = {}
+        self.expired_value: object = None
+        """What RESTORE has dropped since `begin`, because it expired between two groups."""
         self.now_ms = now_ms
         """The time of the present write. A key that is overwritten may have expired before it."""
 
@@ -30,6 +32,11 @@ class EventSink:
     def begin(self, key: bytes) -> None:
         """Hold back the events of a key."""
         self._key, self._held = key, {}
+
+    def arrived_expired(self, key: bytes, value: object) -> None:
+        """Record a restored value that is not stored, since its deadline has passed."""
+        if self._key is not None and key == self._key:
+            self.expired_value = value
 
     def end(self, replacements: Sequence[bytes]) -> list[bytes]:
         """Return the events to emit: the replacements if there are any, or each held event once."""
