@@ -23,9 +23,9 @@ for python in "$@"; do
   PATH=$work/venv/bin pip install --quiet --only-binary :all: "$(echo wheel/*.whl)[server]"
   PATH=$work/venv/bin rafterd --shards 2 --log-level warning --data-dir data \
     --client-listen $host:22880 --peer-listen $host:22885 --http-listen $host:22889 &
-  until venv/bin/rafter-cli --endpoints $host:22880 set greeting hello 2> /dev/null; do
+  until venv/bin/rafter-cli --endpoints $host:22880 put greeting hello 2> error; do
     kill -0 $!
-    ((SECONDS < 300))
+    ((SECONDS < 300)) || { cat error >&2; exit 1; }
     sleep 0.2
   done
   echo "Installed and serving after $SECONDS s"
