@@ -68,6 +68,9 @@ def test_web_servers_with_embedded_nodes_share_their_writes(tmp_path: Path) -> N
         def is_stored() -> bool:
             try:
                 answer: int = urllib.request.urlopen(put, timeout=10).status
+            except urllib.error.HTTPError as error:
+                error.close()
+                return False
             except (urllib.error.URLError, ConnectionError):
                 return False
             assert answer == 204
@@ -80,8 +83,9 @@ def test_web_servers_with_embedded_nodes_share_their_writes(tmp_path: Path) -> N
         for port in ports:
             answer = urllib.request.urlopen(f"http://127.0.0.1:{port}/greeting", timeout=10)
             assert answer.read() == b"hello"
-        with pytest.raises(urllib.error.HTTPError, match="404"):
+        with pytest.raises(urllib.error.HTTPError, match="404") as missing:
             urllib.request.urlopen("http://127.0.0.1:8083/nothing", timeout=10)
+        missing.value.close()
     finally:
         server.terminate()
         server.wait(DEADLINE_SECONDS)
@@ -105,7 +109,9 @@ ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 10 UNION ALL SELECT i + 1 FROM n)"
 )  # fmt: skip
 def test_a_bad_statement_gets_an_error_and_affects_no_other(tmp_path, bad):
     database = runpy.run_path(str(EXAMPLES / "sqlite_store.py"))["Database"](tmp_path / "db")
-    create = ["CREATE TABLE t (x UNIQUE, y DEFAULT (random()))"]
+    # Only older versions of SQLite let a command create this default.
+    database.connection.execute("CREATE TABLE t (x, y DEFAULT (random()))")
+    create = ["CREATE UNIQUE INDEX i ON t (x)"]
     commands = [create, ["INSERT INTO t VALUES (1, 0)"], bad, ["INSERT INTO t VALUES (2, 0)"]]
     results = database.apply_at(9, [json.dumps(command) for command in commands])
     assert [*map(type, results)] == [list, list, str, list]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import http.cookiejar
 import json
 import shutil
@@ -284,8 +283,10 @@ def test_flask_limiter_lets_no_request_too_many_through_when_the_leader_dies(
         def hits() -> list[str]:
             pages = []
             for _ in range(10):
-                with contextlib.suppress(urllib.error.HTTPError):
+                try:
                     pages.append(browser.get("/page"))
+                except urllib.error.HTTPError as error:
+                    error.close()
             return pages
 
         wait_for(first_reset, "the site answers")
