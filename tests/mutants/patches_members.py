@@ -20,8 +20,10 @@ def has_members(plan: Plan) -> bool:
 def with_busy_snapshots(plan: Plan) -> Plan:
     """Return a plan with frequent snapshots, and many commits during each."""
     settings = plan.settings | {"snapshot.log_entries": 50}
-    fast = {"delay_seconds": (50e-6, 500e-6), "sync_seconds": (100e-6, 3e-3)}
-    return replace(light(plan, 1, 3000), settings=settings, fault_seconds=2.0, **fast)
+    return replace(
+        light(plan, 1, 3000), settings=settings, fault_seconds=2.0,
+        delay_seconds=(50e-6, 500e-6), sync_seconds=(100e-6, 3e-3),
+    )  # fmt: skip
 
 
 EMPTY_QUEUES = partial(light, groups=1, operations=10)
