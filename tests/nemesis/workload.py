@@ -470,8 +470,8 @@ class Team:
             chosen = self._current[place] = self._new_object()
         chosen.operations += 1
         if self._only_reads and chosen.sort == "spread":
-            part = self._generator.choice(_parts_of(chosen.name))
-            key = f"{chosen.name}.{part}".encode()
+            pairs = zip(_parts_of(chosen.name), keys_of("spread", chosen.name), strict=True)
+            part, key = self._generator.choice([*pairs])
             return chosen, Step("read", (part,), (b"GET", key), replies.value)
         if self._only_reads:
             return chosen, reading(chosen.sort, chosen.name)

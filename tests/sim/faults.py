@@ -197,10 +197,13 @@ class Faults:
         if self._aim is not None:
             hosts.remove(self._aim.host)
             hosts, middle = [self._aim.host, *hosts], 1
+        return self._separate(hosts[:middle], hosts[middle:])
+
+    def _separate(self, hosts: list[str], others: list[str]) -> End:
         return self._cut(
             [
                 way
-                for one, other in itertools.product(hosts[:middle], hosts[middle:])
+                for one, other in itertools.product(hosts, others)
                 for way in ((one, other), (other, one))
             ]
         )
@@ -295,7 +298,7 @@ class Faults:
         for shard in node.shards.values():
             shard.loop.pause(3 * self._plan.election_timeout_seconds)
         others = [each.host for each in self._nodes.values() if each is not node]
-        return self._cut([way for host in others for way in ((node.host, host), (host, node.host))])
+        return self._separate([node.host], others)
 
     def restart_with_other_limits(self) -> End | None:
         node = self._up_node()
@@ -474,7 +477,7 @@ class Faults:
 
 
 SPECIAL_KINDS = {"damage": Faults.damage, "wake alone": Faults.wake_alone}
-"""Faults that only plans which ask for them have."""
+"""Faults that are not drawn by default."""
 KINDS: dict[str, Callable[[Faults], End | None]] = {
     "drop": Faults.drop,
     "duplicate": Faults.duplicate,
