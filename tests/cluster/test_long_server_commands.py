@@ -4,7 +4,7 @@ from itertools import count, islice
 
 import pytest
 
-from rafter_kv.server_commands.local_command import UNLIMITED
+from rafter_kv.server_commands.local_command import MANY, UNLIMITED
 from rafter_kv.server_commands.table import COMMANDS
 from tests.cluster.kit import running_cluster
 from tests.support.raw_client import RawClient, request
@@ -25,6 +25,7 @@ SHAPES = {
     "HELLO": ["3 / SETNAME #", "3 / AUTH default #"],
     "INFO": ["/ all", "/ #"],
     "LATENCY|HISTOGRAM": ["/ client", "/ #"],
+    "PSUBSCRIBE": ["/ *#?*"],
     "RAFTER.RESHARD": ["MOVE 1 / 0-16383"],
     "REPLCONF": ["/ capa eof"],
 }
@@ -33,8 +34,10 @@ VARIADIC = [
     spec
     for each in COMMANDS.values()
     for spec in each.subcommands or [each]
-    if spec.handler is not None and spec.arity < 0 and spec.arguments_max < UNLIMITED
+    if spec.handler is not None and spec.arity < 0 and spec.name != b"MIGRATE"  # it yields
 ]
+LIMITED = [spec for spec in VARIADIC if spec.arguments_max < UNLIMITED]
+PAGED = [spec for spec in VARIADIC if spec.arguments_max == UNLIMITED]
 
 
 def long_commands(spec, length):
@@ -51,7 +54,7 @@ def node(module_path):
         yield cluster[1]
 
 
-@pytest.mark.parametrize("spec", VARIADIC, ids=lambda spec: spec.name.decode())
+@pytest.mark.parametrize("spec", LIMITED, ids=lambda spec: spec.name.decode())
 def test_the_longest_command_is_answered_and_a_longer_one_is_refused(node, spec):
     length = spec.arguments_max + len(spec.name.split(b"|"))
     for command in long_commands(spec, length):
@@ -59,6 +62,13 @@ def test_the_longest_command_is_answered_and_a_longer_one_is_refused(node, spec)
             assert b"takes at most" in client.command(*command, b"", b"", b"")
             client.command(b"ACL", b"DELUSER", b"u")
             assert b"takes at most" not in client.command(*command)
+
+
+@pytest.mark.parametrize("spec", PAGED, ids=lambda spec: spec.name.decode())
+def test_a_command_with_many_channels_is_answered(node, spec):
+    for command in long_commands(spec, MANY + len(spec.name.split(b"|"))):
+        with RawClient(node.client_port, seconds=30) as client:
+            assert client.command(*command).startswith(b"*")
 
 
 def test_script_exists_answers_for_each_of_many_names(node):
