@@ -247,7 +247,7 @@ class ListValue(Collection):
         other._chunks = chunks = self._chunks.copy()
         for number in (0, -1):
             if isinstance(chunks[number], list):
-                chunks[number] = untracked(tuple(_elements(chunks[number])))
+                chunks[number] = _frozen(_elements(chunks[number]))
         other._count, other._bytes = self._count, self._bytes
         return other
 
@@ -304,9 +304,9 @@ class ListValue(Collection):
         chunk = self._chunks[number]
         if isinstance(chunk, list):
             return chunk
-        opened = untracked([*_elements(chunk)])
+        opened = [*_elements(chunk)]
         self._chunks[number] = opened
-        return opened
+        return opened if len(opened) < _TRACKED_MAX else untracked(opened)
 
     def _find(self, index: int) -> tuple[int, int]:
         """Return the number of the chunk that has the element, and the element's place there."""
@@ -325,11 +325,16 @@ class ListValue(Collection):
         return number, index - begin
 
 
+def _frozen(elements: Sequence[bytes]) -> tuple[bytes, ...]:
+    chunk = tuple(elements)
+    return chunk if len(chunk) < _TRACKED_MAX else untracked(chunk)
+
+
 def _sealed(elements: list[bytes]) -> Chunk:
     """Return an immutable chunk. A short list is not worth packing."""
     size_bytes = sum([len(element) for element in elements])
     if len(elements) < CHUNK_MEMBERS // 2 or size_bytes > _SHORT_BYTES_MAX * len(elements):
-        return untracked(tuple(elements))
+        return _frozen(elements)
     return PackedChunk(len(elements), size_bytes, encode_exactly(elements))
 
 
