@@ -69,7 +69,7 @@ def leave_joint(membership: Membership) -> ChangeResult:
 
 
 class _Draft:
-    """A membership while changes are made to it."""
+    """A membership that is being changed."""
 
     def __init__(self, membership: Membership) -> None:
         self.incoming = set(membership.voters)

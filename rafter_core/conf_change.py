@@ -93,7 +93,7 @@ _TRANSITIONS: Final[tuple[Transition, ...]] = tuple(Transition)
 def encode(change: ConfChange) -> bytes:
     """Return the payload of the entry that proposes a change.
 
-    Raises ConfChangeError for what `decode` would not take back.
+    Raises ConfChangeError for a change that `decode` would reject.
     """
     if change.is_v1 and (len(change.changes) != 1 or change.transition):
         raise ConfChangeError("a V1 change has one operation and no transition")

@@ -19,8 +19,8 @@ NUMBER_MAX: Final = (1 << 63) - 1
 
 _OVERHEAD_BYTES_MAX: Final = 32
 new_tuple: Final = tuple.__new__
-"""Makes a NamedTuple of a tuple. For places that make many: the constructor of a NamedTuple is
-interpreted, and takes several times as long."""
+"""Converts a tuple to a NamedTuple, for hot paths. The NamedTuple constructor is interpreted,
+and several times slower."""
 
 _payload_of: Final = itemgetter(3)
 _kind_of: Final = itemgetter(2)

@@ -59,15 +59,15 @@ class LocalMessage(StepError):
 
 
 class DecodeError(RaftError, ValueError):
-    """Bytes from a peer or a disk are not what the serializer writes."""
+    """Bytes from a peer or a disk cannot be decoded."""
 
 
 class Compacted(RaftError):
-    """The index asked for lies before the first one that storage still holds."""
+    """The requested index precedes the first one in storage."""
 
 
 class Unavailable(RaftError):
-    """The index asked for lies beyond the last one that storage holds."""
+    """The requested index follows the last one in storage."""
 
 
 class SnapshotOutOfDate(RaftError):

@@ -1,4 +1,4 @@
-"""What a follower does with appends, heartbeats, and the leader's request to take over."""
+"""Follower handlers for appends, heartbeats and leadership transfers."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ from rafter_core.raft import Raft
 
 
 def handle_append(raft: Raft, message: Message) -> None:
-    """As a follower: take an append of the leader."""
+    """As a follower: handle the leader's append."""
     recognize_leader(raft, message)
     _append(raft, message)
 
 
 def handle_heartbeat(raft: Raft, message: Message) -> None:
-    """As a follower: take a heartbeat of the leader."""
+    """As a follower: handle the leader's heartbeat."""
     recognize_leader(raft, message)
     _answer_heartbeat(raft, message)
 
 
 def handle_append_as_candidate(raft: Raft, message: Message) -> None:
-    """As a candidate: another node leads this term. Follow it, then take the append."""
+    """As a candidate: another node leads this term. Follow it, then handle the append."""
     raft.become_follower(message.term, message.sender)
     _append(raft, message)
 
 
 def handle_heartbeat_as_candidate(raft: Raft, message: Message) -> None:
-    """As a candidate: another node leads this term. Follow it, then take the heartbeat."""
+    """As a candidate: another node leads this term. Follow it, then handle the heartbeat."""
     raft.become_follower(message.term, message.sender)
     _answer_heartbeat(raft, message)
 

@@ -18,8 +18,8 @@ _UNQUOTED = re.compile(r"[^\s\"=\\\x00-\x1f\x7f]+")
 class LogEvent:
     """An event with a constant name and variable fields.
 
-    The text is made when a handler asks for it, so an event below the logger's level costs no more
-    than this object. A fact is anything with a text, such as a number, a path or an error.
+    The text is formatted lazily, so an event below the logger's level costs only this object. A
+    fact is any printable value, such as a number, a path or an error.
     """
 
     __slots__ = ("facts", "name")

@@ -129,7 +129,7 @@ def array_header(count: int) -> bytes:
 
 
 def is_long(item: object) -> bool:
-    """Tell whether an item of an array is kept as it is."""
+    """Return whether an array item is long enough to be shared instead of copied."""
     return isinstance(item, LongBytes) or (isinstance(item, bytes) and len(item) >= LONG_BYTES_MIN)
 
 

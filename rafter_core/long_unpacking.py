@@ -11,7 +11,7 @@ from rafter_core.long_bytes import Assembly, Chunk, ChunkReader
 from rafter_core.slices import STEPS_PER_SLICE
 
 WINDOW_BYTES: Final = 16 << 10
-"""What msgpack decodes in a slice. Longer arrays and byte strings are taken apart here."""
+"""The bytes that msgpack decodes at once. Longer arrays and byte strings are split here."""
 DEPTH_MAX: Final = 1024
 """The nesting limit of msgpack."""
 
@@ -54,7 +54,7 @@ def unpacking(chunks: Sequence[Chunk], *, use_list: bool) -> Generator[int, None
 def _take_items(
     reader: ChunkReader, window_bytes: int, items: list[Any], count: int, use_list: bool
 ) -> bool:
-    """Add the items that end within a window, up to `count` in all; tell whether there was any."""
+    """Add the items that end within a window, up to `count` in all; return whether any did."""
     unpacker = msgpack.Unpacker(use_list=use_list, max_buffer_size=window_bytes)
     unpacker.feed(reader.peek(window_bytes))
     end = 0

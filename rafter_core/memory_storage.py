@@ -96,7 +96,7 @@ class MemoryStorage:
     def append(self, entries: Sequence[Entry]) -> None:
         """Store entries, replacing everything at and after the first of them.
 
-        Those that are compacted already are skipped.
+        Compacted entries are skipped.
         """
         skipped = max(0, self.first_index() - entries[0].index) if entries else 0
         entries = entries[skipped:]

@@ -1,4 +1,4 @@
-"""The encoding of messages: those of any number of groups, from one node to another, in one item.
+"""Encodes the messages of many groups, from one node to another, as one item.
 
 The item is an array for msgpack, [to, sender, headers, extras, entries]:
 
@@ -204,7 +204,7 @@ def _too_many_entries(count: int) -> DecodeError:
 
 
 def _set_flags(message: Message, flags: int, extras: Iterator[object]) -> None:
-    """Store in a message what its flags stand for."""
+    """Decode the flags into a message."""
     if flags > _REJECT | _CONTEXT:
         raise DecodeError(f"the flags of a message are {flags}")
     message.reject = bool(flags & _REJECT)
@@ -216,7 +216,7 @@ def _set_flags(message: Message, flags: int, extras: Iterator[object]) -> None:
 
 
 def _set_body(message: Message, body: int, extras: Iterator[object]) -> None:
-    """Store in a message that can have no entries what its body stands for."""
+    """Decode the body of a message without entries."""
     kind = message.kind
     if kind is VOTE or kind is PRE_VOTE:
         message.priority = body

@@ -194,7 +194,7 @@ class Raft:
         self.trace_event("became_follower", f"leader {leader}")
 
     def become_candidate(self) -> None:
-        """Enter the next term, and vote for this node itself."""
+        """Enter the next term and vote for this node."""
         self._forbid(LEADER, CANDIDATE)
         self._reset(self.term + 1)
         self.role = CANDIDATE

@@ -95,10 +95,10 @@ class RawNode:
         self._term_ready_number = 0
 
     def bootstrap(self, nodes: Sequence[int]) -> None:
-        """Found a group: write its members to an empty log, as entries that are already committed.
+        """Bootstrap a group: write its members to an empty log, as committed entries.
 
-        Every founding node must be given the same `nodes`. Raises InvariantError unless the storage
-        is empty.
+        Every initial member must be given the same `nodes`. Raises InvariantError unless the
+        storage is empty.
         """
         raft = self._raft
         if raft.log.last_index or raft.term:
@@ -127,7 +127,7 @@ class RawNode:
             self._guard.check(raft)
 
     def step(self, message: Message) -> None:
-        """Take a message from a peer, or a response of this node's own storage.
+        """Process a message from a peer, or a response from local storage.
 
         Raises StepError for a message that no correct peer sends, and RequestRefused for a
         forwarded request that is refused. Nothing has changed then.
@@ -193,11 +193,11 @@ class RawNode:
         self._guard.check(raft)
 
     def has_quorum_with(self, follower: int, term: int) -> bool:
-        """Tell whether reads need no round that began before `follower` was seen in `term`."""
+        """Return whether reads need no round that began before `follower` was seen in `term`."""
         return has_quorum_with(self._raft, follower, term)
 
     def read_at_once(self, context: bytes) -> None:
-        """Do as `read_index` without a round, for reads that `has_quorum_with` has just allowed."""
+        """Like `read_index` without a heartbeat round, if `has_quorum_with` has just allowed it."""
         raft = self._awake()
         answer_at_once(raft, context)
         self._guard.check(raft)
@@ -240,7 +240,7 @@ class RawNode:
         self._guard.check(raft)
 
     def report_unreachable(self, node: int) -> None:
-        """Say that messages to a node were lost, so that the leader probes before it sends more."""
+        """Report lost messages to a node, so that the leader probes before sending more."""
         raft = self._awake()
         report_unreachable(raft, node)
         self._guard.check(raft)
@@ -255,19 +255,19 @@ class RawNode:
         self._guard.check(raft)
 
     def report_return(self, node: int) -> None:
-        """Say that a node is back, or may have restarted. Wakes this node only if it leads."""
+        """Report that a node is back, or may have restarted. Wakes this node only if it leads."""
         raft = self._raft
         report_return(raft, node)
         self._guard.check(raft)
 
     def report_snapshot(self, node: int, is_ok: bool) -> None:
-        """Say how sending a snapshot to a node ended. This must be called for every snapshot."""
+        """Report the outcome of a snapshot transfer. Required for every snapshot."""
         raft = self._awake()
         report_snapshot(raft, node, is_ok=is_ok)
         self._guard.check(raft)
 
     def farewell(self) -> list[Message]:
-        """Return messages that wake the other members, for a driver that stops this node for good.
+        """Return messages that wake the other members when this node stops permanently.
 
         Without them the followers of a sleeping group do not notice that their leader is gone. Send
         them more than once if they may get lost.
@@ -385,7 +385,7 @@ class RawNode:
         return ready
 
     def advance(self) -> None:
-        """Say that the last Ready is durable, sent and applied. Synchronous mode only."""
+        """Report that the last Ready is durable, sent and applied. Synchronous mode only."""
         if self._is_async:
             raise InvariantError("advance belongs to the synchronous mode")
         ready = self._unacknowledged
@@ -398,7 +398,7 @@ class RawNode:
         self._guard.check(self._raft)
 
     def storage_done(self, ready: Ready) -> None:
-        """Say that a Ready is durable. Called for each Ready, in order of number.
+        """Report that a Ready is durable. Called for each Ready, in order of number.
 
         Asynchronous mode only. A snapshot must have been installed in the state machine as well.
         """
@@ -413,7 +413,7 @@ class RawNode:
         self._guard.check(self._raft)
 
     def apply_done(self, index: int) -> None:
-        """Say that every committed entry up to `index` is applied. Asynchronous mode only."""
+        """Report that every committed entry up to `index` is applied. Asynchronous mode only."""
         if not self._is_async:
             raise InvariantError("apply_done belongs to the asynchronous mode")
         raft = self._raft
@@ -421,7 +421,7 @@ class RawNode:
         self._guard.check(raft)
 
     def _stored(self, ready: Ready) -> None:
-        """Take this node's votes and acknowledgements for itself, and record what is durable.
+        """Process this node's own votes and acknowledgements, and record what is durable.
 
         Entries count only in the term in which the Ready was made. In a later term the log may have
         been rewritten twice, back to the same (term, index), while the storage still has the entry

@@ -55,7 +55,7 @@ def request_read(raft: Raft, context: bytes) -> None:
 
 
 def has_quorum_with(raft: Raft, follower: int, term: int) -> bool:
-    """Tell whether this node leads in `term`, knows its commit index, and needs only `follower`."""
+    """Return whether this node leads `term`, knows its commit index, and needs only `follower`."""
     if raft.role is not LEADER or raft.term != term or raft.log.committed < raft.term_start_index:
         return False
     votes = {raft.node_id: True, follower: True}
@@ -87,7 +87,7 @@ def handle_read_request(raft: Raft, message: Message) -> None:
 
 
 def handle_read_response(raft: Raft, message: Message) -> None:
-    """As a follower: take the leader's response to a read of this node."""
+    """As a follower: handle the leader's response to a forwarded read."""
     raft.read_states.append(ReadState(message.index, message.context))
 
 

@@ -55,8 +55,8 @@ def entry_items(entries: Sequence[Entry]) -> list[object]:
 def _columns(entries: Sequence[Entry]) -> list[object]:
     """Return the same, column by column: several times faster for many entries.
 
-    No container is made for each entry, as `zip(*entries)` would: those start the garbage
-    collector, which takes longer than all the rest.
+    Unlike `zip(*entries)`, this allocates no container per entry. Those trigger garbage
+    collections, which would dominate the cost.
     """
     items: list[Any] = list(chain.from_iterable(entries))
     del items[1::4]  # the indexes
@@ -160,7 +160,7 @@ def pack_entries(entries: Sequence[Entry]) -> bytes:
 
 
 def unpack_entries(data: bytes | memoryview) -> list[Entry]:
-    """Decode what `pack_entries` wrote, all of it and nothing more. Raises DecodeError.
+    """Decode exactly one result of `pack_entries`. Raises DecodeError.
 
     Their number is limited only by the length of `data`, so whatever was stored can be read.
     """
@@ -249,7 +249,7 @@ def pack_membership(membership: Membership) -> bytes:
 
 
 def unpack_membership(data: bytes | memoryview) -> Membership:
-    """Decode what `pack_membership` wrote, all of it and nothing more. Raises DecodeError."""
+    """Decode exactly one result of `pack_membership`. Raises DecodeError."""
     if len(data) > _MEMBERSHIP_BYTES_MAX:
         raise DecodeError(f"a membership cannot have {len(data)} bytes")
     items = _unpack(data)

@@ -1,10 +1,10 @@
 """Long work in slices, between which the event loop does other things, so that none waits long.
 
-A piece of work is a generator that yields the number of *steps* since its last yield. A step is one
-key that was read, removed or written, and takes a fraction of a microsecond. In one turn of the
-event loop STEPS_PER_TURN steps are done, shared among all work, or fewer if TURN_SECONDS are over
-before. A shard has two such queues, one for its groups and one for its connections. The clock of a
-simulated shard stands still within a turn, so it does the same each time.
+A job is a generator that yields its cost in *steps* since its last yield. A step is one key read,
+removed or written, and takes a fraction of a microsecond. All jobs share STEPS_PER_TURN steps per
+event loop iteration, or fewer if TURN_SECONDS pass first. A shard has two such queues, one for
+groups and one for connections. A simulated clock does not advance within an iteration, so
+simulations are deterministic.
 """
 
 import gc
@@ -35,7 +35,7 @@ class Slices:
         on_error: Callable[[BaseException], None],
         now_seconds: Callable[[], float] = _no_time,
     ) -> None:
-        """`on_error` gets what work raises. The state that it changed cannot be trusted then."""
+        """`on_error` receives a job's exception. The state that it changed is then unreliable."""
         self._now_seconds = now_seconds
         self._end_seconds = 0.0
         self._call_soon = call_soon
@@ -49,7 +49,7 @@ class Slices:
         self._is_long = False  # whether the last turn has left work
 
     def begin(self, work: Work) -> None:
-        """Start a piece of work, and finish it at once if this turn has enough steps left."""
+        """Start a job, and finish it at once if this iteration's budget allows."""
         if self._is_closed:
             return
         self._works.append(work)
@@ -59,7 +59,7 @@ class Slices:
             self._run()
 
     def begin_soon(self, work: Work) -> None:
-        """Start a piece of work in the next turn."""
+        """Start a job in the next loop iteration."""
         if not self._is_closed:
             self._works.append(work)
             self._schedule()
@@ -75,7 +75,7 @@ class Slices:
         self._end_seconds = self._now_seconds() + seconds
 
     def is_late(self) -> bool:
-        """Tell whether the time of this turn is over: work that can wait for the next should."""
+        """Return whether this loop iteration has used up its time budget."""
         return self._now_seconds() >= self._end_seconds
 
     def lazy_free(self, parts: Sequence[object]) -> None:
@@ -152,7 +152,7 @@ def slice_end(commands: Sequence[Sequence[bytes]], begin: int) -> tuple[int, int
 
 
 def freeing(parts: list[Any]) -> Work:
-    """Free parts, the last first, and take them out of the list.
+    """Free parts in reverse order, removing them from the list.
 
     A large part has a method `allocations`, which returns the parts that it consists of.
     """
@@ -171,5 +171,5 @@ def freeing(parts: list[Any]) -> Work:
 
 
 def _items_of(part: Any) -> list[object]:  # noqa: ANN401 - a dict, a list or a tuple
-    """Return all that a part holds, in a list of its own: others may share the part."""
+    """Return a part's items in a new list, since the part may be shared."""
     return [*part, *part.values()] if isinstance(part, dict) else [*part]

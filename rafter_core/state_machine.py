@@ -58,15 +58,15 @@ class StateMachine(Protocol):
         ...
 
     def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
-        """Yield the image of the captured state in chunks; updates may go on meanwhile.
+        """Yield the captured state in chunks. Updates may continue concurrently.
 
         The generator may be closed before its end. If the machine recovers from another snapshot
-        meanwhile, what is yielded is thrown away.
+        meanwhile, the output is discarded.
         """
         ...
 
     def recover_from_snapshot(self, chunks: Iterable[bytes]) -> None:
-        """Replace the whole state by an image, whose chunks are cut anywhere.
+        """Replace the whole state with snapshot data. Chunk boundaries are arbitrary.
 
         After an exception the machine is only closed.
         """

@@ -65,8 +65,8 @@ def tick(raft: Raft) -> None:
 def check_step(raft: Raft, message: Message) -> None:
     """Raise StepError unless a message may come from outside of the core.
 
-    These may: messages of peers, the node's messages to itself, once they are durable, and
-    responses of its storage threads.
+    Allowed are peer messages, the node's own messages once they are durable, and responses from its
+    storage threads.
     """
     kind = message.kind
     sender = message.sender
@@ -108,7 +108,7 @@ def check_step(raft: Raft, message: Message) -> None:
 
 
 def step(raft: Raft, message: Message) -> None:
-    """Take a message that `check_step` let pass: compare terms, then hand it to its handler."""
+    """Process a message that passed `check_step`: compare terms, then dispatch it."""
     if message.term != raft.term and message.term and not _admit(raft, message):
         return
     handler = HANDLERS[raft.role][message.kind]

@@ -25,7 +25,7 @@ from rafter_core.ready import Ready
 
 
 def append_message(ready: Ready) -> Message | None:
-    """Return the message that has a Ready stored, with its responses; None if there is no need.
+    """Return the message that persists a Ready, with its responses; None if none is needed.
 
     `term`, `vote` and `commit` are the hard state if it changed, else 0.
     """

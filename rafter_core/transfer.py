@@ -65,7 +65,7 @@ def _can_lead(raft: Raft, node: int) -> bool:
 
 
 def _start_transfer(raft: Raft, to: int) -> None:
-    """Start a transfer, instead of one to another node.
+    """Start a transfer, replacing any transfer to another node.
 
     A second request for the same node changes nothing, not even the deadline. A request for this
     node ends the transfer that is in flight.

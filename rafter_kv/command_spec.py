@@ -50,7 +50,7 @@ class Routing(Enum):
     ALL_CONCAT = auto()
     """To every group, arrays joined in group order: KEYS."""
     ALL_OK = auto()
-    """To every group, +OK when all said so: FLUSHALL."""
+    """To every group; +OK if all succeed: FLUSHALL."""
     ALL_ONE = auto()
     """To every group, the reply of a random one: RANDOMKEY."""
     ALL_SAME = auto()
@@ -58,7 +58,7 @@ class Routing(Enum):
     ANY_TRUE = auto()
     """To every group, an array with 1 where any has it: SCRIPT EXISTS."""
     ANY_GROUP = auto()
-    """To one group, since all know the same: FUNCTION LIST."""
+    """To one group, since all have the same data: FUNCTION LIST."""
     WAIT = auto()
     """To the groups of the keys, once one of them is ready: BLPOP."""
     CURSOR = auto()
@@ -111,7 +111,7 @@ class Joining(Enum):
 class Division:
     """How a command that names very many members of one key is divided into smaller ones.
 
-    The parts are executed together, and leave what the whole command would. Each begins with the
+    The parts are executed together, and have the effect of the whole command. Each begins with the
     arguments before `first`, and `step` arguments name a member. `find_first` is for commands with
     options: it returns `first`, or 0 if the options are refused. `check` raises CommandError for
     arguments of a member that make the whole command fail.
@@ -247,7 +247,7 @@ class CommandSpec:
         return self.level if self.find_level is None else self.find_level(arguments)
 
     def accepts(self, arguments_count: int) -> bool:
-        """Tell whether this many arguments, the name included, satisfy the arity."""
+        """Return whether this many arguments, the name included, satisfy the arity."""
         return arguments_count == self.arity if self.arity > 0 else arguments_count >= -self.arity
 
     def keys(self, arguments: Arguments) -> list[bytes]:

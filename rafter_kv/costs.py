@@ -40,7 +40,7 @@ class _Meter:
 
 
 COPIES: Final = _Meter()
-"""Adds up the copies that plain functions make, of shared buckets and long strings."""
+"""Accumulates the cost of copying shared buckets and long strings in plain functions."""
 
 
 def pages_of(items: Iterable[Item], cost: int = 1) -> Iterator[list[Item]]:

@@ -1,4 +1,4 @@
-"""What a command returns: plain values that know nothing of the protocol they are sent in.
+"""Command results: plain values, independent of the protocol version.
 
 =============  =======================================================
 value          meaning
@@ -28,8 +28,8 @@ marked list          meaning
 
 A long array is a `PagedArray`, so that it can be built, sent and freed incrementally.
 
-The same values travel between shards and nodes by msgpack and lie in the sessions' cache, so a
-`str` never holds anything that UTF-8 cannot encode.
+The same values travel between shards and nodes by msgpack and are cached in sessions, so a `str`
+never holds anything that UTF-8 cannot encode.
 """
 
 from __future__ import annotations
@@ -240,7 +240,7 @@ class PagedArray(LongResult):
         return [*self._nested, *self._pages]
 
     def take_sources(self) -> list[object]:
-        """Give up the collections that it was read from: it may hold the last reference."""
+        """Hand over the source collections, to which this may hold the last reference."""
         sources, self._source, self._lazy = [self._source], None, None
         return sources + [source for each in self._nested for source in each.take_sources()]
 
@@ -327,7 +327,7 @@ def draining(items: list[Value]) -> Iterator[Value]:
 
 
 def joining(chunks: list[bytes]) -> Generator[int, None, bytes]:
-    """Join chunks in slices, and take them out of the list."""
+    """Join chunks incrementally, removing them from the list."""
     length = 0
     for begin in range(0, len(chunks), STEPS_PER_SLICE):
         lengths = [*map(len, chunks[begin : begin + STEPS_PER_SLICE])]
@@ -383,12 +383,12 @@ def word_at(command: Arguments, at: int) -> bytes:
 
 
 def is_error(result: Result) -> bool:
-    """Tell whether a command failed. A bulk string that starts with "-" is no error."""
+    """Tell whether a command failed. A bulk string that starts with "-" is not an error."""
     return isinstance(result, str) and result.startswith("-")
 
 
 def printable(argument: bytes) -> str:
-    """Make a client's bytes fit for an error line: one line, valid UTF-8, as Redis does it."""
+    """Sanitize a client's bytes for an error, as Redis does: one line of valid UTF-8."""
     return argument.decode("utf-8", "replace").replace("\r", " ").replace("\n", " ")
 
 

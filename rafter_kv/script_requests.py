@@ -1,4 +1,4 @@
-"""What routers send to leaders for scripts and interactive transactions, from feature level 2 on.
+"""Requests to leaders for scripts and interactive transactions, from feature level 2 on.
 
 No client can send these commands, and none of them enters the log. See
 docs/internals/transactions.md.
@@ -101,23 +101,23 @@ def reserve_seconds(timeout_seconds: float) -> float:
 
 
 def is_logged(spec: CommandSpec) -> bool:
-    """Tell whether a command is sent as a write. EVAL_RO is: it adds its script to the cache."""
+    """Return whether a command is sent as a write. EVAL_RO is: it adds its script to the cache."""
     return spec.is_write or spec.name == b"EVAL_RO"
 
 
 def is_run(marked: Arguments) -> bool:
-    """Tell whether a command, with or without a database prefix, is a RUN."""
+    """Return whether a command, with or without a database prefix, is a RUN."""
     name = marked[0]
     return name == RUN or (len(name) < 4 and name[0] == 64 and marked[1] == RUN)  # 64 is "@"
 
 
 def has_scripts(commands: Sequence[Arguments]) -> bool:
-    """Tell whether any of the commands is a RUN."""
+    """Return whether any of the commands is a RUN."""
     return any(is_run(command) for command in commands)
 
 
 def is_direct_request(command: Arguments) -> bool:
-    """Tell whether a command from another process is a well-formed one of DIRECT_REQUESTS."""
+    """Return whether a command from another process is a well-formed one of DIRECT_REQUESTS."""
     count = DIRECT_REQUESTS.get(command[0], 0)
     numbers = command[1 : 1 + count]
     return 0 < count == len(numbers) and all(len(each) < 40 and each.isdigit() for each in numbers)

@@ -19,8 +19,8 @@ MOVED: Final = "-RAFTER.MOVED"
 class SlotTable:
     """An assignment of every slot to one group. Immutable.
 
-    `epoch` is 0 as the cluster was founded, and otherwise the number of the migration that made the
-    table. Raises ValueError unless the ranges cover all slots in order.
+    `epoch` is 0 at bootstrap, and otherwise the number of the migration that made the table. Raises
+    ValueError unless the ranges cover all slots in order.
     """
 
     __slots__ = ("epoch", "group_by_slot", "groups", "ranges")
@@ -114,7 +114,7 @@ class Migration(NamedTuple):
 
     @property
     def number(self) -> int:
-        """The epoch of the table that it makes."""
+        """The epoch of the resulting table."""
         return self.after.epoch
 
 
@@ -122,7 +122,7 @@ class MigrationReport(NamedTuple):
     """The progress of a migration, from the leader of its source.
 
     Once it `is_over`, both groups have cleaned up and the next migration may begin. `error` says
-    why it was aborted, or before the end what it waits for.
+    why it was aborted, or what it is currently waiting for.
     """
 
     number: int

@@ -1,7 +1,8 @@
 """Keys to slots, slots to groups, and the cursor that carries a SCAN over all groups.
 
 The slot of a key is Redis Cluster's (CRC16 of the key or of its hash tag), so cluster clients
-compute the same one. Groups 1 to G are founded with one range of slots each; group 0 has no data.
+compute the same one. Groups 1 to G are bootstrapped with one range of slots each; group 0 has no
+data.
 """
 
 from binascii import crc_hqx
@@ -66,7 +67,7 @@ def slot_of_pattern(pattern: bytes) -> int | None:
 
 
 def slot_ranges(groups: int) -> list[SlotRange]:
-    """Deal the slots to groups 1 to `groups` in contiguous ranges whose sizes differ by one.
+    """Assign slots to groups 1 to `groups`, in contiguous ranges of nearly equal size.
 
     Raises ValueError unless 1 <= groups <= SLOT_COUNT. The result is a function of the number
     alone: every node, at every start, deals them the same way.

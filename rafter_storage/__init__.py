@@ -5,7 +5,7 @@ raft core reads it. `SnapshotStore` keeps the snapshots. `DataDirectory` is the 
 of them, and `Identity` says to which node it belongs. `docs/internals/storage.md` has the file
 formats and what is guaranteed.
 
-This package has no event loop and takes no decisions of Raft.
+This package has no event loop and no Raft logic.
 """
 
 from rafter_core import release as _release

@@ -1,8 +1,8 @@
 """The buffer of one write job: many small chunks, and few large ones.
 
-A job holds the records of many groups. A record is a prefix of 96 bytes, a body and some zeros. To
-pass each chunk to `pwritev` as a buffer of its own is slow, and to join all chunks would copy large
-bodies for nothing. So small neighbours are joined, and a large chunk is written from where it lies.
+A job holds the records of many groups. A record is a prefix of 96 bytes, a body and some zeros.
+Passing each chunk to `pwritev` separately is slow, and joining all would needlessly copy large
+bodies. So small neighbours are joined, and a large chunk is written without a copy.
 
 Chunks are collected first and joined later, with one `join`: that takes a tenth of the time of as
 many copies into existing memory. For the same reason many small chunks come in one `extend`.
@@ -56,7 +56,7 @@ class FragmentPool:
             return mmap.mmap(-1, self.fragment_bytes, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
 
     def release(self, fragment: mmap.mmap) -> None:
-        """Take a fragment back.
+        """Return a fragment to the pool.
 
         A fragment that still has a memoryview, or that a system call is writing, is not handed out
         again. Raises `StorageError` if the fragment is idle already.
@@ -135,7 +135,7 @@ class FragmentedBuffer:
         write_exactly(files, descriptor, self._parts, offset, is_synced=is_synced)
 
     def release(self) -> None:
-        """Give the memory back, after the write. May be called again."""
+        """Release the memory after the write. Idempotent."""
         self._is_released = True
         self._pending.clear()
         self._parts.clear()

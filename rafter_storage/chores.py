@@ -27,7 +27,7 @@ class Chore(Protocol):
 
     @property
     def is_short(self) -> bool:
-        """Whether `run` takes about as long as a sync. Chores may take longer: it is False."""
+        """Whether `run` takes about as long as a sync. False, since chores may take longer."""
 
     def run(self) -> None:
         """Do one step, on the flusher thread. After an `OSError` it may be retried."""
@@ -51,7 +51,7 @@ class DumpIndex:
 
 
 class RetireSegment:
-    """Takes a segment that is not needed out of the log: it becomes a spare, or is removed.
+    """Retires an obsolete segment, by recycling it as a spare or deleting it.
 
     A durable MARK must say that the log begins at a later segment. The dump of the index is removed
     first: without its segment it would never be removed.
@@ -84,7 +84,7 @@ class RetireSegment:
 
 
 class PrewriteSpare:
-    """Makes a spare file full of zeros, one step for each `run`; `is_done` after the last step.
+    """Fills a spare file with zeros, one step per `run`, until `is_done`.
 
     The first step fails unless the disk has space for the spare and for `free_bytes` more. It finds
     out by allocating them: the free space that a file system reports ignores quotas, and btrfs

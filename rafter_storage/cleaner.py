@@ -23,7 +23,7 @@ from rafter_storage.record import PREFIX_BYTES
 logger = logging.getLogger(f"rafter.{__name__}")
 
 COPY_BYTES_MAX = 256 << 10
-"""About how much one job copies: the event loop reads and encodes it, which must not take long."""
+"""The approximate bytes copied per job. Kept small, since the event loop reads and encodes them."""
 
 _SLOTS_MAX = 256
 

@@ -106,7 +106,7 @@ class DataDirectory:
         return sorted(_layouts(self.files, self.path))
 
     def make_layout(self, layout: int, shards: int) -> None:
-        """Make the directories of a layout, durable on return; those that exist are kept.
+        """Durably create the missing directories of a layout.
 
         Raises `OSError`.
         """
@@ -116,7 +116,7 @@ class DataDirectory:
         self.make_directories(wanted)
 
     def make_directories(self, paths: list[Path]) -> None:
-        """Make directories, durable on return. Parents come first in `paths`. Raises `OSError`.
+        """Durably create directories. Parents come first in `paths`. Raises `OSError`.
 
         Existing directories are synced, too: an earlier start may have been killed before its sync.
         """
@@ -170,7 +170,7 @@ def replicas_directory(data_directory: Path) -> Path:
 
 
 def is_directory(files: FileSystem, path: Path) -> bool:
-    """Tell whether `path` is a directory, and not a link to one. Raises `OSError`."""
+    """Return whether `path` is a directory, and not a link to one. Raises `OSError`."""
     status = files.status(path)
     return status is not None and status.is_directory
 
@@ -205,7 +205,7 @@ def _make_directories(files: FileSystem, path: Path) -> None:
 
 
 def _sync_parents(files: FileSystem, path: Path) -> None:
-    """Make `path` and the directories above it durable: this start or an earlier one made them."""
+    """Sync `path` and its ancestors, which this or an earlier start may have created."""
     for below in (path, *path.parents):
         status = files.status(below)
         if below == below.parent or status is None or status.owner != os.geteuid():
@@ -229,7 +229,7 @@ def _layouts(files: FileSystem, path: Path) -> Iterator[int]:
 
 
 def _is_only_ours(files: FileSystem, path: Path) -> bool:
-    """Tell whether a directory belongs to a node already, or has no files of anything else."""
+    """Return whether a directory already belongs to a node, or has no foreign files."""
     names = files.names(path)
     return IDENTITY_NAME in names or not {*names} - {LOCK_NAME, IDENTITY_TEMPORARY_NAME, LOST_NAME}
 

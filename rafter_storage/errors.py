@@ -53,7 +53,7 @@ class CorruptionError(StorageError):
 
 
 class DataDirectoryError(StorageError):
-    """The data directory cannot be used as it is: modes, owner, links, missing parts."""
+    """The data directory is unusable because of its modes, owner, links or missing parts."""
 
 
 class LockedError(DataDirectoryError):

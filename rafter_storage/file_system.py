@@ -94,7 +94,7 @@ class FileSystem(Protocol):
         """Rename a file, replacing the target, or a directory, whose target must not exist."""
 
     def link(self, source: Path, target: Path) -> None:
-        """Give a file a second name, which must not exist."""
+        """Create a hard link. The new name must not exist."""
 
     def unlink(self, path: Path) -> None:
         """Remove a file's name; open descriptors stay usable."""
@@ -213,7 +213,7 @@ REAL_FILE_SYSTEM = RealFileSystem()
 
 
 def replace_file(files: FileSystem, path: Path, temporary: Path, data: bytes) -> None:
-    """Write a file in the place of the old one; durable on return.
+    """Replace a file; durable on return.
 
     `temporary` is in the same directory. Raises `OSError`. Then the next start may find the old
     file or the new one.

@@ -1,4 +1,4 @@
-"""The state of one group in a shard's log: writes that were begun, and writes that are complete.
+"""A group's state in a shard's log, with its pending and completed writes.
 
 When a write is begun it is checked and turned into drafts of records. It takes effect when its job
 is complete. The checks are always on: a log that breaks a rule must never reach the disk.
@@ -198,7 +198,7 @@ class GroupLogState:
         return self._metadata_draft(RecordKind.RESET)
 
     def metadata_record(self) -> RecordDraft:
-        """Return a record of the begun metadata."""
+        """Return a record of the metadata, including pending changes."""
         return self._metadata_draft(RecordKind.GROUP)
 
     def copy(self, slot: Slot, entries: Sequence[Entry]) -> RecordDraft:
@@ -344,7 +344,7 @@ class GroupLogState:
         return None
 
     def start(self) -> None:
-        """Make ready for writes, after all segments were absorbed."""
+        """Prepare for writes, after all segments were absorbed."""
         self.begun_hard_state = self.hard_state
         self.begun_metadata = self.metadata
         self.begun_last_index = self.index.last_index
@@ -359,7 +359,7 @@ class GroupLogState:
 
 
 class RecordDraft:
-    """A record of one group before it has its place in the log. Never changed.
+    """An immutable record of one group, before it is assigned a log position.
 
     `entries_range` is (first index, last index, term) of the entries in `body`. An ENTRIES record
     also has them decoded, in `entries`; a GROUP or RESET record has `metadata`.

@@ -1,8 +1,8 @@
 """The identity of a node, in its data directory.
 
-A node is known by (cluster id, node id, incarnation). The incarnation is a random number, drawn
-when the directory is made. So a node that lost its disk gets another incarnation, and cannot vote
-again in terms in which it has voted.
+A node is identified by (cluster id, node id, incarnation). The incarnation is a random number,
+chosen when the directory is created. So a node that lost its disk gets another incarnation, and
+cannot vote again in terms in which it has voted.
 
 The identity also names the valid layout of logs. So the number of shards changes at the moment when
 this one file is replaced (`shard_count`). The first start does the same: it writes an identity with
@@ -52,8 +52,8 @@ class Identity(NamedTuple):
     random, never 0. `layout` counts from 1, and `shards` is the number of shards in that layout.
     Both are 0 until the first start has made the logs.
 
-    `recovered` is when the node was last made the only one of its cluster (UTC, ISO 8601), else "".
-    Then the file does not have it.
+    `recovered` is the time of the last forced single-node recovery (UTC, ISO 8601). If there was
+    none, it is "" and omitted from the file.
     """
 
     cluster_id: int
@@ -106,7 +106,7 @@ class Identity(NamedTuple):
         return found
 
     def store(self, directory: DataDirectory) -> None:
-        """Write this identity into the directory, in the place of the old one; durable on return.
+        """Replace the identity file in the directory; durable on return.
 
         Raises `OSError`. Then the next start may find the old identity or the new one.
         """
@@ -139,7 +139,7 @@ def cluster_id_of(cluster_name: str) -> int:
 
 
 def _create(directory: DataDirectory, identity: Identity) -> None:
-    """Make the directory of snapshots, then the identity."""
+    """Create the snapshot directory, then the identity."""
     _check_unused(directory)
     directory.make_directories([directory.snapshots_directory])
     identity.store(directory)

@@ -5,7 +5,7 @@ ordered by log index, without overlaps. An appended record replaces all entries 
 on, as a follower does with a conflicting suffix (Raft paper, 5.3). A copied record only changes
 where its entries are.
 
-The index also counts the slots in each segment, which tells the segments that the group needs.
+The index also counts the slots in each segment, which shows which segments the group needs.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class SlotColumns:
     def append(
         self, first_index: int, last_index: int, term: int, offset: int, length: int
     ) -> None:
-        """Add the entries of a record, in the place of all entries at `first_index` and above."""
+        """Add a record's entries, replacing those from `first_index` on."""
         last_indexes = self.last_indexes
         if last_indexes and first_index <= last_indexes[-1]:
             self.truncate(first_index)
@@ -111,7 +111,7 @@ class GroupIndex:
     def append(
         self, first_index: int, last_index: int, term: int, sequence: int, offset: int, length: int
     ) -> None:
-        """Add the entries of a record, in the place of all entries at `first_index` and above."""
+        """Add a record's entries, replacing those from `first_index` on."""
         if first_index <= self.last_index:
             self.truncate(first_index)
         self._first_indexes.append(first_index)

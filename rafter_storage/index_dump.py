@@ -1,8 +1,8 @@
 """Dumps: the index of a sealed segment in a file, so that a start need not scan the segment.
 
 A dump has nothing that a scan of the segment would not find. If it is missing, damaged or of
-another segment, it is made again. It holds the segment's seed and the end of its records, so that
-it fits no other segment.
+another segment, it is rebuilt. It holds the segment's seed and the end of its records, so that it
+fits no other segment.
 
 Layout, little endian: 0 magic (8 bytes), 8 u32 format version, 12 u32 zero, 16 u64 sequence, 24
 u64 seed, 32 u64 end of the records, 40 u64 length of the body, 48 u64 checksum of the body, 56 u64

@@ -122,7 +122,7 @@ def _read_segment_file(files: FileSystem, path: Path, sequence: int) -> SegmentF
 
 
 def sealed_end(segment: SegmentFile, following: SegmentFile | None) -> int | None:
-    """Return where the records of a segment end, by the next segment; None if it does not say."""
+    """Return the end of a segment's records according to the next segment; None if unknown."""
     if following is None or following.header is None or segment.header is None:
         return None
     header = following.header

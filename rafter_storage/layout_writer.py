@@ -1,7 +1,7 @@
-"""Writing a new layout: the logs of all groups of a stopped node, beside those that are valid.
+"""Writes a new layout of a stopped node's logs, alongside the current layout.
 
-Each shard gets a log with a first segment, also a shard without groups. All of it is durable before
-the caller replaces the identity, which is the moment when the new layout becomes the valid one.
+Every shard gets a log with a first segment, even if it has no groups. Everything is durable before
+the caller replaces the identity, which commits the new layout.
 """
 
 import contextlib
@@ -65,8 +65,8 @@ def group_copy(manager: SegmentManager, group: int) -> GroupCopy:
 class LayoutWriter:
     """Writes the layout that the identity `target` names. Call `check_place`, then `write`.
 
-    `wanted_bytes` is what the new layout takes, 0 until `write` knows it. `report` is called now
-    and then. `draw` draws the seeds of new segments.
+    `wanted_bytes` is the size of the new layout; 0 until `write` has computed it. `report` is
+    called periodically. `draw` generates the seeds of new segments.
     """
 
     def __init__(

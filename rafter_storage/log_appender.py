@@ -1,6 +1,6 @@
-"""Appending to a log: each record gets its place, in a new segment if the last one is full.
+"""Assigns log positions to records, starting a new segment when the last one is full.
 
-Nothing here touches the disk: the jobs that are made here do so when they run.
+This module does no I/O; the jobs that it creates do.
 """
 
 from __future__ import annotations

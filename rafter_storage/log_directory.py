@@ -1,4 +1,4 @@
-"""The directory of a log: made with its first segment, and tidied before recovery."""
+"""Creates a log directory with its first segment, and cleans it up before recovery."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from rafter_storage.segment import SegmentHeader, create_segment, sequence_of
 
 
 def create_log(files: FileSystem, directory: Path, header: SegmentHeader) -> None:
-    """Make a log in `directory`, with a first segment that has this header; durable on return.
+    """Create a log in `directory`, with a first segment that has this header; durable on return.
 
     The directory above must exist. Raises `StorageError` if there is a segment already, or if the
     disk fails.

@@ -48,7 +48,7 @@ class RecentEntries:
         self.first_index = last_index + 1
 
     def append(self, entries: Sequence[Entry], size_bytes: int) -> None:
-        """Add entries, in the place of all entries at their first index and above.
+        """Add entries, replacing those from their first index on.
 
         `size_bytes` is at least the size of their payloads. The oldest batches are evicted until at
         most `bytes_max` bytes are left, with an overhead for each entry. The newest batch always

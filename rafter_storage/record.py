@@ -58,7 +58,7 @@ class RecordKind(IntEnum):
     RESET = 4
     """As GROUP, and all entries before it are void: a snapshot has replaced them."""
     COPY = 5
-    """Entries of an older segment, written again: only their place changes."""
+    """Entries of an older segment, written again: only their position changes."""
     REMOVED = 6
     """The group was removed, and its records before are void."""
     PADDING = 7
@@ -199,7 +199,7 @@ def decode_prefix(
 def is_body_valid(
     seed: int, prefix: RecordPrefix, data: Buffer, position: int, offset: int
 ) -> bool:
-    """Tell whether the body of the record at `data[position:]` matches its checksum."""
+    """Return whether the body of the record at `data[position:]` matches its checksum."""
     body = memoryview(data)[position + PREFIX_BYTES : position + prefix.length]
     if len(body) != prefix.length - PREFIX_BYTES:
         return False

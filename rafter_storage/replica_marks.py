@@ -1,9 +1,9 @@
-"""Marks that tell which replica of a group the files of a node belong to.
+"""Marker files that identify the replica to which a node's files belong.
 
-The first replica that a node has of a group needs no mark. When the node gives the group away, the
-mark says that this replica is *gone*: its log and snapshots are removed, and no log is ever begun
-for it again. Otherwise the node would forget for whom it voted and what it acknowledged. If the
-node gets the group again, that is another replica, and the mark has its id.
+A node's first replica of a group needs no marker. When the replica moves away, the marker records
+it as *gone*: its log and snapshots are removed, and its log is never recreated. Otherwise the node
+would forget its votes and acknowledgements. If the group returns to the node, it is a new replica,
+whose ID the marker holds.
 
 Each mark is a small file, `replicas/<group>` in the data directory.
 """

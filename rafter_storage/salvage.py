@@ -63,8 +63,8 @@ class EditedLog:
 class Salvaged(NamedTuple):
     """The valid part of one group.
 
-    A start would begin with `snapshot`, or with nothing if that is None, and apply `log`. The last
-    entry has the term `last_term`. `damages` is what cannot be used and leaves a gap.
+    A start would load `snapshot`, if any, and apply `log`. The last entry has the term `last_term`.
+    `damages` lists the unusable data that leaves a gap.
     """
 
     group: int

@@ -120,7 +120,7 @@ class SegmentManager:
     # -- opening and closing
 
     def create(self) -> None:
-        """Make a new log: its directory, and its first segment. Called before `open`.
+        """Create a new log: its directory and first segment. Called before `open`.
 
         Both are durable on return. Record only then that there is a log: from then on, a log
         without segments counts as lost. Raises `StorageError` if there is a segment already, or if
@@ -130,7 +130,7 @@ class SegmentManager:
         create_log(self._files, self._directory, header)
 
     def open(self) -> None:
-        """Recover the log, cut a torn tail, and make ready to append. Called once.
+        """Recover the log, truncate a torn tail, and prepare for appends. Called once.
 
         On return everything that can be read is durable, also what a killed process had written and
         not synced. A log that is missing, or that has lost segments, is damage to the whole shard,
@@ -299,7 +299,7 @@ class SegmentManager:
         *,
         is_probe: bool = False,
     ) -> WriteJob:
-        """Encode writes and changes, and give them their place in the log. Writes nothing yet.
+        """Encode writes and changes, and assign their log positions. Does no I/O.
 
         May be called while earlier jobs run. The caller bounds how many jobs are in flight, and now
         and then lets all of them complete: only then is the oldest segment cleaned. Writes of one
@@ -474,7 +474,7 @@ class SegmentManager:
 
     @property
     def is_disk_full(self) -> bool:
-        """Whether there was no space for another segment, and none has been found since."""
+        """Whether a segment could not be allocated, and the disk is still full."""
         return self._keeper.is_disk_full
 
     def disk_is_full(self, job: WriteJob) -> None:

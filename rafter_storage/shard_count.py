@@ -131,7 +131,7 @@ class _Resharding:
 
     @property
     def wanted_bytes(self) -> int:
-        """The bytes that the new layout takes, 0 while that is not known."""
+        """The size of the new layout in bytes; 0 while unknown."""
         return self._writer.wanted_bytes
 
     def run(self, stack: contextlib.ExitStack) -> None:

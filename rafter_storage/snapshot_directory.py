@@ -90,7 +90,7 @@ def group_and_index_of(path: Path) -> tuple[int, int] | None:
 
 
 def is_unfinished(path: Path) -> bool:
-    """Tell by its name whether a directory has an unfinished snapshot."""
+    """Return whether a directory name denotes an unfinished snapshot."""
     name = _TEMPORARY_NAME.fullmatch(path.name)
     return name is not None and name[3] in {"taking", "receiving", "importing"}
 

@@ -102,7 +102,7 @@ class ChunkWriter:
         )
 
     def close(self) -> None:
-        """Close the file as it is. May be called again."""
+        """Close the file without finishing it. Idempotent."""
         descriptor, self._descriptor = self._descriptor, None
         if descriptor is not None:
             self._files.close(descriptor)

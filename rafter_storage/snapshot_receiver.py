@@ -1,4 +1,4 @@
-"""Receiving a snapshot whose manifest the sender has sent before.
+"""Receives a snapshot after its manifest.
 
 1. Write and sync the manifest, then sync the temporary directory and those above it.
 2. Write and sync each file.

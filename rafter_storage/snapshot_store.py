@@ -295,7 +295,7 @@ class SnapshotStore:
         return SnapshotRemoval(self._files, parent, moved)
 
     def remove_group(self, group: int) -> SnapshotRemoval:
-        """Drop all snapshots of a group, all or none, also those with an open reader.
+        """Atomically drop all snapshots of a group, including those with an open reader.
 
         Call this when the removal of the group is durable elsewhere, and again after a crash. Run
         the removal on another thread. Raises `SnapshotRefused` while a snapshot of the group is

@@ -7,8 +7,8 @@
 So a crash leaves either the whole snapshot or a temporary directory, which the next start removes.
 Other snapshots do not change. In `snapshot_receiver` the manifest comes first.
 
-A writer is used by one thread at a time, which may be another thread than the store's. Its calls
-wait for the disk, so do not call them on the event loop.
+A writer is used by one thread at a time, not necessarily the store's. Its calls wait for the disk,
+so do not call them on the event loop.
 """
 
 import contextlib
@@ -88,7 +88,7 @@ class SnapshotDraft:
                 remove_tree(self._files, self.paths.temporary)
 
     def _make(self) -> None:
-        """Make the temporary directory at the first call, and the group's if it is missing."""
+        """On the first call, create the temporary directory and, if missing, the group's."""
         if self._is_made:
             return
         parent = self.paths.temporary.parent

@@ -35,7 +35,7 @@ Placed = tuple[RecordDraft, int, int]
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class WriteJob:
-    """Writes of many groups on their way to disk. Made by `SegmentManager.begin`.
+    """Pending writes of many groups. Created by `SegmentManager.begin`.
 
     Its records lie in the segment `sequence`, from `offset` to `end`. `roll` is the header of that
     segment if the job has to make it, from the file `spare` if there is one; `has_rolled` once the
@@ -97,7 +97,7 @@ class WriteJob:
 
     @classmethod
     def outside_of_order(cls, writer: SegmentWriter, position: AppendPosition) -> WriteJob:
-        """Return a job of the log itself, which has no number. Run it while no other job runs."""
+        """Return an unnumbered internal job. Run it while no other job runs."""
         return cls(writer, 0, position.header.sequence, position.offset, None, None, position.pool)
 
     @property
@@ -162,7 +162,7 @@ class WriteJob:
 
 
 class AppendPosition:
-    """Where the next record of a log goes: at `offset` of the segment with this `header`.
+    """The position of the next record: `offset` in the segment with this `header`.
 
     The segment is known to be synced up to `synced_offset`. `chain` is the checksum of the last
     record's prefix. `is_marked`: the last record is a MARK, or the segment has no record.

@@ -9,7 +9,7 @@ HOST_PORT_FORM = "host:port, for example 127.0.0.1:7379 or [::1]:7379"
 
 
 class AddressError(ValueError):
-    """An address that cannot be read. The text says what is wrong with it."""
+    """A malformed address. The message gives the cause."""
 
 
 def parse_address(text: str, what: str) -> tuple[str, int]:

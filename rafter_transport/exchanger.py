@@ -1,8 +1,8 @@
-"""The exchanger: one shard's way to all other shards, of its own node and of the others.
+"""The exchanger connects one shard to all other shards, local and remote.
 
-Callers post items for a (node, shard) and a channel. One flush in each loop iteration makes one
-frame for each destination of all that was posted. The items of a frame that arrives go to the
-handler of their channel together. The exchanger does not know what the items mean.
+Callers post items for a (node, shard) and a channel. One flush in each loop iteration packs the
+posted items into one frame per destination. The items of an incoming frame go to the handler of
+their channel together. The exchanger does not know what the items mean.
 
 `remote_links.py` keeps the links to other nodes, `local_links.py` those to the node's other shards.
 """
@@ -76,7 +76,7 @@ class Exchanger:
         generator: random.Random | None = None,
         tls: PeerTls | None = None,
     ) -> None:
-        """Take this shard's hello, and ends of links to its sister shards as `attach_shard` does.
+        """Store this shard's hello, and its ends of the local links: see `attach_shard`.
 
         With `tls` all connections with other nodes use it, dialled and accepted.
         Raises HandshakeError or ValueError for an impossible hello or limit.
@@ -151,7 +151,7 @@ class Exchanger:
         self._listener.on_refused = on_refused
 
     def serve_channel(self, channel: Channel, handler: Handler) -> None:
-        """Let a further handler take the items of a channel. Called before `start`."""
+        """Register an additional channel handler. Call it before `start`."""
         self._handlers[int(channel)] = handler
 
     async def start(self, host: str, port: int) -> None:
@@ -278,7 +278,7 @@ class Exchanger:
         return {**self._listener.present(), self._hello.node_id: self._hello}
 
     def nodes_rejecting_us(self) -> set[int]:
-        """Return the nodes whose last answer was that they know another incarnation of this one."""
+        """Return the nodes that last reported a different incarnation of this node."""
         return self._remote_links.nodes_refusing_us("incarnation")
 
     def nodes_forgetting_us(self) -> set[int]:
@@ -369,7 +369,7 @@ class Exchanger:
         self._on_link_state(node, shard, True)
 
     def _link_down(self, node: int, shard: int, link: Link) -> None:
-        """Drop what waits for a shard and report it, once for each time that the link was up."""
+        """Drop a shard's pending items and report the link as down, once per connection."""
         outbox = self._outboxes.get((node, shard))
         if outbox is None or outbox.link is not link:
             return

@@ -57,7 +57,7 @@ class FrameDecoder:
         return len(self._partial)
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Take the next chunk and return the payloads that it completes, in order.
+        """Consume the next chunk and return the payloads that it completes, in order.
 
         Raises FrameError for a length above the limit. Frames before it in the same chunk are lost
         too; the caller must close the connection.

@@ -29,7 +29,7 @@ VERSION_MAX = 6
 LEVEL_VERSION = 5
 """The first version whose hello has a feature level."""
 CHUNKS_VERSION = 6
-"""The first version that takes long byte strings in chunks."""
+"""The first version that accepts long byte strings in chunks."""
 
 NODE_ID_MAX = (1 << 16) - 1
 SHARDS_MAX = 1024

@@ -29,7 +29,7 @@ def ignore(_argument: object) -> None:
 
 
 def drop_traceback(error: Exception | None) -> None:
-    """Take the stack frames from the error of a lost link: they refer to the link."""
+    """Clear the traceback of a lost link's error, which would keep the link alive."""
     if error is not None:
         error.__traceback__ = error.__cause__ = error.__context__ = None
 
@@ -43,7 +43,7 @@ class Link(Protocol):
 
     @property
     def pending_bytes(self) -> int:
-        """Bytes sent here that the operating system has not taken yet."""
+        """Buffered bytes not yet passed to the operating system."""
 
     def close(self) -> None:
         """Close once everything sent has left. Nothing is received from here on."""
@@ -62,7 +62,7 @@ class SocketLink:
     `error` is the reason (None: closed in order). No frame is delivered after `close` or `abort`.
     An exception of `on_frame` goes to the loop's exception handler, and the connection is lost.
 
-    `heard_seconds` is when the last byte came, in the time of the loop.
+    `heard_seconds` is the loop time at which the last byte arrived.
 
     uvloop reads up to 32 times in one iteration while its buffer gets full. So a link stops reading
     after a long read, and delivers its frames for TURN_SECONDS in each iteration.
@@ -109,7 +109,7 @@ class SocketLink:
 
     @property
     def pending_bytes(self) -> int:
-        """Bytes sent here that the operating system has not taken yet."""
+        """Buffered bytes not yet passed to the operating system."""
         return 0 if self._transport is None else self._transport.get_write_buffer_size()
 
     @property
@@ -129,7 +129,7 @@ class SocketLink:
     def share(self, budget: Budget) -> None:
         """Count the memory of an unfinished frame against `budget`, from the next read on.
 
-        The connection is lost if its frame takes all links of this budget above the limit.
+        The connection is closed if its frame makes the shared budget exceed its limit.
         """
         self._budget = budget
 
@@ -206,7 +206,7 @@ class SocketLink:
             self._transport.abort()
 
     def forget_owner(self) -> None:
-        """Drop all callbacks. For a link that never got a socket; a lost link does it itself."""
+        """Drop the callbacks of a link that never got a socket. A lost link drops its own."""
         self.on_frame = ignore
         self._on_lost = ignore
         self._on_made = self._on_secure = None
@@ -214,7 +214,7 @@ class SocketLink:
     # Called by the loop ---------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Take the transport; after `close` it is aborted at once."""
+        """Adopt the transport, or abort it if the link is already closed."""
         self._transport = cast("asyncio.Transport", transport)
         if self._is_closing:
             self._transport.abort()

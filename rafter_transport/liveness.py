@@ -26,7 +26,7 @@ class WatchedLink(Protocol):
 
     @property
     def pending_bytes(self) -> int:
-        """Bytes sent here that the operating system has not taken yet."""
+        """Buffered bytes not yet passed to the operating system."""
 
     def send(self, payload: bytes) -> None:
         """Send one frame."""

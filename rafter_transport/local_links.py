@@ -57,7 +57,7 @@ class LocalLinks:
         self._is_closed = False
 
     def attach(self, shard: int, end: ShardEnd) -> None:
-        """Make a link of one end of a pair; `Exchanger.attach_shard` has the contract."""
+        """Create a link from one end of a pair: see `Exchanger.attach_shard`."""
         if self._is_closed:
             end.close()
             return
@@ -84,7 +84,7 @@ class LocalLinks:
             await asyncio.wait(self._connecting)
 
     def close(self) -> None:
-        """Take no further end. The links themselves are closed by `OpenLinks`."""
+        """Stop accepting ends. `OpenLinks` closes the links themselves."""
         self._is_closed = True
         self._links.clear()
 

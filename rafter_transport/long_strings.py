@@ -15,7 +15,7 @@ from rafter_transport.framing import Budget
 from rafter_transport.payload import PayloadError, pack_item
 
 PIECES: Final = 127
-"""The channel of chunks. It is no `Channel`: the exchanger alone uses it."""
+"""The internal channel for chunks. Only the exchanger uses it, so it is not a `Channel`."""
 WHOLE_BYTES_MAX: Final = 1280 << 10
 """Strings up to this length stay in their item: full entries and batches of many commands do."""
 
@@ -25,7 +25,7 @@ _PLACE: Final = msgspec.msgpack.Ext(_PLACE_TYPE, b"")
 
 
 def has_long_strings(item: object) -> bool:
-    """Tell whether an item has strings that should travel ahead of it."""
+    """Return whether an item has strings that should travel ahead of it."""
     if not isinstance(item, list):
         return isinstance(item, (bytes, LongBytes)) and len(item) > WHOLE_BYTES_MAX
     if len(item) > _FEW_VALUES and set(map(type, item)) == {bytes}:
@@ -51,7 +51,7 @@ def without_long_strings(item: object, strings: list[LongBytes]) -> object:
 
 
 def frames_ahead(strings: list[LongBytes]) -> Iterator[bytes]:
-    """Yield the frames that carry strings; each is made when it is asked for."""
+    """Lazily yield the frames that carry long strings."""
     for string in strings:
         reader = ChunkReader(string.chunks)
         for _ in range(0, len(string), STRING_CHUNK_BYTES):
@@ -75,7 +75,7 @@ class ArrivingStrings:
         self._complete: list[bytes] = []
 
     def take_chunks(self, items: list[Any]) -> None:
-        """Take the items of the channel PIECES. Raises PayloadError."""
+        """Handle the items of the PIECES channel. Raises PayloadError."""
         for item in items:
             if type(item) is not list or [*map(type, item)] != [int, bytes]:
                 raise PayloadError("a chunk is an array of a length and bytes")

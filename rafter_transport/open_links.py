@@ -1,4 +1,4 @@
-"""The open links of one shard, and the tasks that make them: kept until all of them have ended."""
+"""Tracks a shard's open links and connecting tasks until they have ended."""
 
 import asyncio
 from collections.abc import Coroutine
@@ -8,7 +8,7 @@ from rafter_transport.link import SocketLink
 from rafter_transport.ring_link import RingLink
 
 ShardLink = RingLink | SocketLink
-"""A link to another shard, be it of this node or of another one."""
+"""A link to another shard, local or remote."""
 
 
 class OpenLinks:
@@ -33,7 +33,7 @@ class OpenLinks:
         self._links.discard(link)
 
     def start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run `work` as a task. An exception of it goes to the loop's exception handler."""
+        """Run `work` as a task. Its exceptions go to the loop's exception handler."""
         task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._task_done)

@@ -25,7 +25,7 @@ from rafter_transport.payload import (
 from rafter_transport.peer_counters import PeerCounters
 
 SPACE_CHECK_SECONDS: Final = 0.001
-"""How often an outbox with chunks looks whether its link has sent those before."""
+"""How often an outbox with chunks checks whether its link has drained."""
 
 
 class Outbox:
@@ -56,7 +56,7 @@ class Outbox:
 
     @property
     def pending_bytes(self) -> int:
-        """Bytes posted or sent to this shard that the operating system has not taken yet."""
+        """Bytes queued for this shard and not yet passed to the operating system."""
         return self.queued_bytes + self._paced_bytes + self.link.pending_bytes
 
     def fits(self, size: int) -> bool:
@@ -172,8 +172,8 @@ class Outbox:
 class NodeOutboxes:
     """The outboxes of all shards of one node, which share a limit.
 
-    To add up their bytes at each post would cost more than the post. So an upper bound is kept: the
-    last sum, and everything that was posted since.
+    Summing their bytes on every post would cost more than the post. So this keeps an upper bound:
+    the last sum plus everything posted since.
     """
 
     __slots__ = ("_bound_bytes", "_bytes_max", "outboxes")

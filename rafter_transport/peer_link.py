@@ -1,4 +1,4 @@
-"""A dialled link: connects to one shard of another node, and again whenever it is lost."""
+"""An outgoing link to one shard of another node, which reconnects when it is lost."""
 
 import asyncio
 import contextlib

@@ -1,9 +1,9 @@
 """The registry: the nodes of the cluster, their addresses, shard counts and incarnations.
 
 It has three sources: the configuration, with the addresses of the initial nodes; the cluster's map,
-which the nodes replicate (`update`); and the hello of a node (`learn`). The latest news of a node
-counts. Older addresses are kept, for the case that the newest does not answer. All look-ups are in
-memory. Host names are not resolved here, but for each connection.
+which the nodes replicate (`update`); and the hello of a node (`learn`). The latest information
+wins. Older addresses are kept in case the newest does not answer. All look-ups are in memory. Host
+names are not resolved here, but for each connection.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -84,7 +84,7 @@ class Registry:
     __slots__ = ("_nodes", "feature_level", "local_node")
 
     def __init__(self, local_node: int, static: Mapping[int, tuple[str, int]]) -> None:
-        """Take the address of shard 0 of each initial node, this one included.
+        """Start with the address of shard 0 of each initial node, including this one.
 
         Raises ValueError if `local_node` is missing or an address is impossible.
         """
@@ -166,8 +166,8 @@ class Registry:
     def check(self, hello: Hello) -> Refusal | None:
         """Return why a node must be refused, or None.
 
-        An incarnation is drawn when a data directory is made. If a node has another one than
-        before, it has lost entries and votes that it had acknowledged, and must not vote again.
+        An incarnation is chosen when a data directory is created. A node whose incarnation has
+        changed has lost acknowledged entries and votes, and must not vote again.
         """
         record = self._nodes.get(hello.node_id)
         if record is None:
@@ -245,7 +245,7 @@ class Registry:
         return rejected
 
     def forget_others(self, nodes: Collection[int]) -> list[int]:
-        """Forget all nodes but these and this one; return those that were forgotten."""
+        """Remove all other nodes except the given ones; return the removed nodes."""
         gone = [node for node in self._nodes if node not in nodes and node != self.local_node]
         for node in gone:
             del self._nodes[node]

@@ -97,7 +97,7 @@ class RemoteLinks:
         task.cancel()
 
     def take_accepted_hello(self, remote: Hello) -> None:
-        """Take the checked hello of a node that has connected, perhaps from a new address."""
+        """Handle the verified hello of an incoming node, which may have a new address."""
         if not self._is_closed and self._take_hello(remote):
             address = format_address(remote.peer_host, remote.peer_port)
             logger.info(LogEvent("address of peer changed", peer=remote.node_id, address=address))
@@ -126,8 +126,8 @@ class RemoteLinks:
     def _dial_node(self, node: int) -> None:
         """Keep the links that this shard has to every other node.
 
-        Shard 0 tells how many shards there are. Its link is kept: every node has a shard 0, and its
-        hello is the first to tell when a node comes back with another count.
+        Shard 0 reports the node's shard count. Its link is always kept, so that a restart with a
+        different count is noticed.
         """
         if node == self._hello.node_id:
             return
@@ -137,7 +137,7 @@ class RemoteLinks:
             self._dial(node, self._hello.shard % shards)
 
     def _dial(self, node: int, shard: int) -> None:
-        """Begin to keep a link to another node's shard, unless there is a link."""
+        """Start a persistent link to a remote shard, unless one exists."""
         if self._is_closed or (node, shard) in self._peer_links:
             return
         peer_link = PeerLink(
@@ -158,7 +158,7 @@ class RemoteLinks:
         self._peer_links[node, shard] = (peer_link, task)
 
     def _take_hello(self, remote: Hello) -> bool:
-        """Take a checked hello, and dial the shard of that node which is this shard's partner.
+        """Handle a verified hello, and dial this shard's partner on that node.
 
         Returns whether the node's address has changed.
         """

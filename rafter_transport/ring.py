@@ -58,7 +58,7 @@ from rafter_transport.framing import FrameError
 RING_BYTES_MIN = 64
 HEADER_BYTES = 640
 FRAMES_PER_BUNDLE = 64
-"""The most frames in one piece."""
+"""The maximum number of frames in one bundle."""
 
 _FORMAT_NUMBER = 0x32_676E_6972_7266
 # Indexes of 8-byte words. They are two cache lines apart, since processors fetch lines in pairs.
@@ -90,7 +90,7 @@ def fence() -> None:
 
 
 def format_ring(memory: mmap.mmap, offset: int, generation: int, capacity: int) -> None:
-    """Make zeroed memory at `offset` an empty ring, before any other process maps it."""
+    """Initialize an empty ring in zeroed memory at `offset`, before another process maps it."""
     with _words(memory, offset) as words:
         words[_GENERATION] = generation
         words[_CAPACITY] = capacity
@@ -285,7 +285,7 @@ class RingConsumer:
 
     @property
     def is_empty(self) -> bool:
-        """Whether the ring has nothing to take now."""
+        """Whether the ring has nothing to consume."""
         return self._words[_TAIL] == self._head
 
     def pop_all(self, frames_max: int) -> list[bytes]:

@@ -18,7 +18,7 @@ FRAMES_PER_POP = 256
 TURN_SECONDS = 0.001
 """How long a link delivers or sends frames before other callbacks of the loop run."""
 SPACE_CHECK_SECONDS = 0.01
-"""How often a link with waiting frames looks for space, in case that a wake-up was lost."""
+"""How often a blocked link checks for space, in case a wake-up was lost."""
 FRAME_OVERHEAD_BYTES = 8
 """Added to the bytes of each waiting frame, so that empty frames count towards limits too."""
 
@@ -132,7 +132,7 @@ class RingLink:
     def close(self) -> None:
         """Close once everything sent has left. Nothing is received from here on.
 
-        A frame in the ring has left: the other side takes it even after this side has closed.
+        Frames already in the ring are delivered even after this side has closed.
         """
         if self._is_released:
             return

@@ -1,4 +1,4 @@
-"""Pairs of rings: two rings in one piece of memory, and an end of them for each of two processes.
+"""Ring pairs: two rings in one shared memory region, with an end for each of two processes.
 
 `rafter_transport/ring.py` explains rings and generations.
 """
@@ -79,7 +79,7 @@ class RingEnd:
 
     @property
     def descriptors(self) -> tuple[int, int, int, int]:
-        """The descriptors, for another process that makes the same `RingEnd` of them."""
+        """The descriptors from which another process can rebuild this `RingEnd`."""
         return (
             self.memory_descriptor,
             self.event_descriptor,
@@ -170,7 +170,7 @@ def _duplicate_end(
     side: int,
     generation: int,
 ) -> RingEnd:
-    """Make an end with copies of the descriptors, so that each end can be closed by itself."""
+    """Create an end with duplicated descriptors, so that it can be closed independently."""
     with contextlib.ExitStack() as undo:
         copies = []
         for source in (memory, events[side], events[1 - side], lifelines[side].fileno()):

@@ -15,7 +15,7 @@ _WIDE_MARKS: Final = (
 
 
 class EncodingError(ValueError):
-    """The text is not UTF-8. The message says what it is, if that can be told, and what helps."""
+    """The text is not UTF-8. The message names the encoding, if recognized, and the remedy."""
 
     def __init__(self, message: str, line: int | None = None) -> None:
         super().__init__(message)
@@ -30,7 +30,7 @@ def without_byte_order_mark(data: bytes) -> bytes:
 def wide_encoding(data: bytes) -> str | None:
     """Return "UTF-16" or "UTF-32" if `data` is such text, marked or not; else None.
 
-    Only text with some ASCII in it is recognized: its zeros are what no other text has.
+    Detection relies on zero bytes, so the text must contain some ASCII characters.
     """
     if 0 not in data:
         return None

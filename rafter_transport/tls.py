@@ -1,4 +1,4 @@
-"""TLS between nodes: the files, the contexts made of them, and the check of certificates.
+"""TLS between nodes: files, SSL contexts and certificate checks.
 
 Both ends need a certificate of the cluster's certificate authority, and TLS 1.3 or later. A
 certificate belongs to node 2 if one of its DNS names is that of node 2: the name pattern with the
@@ -145,7 +145,7 @@ class PeerTls:
 
 
 def _context(files: TlsFiles, protocol: int, version: ssl.TLSVersion) -> ssl.SSLContext:
-    """Make a context of the files. Each is checked first, so that errors can name it."""
+    """Build a context from the files. Each is checked first, so that errors can name it."""
     section, certificate, key, ca, reader = files
     for name, path in (("tls_certificate", certificate), ("tls_key", key), ("tls_ca", ca)):
         if path is not None:
@@ -233,7 +233,7 @@ def is_exposed(mode: int, owner: int, reader: int) -> bool:
 
 
 def _test_handshake(contexts: TlsContexts) -> dict[str, Any] | None:
-    """Make a TLS handshake in memory; return the client's certificate. Raises SSLError."""
+    """Run a TLS handshake in memory; return the client's certificate. Raises SSLError."""
     server = TlsSession(contexts.server, is_server=True)
     client = TlsSession(contexts.client, is_server=False)
     client.begin()

@@ -52,7 +52,7 @@ class TlsSession:
         self._continue_handshake()
 
     def receive(self, data: bytes) -> bytes:
-        """Take received bytes; return the decrypted data, which is often empty.
+        """Process received bytes; return the decrypted data, which is often empty.
 
         Raises ssl.SSLError if the session has failed; then it must not be used any more.
         """

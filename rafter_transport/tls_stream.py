@@ -60,7 +60,7 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
     # Called by the loop ---------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Take the plain transport."""
+        """Adopt the unencrypted transport."""
         self._transport = cast("asyncio.Transport", transport)
         self._deadline = self._loop.call_later(self._handshake_seconds, self._handshake_late)
         self._protocol.connection_made(self)

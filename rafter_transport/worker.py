@@ -13,7 +13,7 @@ Item = TypeVar("Item")
 
 
 class WorkerClosedError(Exception):
-    """The item was not taken: the worker is closed, or has failed with the error `__cause__`."""
+    """The item was not accepted: the worker is closed, or has failed with the error `__cause__`."""
 
 
 class Worker(Generic[Item]):
@@ -57,7 +57,7 @@ class Worker(Generic[Item]):
         return self.items_total / self.batches_total if self.batches_total else 0.0
 
     def push(self, item: Item) -> bool:
-        """Take the item, or return False: the buffer is full. Raises WorkerClosedError."""
+        """Enqueue the item, or return False if the buffer is full. Raises WorkerClosedError."""
         if self._is_closed:
             raise self._closed_error()
         if len(self._filling) >= self._capacity:
@@ -67,7 +67,7 @@ class Worker(Generic[Item]):
         return True
 
     async def push_eventually(self, item: Item) -> None:
-        """Wait until the item is taken: in the order of the calls, and before any later `push`.
+        """Wait until the item is enqueued, in call order and before any later `push`.
 
         Raises WorkerClosedError if the worker ends before that. If the call is cancelled, the item
         is not processed, unless it was taken in the same loop iteration. The worker does not limit
@@ -85,7 +85,7 @@ class Worker(Generic[Item]):
             raise self._closed_error()
 
     def close(self) -> None:
-        """Take no more items, and fail waiting calls. Items that were taken are still processed."""
+        """Stop accepting items, and fail waiting calls. Enqueued items are still processed."""
         self._is_closed = True
         while self._waiting:
             waiter, _ = self._waiting.popitem(last=False)
@@ -133,7 +133,7 @@ class Worker(Generic[Item]):
         return True
 
     def _swap(self) -> list[Item]:
-        """Return the waiting items, and take items of calls that wait for space."""
+        """Return the enqueued items, and admit those of waiting calls."""
         batch, self._filling = self._filling, self._spare
         self._spare = batch
         self.items_total += len(batch)

@@ -11,7 +11,7 @@ _COMMANDS = {"rafterd": ("rafterd.main", "main"), "rafter_cli": ("rafter_kv.cli"
 
 
 def __getattr__(name: str) -> Callable[[], None]:
-    """Return what runs an installed command."""
+    """Return the entry point of an installed command."""
     if name not in _COMMANDS:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     module_name, group_name = _COMMANDS[name]

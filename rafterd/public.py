@@ -1,4 +1,4 @@
-"""What programs import from `rafterd`; docs/guides/library.md explains it.
+"""The public API of `rafterd`: see docs/guides/library.md.
 
 `X as X` marks a name as exported for type checkers.
 """

@@ -61,7 +61,7 @@ class RpcTracker(Generic[State]):
         return request[0] if request is not None and peer in request[1] else None
 
     def answer(self, number: int, peer: Hashable, value: object = None) -> None:
-        """Take an answer; one that is late, repeated or from another peer is ignored."""
+        """Handle an answer. Late or repeated ones, and those from the wrong peer, are ignored."""
         request = self._requests.get(number)
         if request is not None and peer in request[1]:
             request[2][peer] = value

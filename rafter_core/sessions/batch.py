@@ -124,7 +124,7 @@ class Batch:
         return [self.commands[position] for position in self.write_positions]
 
     def to_wire(self, encode: Encode = _encode) -> list[object]:
-        """Return the batch as values for a link; the blob goes as it is."""
+        """Return the wire form of the batch, without copying the blob."""
         positions = self.write_positions
         reads = b""
         if positions is not None:
@@ -155,7 +155,7 @@ class Batch:
         return cls(group, session, sequence, acknowledged_below, commands, positions, blob)
 
     def with_commands(self, commands: Sequence[Sequence[bytes]]) -> Batch:
-        """Return the batch with others in place of its commands, each of the same kind."""
+        """Return a copy with replaced commands. Reads must stay reads, and writes writes."""
         positions = self.write_positions
         writes = [*commands] if positions is None else [commands[at] for at in positions]
         return Batch(
@@ -170,7 +170,7 @@ class Batch:
 
 
 def read_batch_incrementally(item: object, rules: CommandRules) -> Generator[int, None, Batch]:
-    """Do as `Batch.from_wire`, incrementally."""
+    """Like `Batch.from_wire`, but incremental."""
     group, session, sequence, acknowledged_below, blob, positions, reads_blob = _fields(item)
     commands = yield from _checked(blob, True, rules)
     if positions is not None:
@@ -233,7 +233,7 @@ def unpack_commands(blob: object) -> list[tuple[bytes, ...]]:
 
 
 def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
-    """Do as `unpack_commands` incrementally, also for a blob in chunks."""
+    """Like `unpack_commands`, but incremental. The blob may be chunked."""
     if not isinstance(blob, (bytes, LongBytes)):
         raise BatchError("a blob is bytes")
     try:
@@ -246,7 +246,7 @@ def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
 
 
 def pack_payload(timestamp_ms: int, batches: Sequence[Batch], encode: Encode = _encode) -> bytes:
-    """Make the payload of one entry, on the leader."""
+    """Encode the payload of one entry, at the leader."""
     items: list[int | bytes | LongBytes] = []
     has_long = False
     for batch in batches:
@@ -259,12 +259,12 @@ def pack_payload(timestamp_ms: int, batches: Sequence[Batch], encode: Encode = _
 
 
 def pack_chunk(timestamp_ms: int, offset: int, chunk: bytes) -> bytes:
-    """Make the payload of an entry with a chunk of a blob."""
+    """Encode the payload of an entry that holds one chunk of a blob."""
     return _encode([timestamp_ms, [None, None, offset, chunk]])
 
 
 def pack_after_chunks(timestamp_ms: int, batch: Batch) -> bytes:
-    """Make the payload of the entry of a batch whose blob the entries before it have."""
+    """Encode the final entry of a batch whose blob is in the preceding entries."""
     return _encode([timestamp_ms, [batch.session, batch.sequence, batch.acknowledged_below, None]])
 
 
@@ -290,7 +290,7 @@ def is_chunked(items: list[Any]) -> bool:
 
 
 def gather_chunks(chunks: list[bytes], items: list[Any]) -> list[Any]:
-    """Take the items of an entry while there are `chunks`; return the fields of its batches.
+    """Process an entry while `chunks` are pending; return the fields of its batches.
 
     A chunk is added to the list; any other entry empties it. Raises PayloadError.
     """

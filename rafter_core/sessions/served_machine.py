@@ -15,7 +15,7 @@ class ServedMachine:
         raise NotImplementedError
 
     def forgets(self, session: int, now_ms: int) -> bool:
-        """Return whether a session was forgotten lately, or will be by this timestamp.
+        """Return whether a session was evicted recently, or will be by this timestamp.
 
         Its first batch must not be proposed again: it would run as that of a new session.
         """

@@ -1,4 +1,4 @@
-"""Client sessions: what makes a batch that is sent twice take effect once.
+"""Client sessions, which apply a resent batch exactly once.
 
 A session is one router's stream of batches to one group, numbered 1, 2, 3, … The results of a
 batch are kept until the router says, with `acknowledged_below` of a later batch, that it has
@@ -33,7 +33,7 @@ cheap until a snapshot has to write every copy."""
 NOT_KEPT: Final = "-ERR The command was executed, but its reply was too large to keep for a retry"
 
 FORGOTTEN_MAX = 1024
-"""Forgotten sessions that a replica still knows by name."""
+"""The number of evicted session IDs that a replica remembers."""
 
 EVICTIONS_PER_UPDATE_MAX = 64
 """Sessions that one entry forgets, at most: the next ones go with the next entry."""
@@ -46,7 +46,7 @@ _SLICE_BYTES: Final = 4096
 
 
 class BatchStatus(IntEnum):
-    """What became of a batch."""
+    """The outcome of a batch."""
 
     RUN = 0
     """Applied now."""
@@ -171,7 +171,7 @@ class Sessions:
     ) -> tuple[BatchStatus, Session | None]:
         """Decide about a batch. On RUN the caller applies it and calls `Session.record`.
 
-        The session comes with RUN and DUPLICATE.
+        The session is returned for RUN and DUPLICATE.
         """
         session = self._sessions.get(identity)
         if session is None:
@@ -231,7 +231,7 @@ class Sessions:
         return EVICTIONS_PER_UPDATE_MAX
 
     def forgets(self, identity: int, now_ms: int) -> bool:
-        """Return whether a session was forgotten lately, or is by an entry of this time."""
+        """Return whether a session was evicted recently, or will be by this timestamp."""
         session = self._sessions.get(identity)
         if session is None:
             return identity in self._forgotten
@@ -239,7 +239,7 @@ class Sessions:
 
     @property
     def forgotten(self) -> list[int]:
-        """The sessions that were forgotten lately, for `restore_forgotten`."""
+        """The recently evicted sessions, for `restore_forgotten`."""
         return list(self._forgotten)
 
     def restore(self, identity: int, session: Session) -> None:

@@ -109,7 +109,7 @@ class Shape:
         raise NotImplementedError
 
     def cells(self) -> Iterator[Cell]:
-        """Yield cells of the map that cover it, each once: its own first, then those around."""
+        """Yield each grid cell that covers the shape once, starting with the central one."""
         steps = self._steps()
         own = cell_at(self.center, steps)
         # Four cells are all there are: whatever the bounds, none is left out.
@@ -193,7 +193,7 @@ def _is_needless(bounds: Box, box: Box, east: int, north: int) -> bool:
 
 
 class Circle(Shape):
-    """All points up to some distance away."""
+    """All points within a radius."""
 
     __slots__ = ("_radius",)
 

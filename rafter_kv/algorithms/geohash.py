@@ -77,7 +77,7 @@ class Cell:
 
 
 def scores_within(cell: Cell, low: Cell, high: Cell) -> tuple[int, int]:
-    """Do as `Cell.scores` for the part of a cell between two corners, which have STEPS_MAX."""
+    """Like `Cell.scores`, for the area between two corners at STEPS_MAX precision."""
     shift = STEPS_MAX - cell.steps
     west = max(cell.longitude << shift, low.longitude)
     south = max(cell.latitude << shift, low.latitude)

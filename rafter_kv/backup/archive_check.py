@@ -176,7 +176,7 @@ class ArchiveCheck:
 
 
 def _followed(end: _Ends, chunk: ArchiveReader[ChunkHeader], since: dict[int, Position]) -> _Ends:
-    """Return where the logs are after a log chunk, without those in which it leaves a gap."""
+    """Return the log positions after a chunk, omitting logs in which it leaves a gap."""
     positions = {}
     for group, found in end.positions.items():
         if group not in since:

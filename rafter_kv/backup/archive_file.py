@@ -97,7 +97,7 @@ class _Ends(msgspec.Struct, frozen=True):
 
 
 class ArchiveWriter(BlockWriter):
-    """Writes one file of an archive. Takes memory for one block."""
+    """Writes one file of an archive. Buffers one block."""
 
     def __init__(self, file: BinaryIO, header: CopyHeader | ChunkHeader) -> None:
         super().__init__(file, MAGIC, header)

@@ -28,7 +28,7 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class ArchiveFolder:
-    """The files of an archive. Reads their names once; from then on it knows what it adds."""
+    """The files of an archive. Lists them once, and then tracks its own additions."""
 
     def __init__(self, store: FileStore) -> None:
         self.store = store
@@ -119,7 +119,7 @@ class ArchiveFolder:
 
 
 def is_archive_name(name: str) -> bool:
-    """Return whether an archiver gives its files such a name."""
+    """Return whether a file name follows the archive's naming scheme."""
     return _NAME.fullmatch(name) is not None
 
 
@@ -139,7 +139,7 @@ def _text_of(moment_ms: int) -> str:
 
 
 def _moment_of(text: str) -> int | None:
-    """Return the restore point in a name, None if there is no such day."""
+    """Parse the restore point in a name; None if the date is invalid."""
     try:
         return (datetime.fromisoformat(text) - _EPOCH) // timedelta(milliseconds=1)
     except ValueError:

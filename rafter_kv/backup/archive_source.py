@@ -55,10 +55,10 @@ class GroupView(NamedTuple):
 
 
 class ClusterView(NamedTuple):
-    """What an archive has to know of a cluster."""
+    """The cluster facts that an archive needs."""
 
     groups: dict[int, GroupView]
-    """Those with a leader."""
+    """The groups that have a leader."""
     owners: list[int]
     """The groups that own slots. It may be outdated: only a `Mark` is exact."""
     nodes: list[str]
@@ -197,7 +197,7 @@ class ArchiveSource:
         return ClusterView(groups, slot_owners(status), incarnations(status))
 
     def _next_part(self, group: int, since: Position, last: int) -> tuple[bytes, GroupEnd]:
-        """Do as `_part` for entries that are committed."""
+        """Like `_part`, for committed entries."""
         data, end = self._part(group, since, last)
         if end.position.index == since.index < last:
             self._look()

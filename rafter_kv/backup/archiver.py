@@ -153,7 +153,7 @@ class Archiver:
         return self._folder.newest_copies_ms > self._folder.newest_chunk_ms
 
     def _follow(self, view: ClusterView) -> None:
-        """Begin a new history if this is another cluster than before."""
+        """Start a new history if the cluster has changed."""
         if self._is_other_cluster(view):
             self._tell(
                 "the cluster has changed: starting a new full copy; the files of the earlier "
@@ -169,7 +169,7 @@ class Archiver:
         return bool(self._nodes and view.nodes) and {*self._nodes}.isdisjoint(view.nodes)
 
     def _jump(self, gone: LogGone) -> None:
-        """Resume after the newest copies, if no log chunk follows them; otherwise have others made.
+        """Resume after the newest copies if no log chunk follows them; else request new copies.
 
         All groups do, since no restore point can be restored from copies before the gap.
         """

@@ -27,7 +27,7 @@ _STRING: Final = "string"
 
 
 class SnapshotCounts:
-    """Counts what snapshots have, and checks them meanwhile."""
+    """Validates snapshots and counts their contents."""
 
     def __init__(self) -> None:
         self.by_database: Counter[int] = Counter()

@@ -60,7 +60,7 @@ class GroupSnapshot(NamedTuple):
 
 
 class BackupWriter(BlockWriter):
-    """Writes a backup to a file, which may be a pipe. Takes memory for one block."""
+    """Writes a backup to a file, which may be a pipe. Buffers one block."""
 
     def __init__(self, file: BinaryIO, header: Header) -> None:
         super().__init__(file, MAGIC, header)
@@ -116,5 +116,5 @@ class BackupReader:
 
 
 def find_damage(file: BinaryIO) -> Iterator[Damage]:
-    """Look at each block of a backup: see `damage_in`."""
+    """Check each block of a backup: see `damage_in`."""
     return damage_in(file, MAGIC)

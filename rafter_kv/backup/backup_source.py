@@ -1,8 +1,8 @@
 """Reads a backup from a cluster: snapshots of all groups at one point in time.
 
-RAFTER.IMAGE in a transaction has each group keep a snapshot, at the node that leads it. The
-snapshots are then read in parts, through any node. One that nobody reads is dropped after a minute,
-so those whose turn has not come are asked for now and then.
+RAFTER.IMAGE in a transaction makes each group's leader keep a snapshot. The snapshots are then read
+in chunks, through any node. An unread snapshot is dropped after a minute, so waiting ones are
+polled periodically.
 
 Slots may move between the status and the transaction. The snapshots cover every slot exactly once
 if each expected group has one, and the transaction counted no others. Otherwise it is repeated.
@@ -109,7 +109,7 @@ class BackupSource:
         return self._part(group, _PAST_THE_END).ahead_ms
 
     def chunks(self, group: int) -> Iterator[bytes]:
-        """Yield the snapshot of a group as it is being made, and let it go."""
+        """Yield a group's snapshot while it is produced, then release it."""
         offset = 0
         while True:
             part = self._part(group, offset)

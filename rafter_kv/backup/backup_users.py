@@ -10,7 +10,7 @@ from rafter_kv.client.connection import ServerError
 from rafter_kv.terminal.printing import complain, printable
 
 USERS_BYTES_MAX: Final = 900_000
-"""They have to fit into the first block."""
+"""Users must fit in the first block."""
 
 
 def users_for_backup(client: Client, warn: Callable[[str], None] = complain) -> list[bytes] | None:

@@ -73,7 +73,7 @@ class Block(NamedTuple):
 
 
 class BlockWriter:
-    """Writes a file of blocks, which may be a pipe. Takes memory for one block."""
+    """Writes a file of blocks, which may be a pipe. Buffers one block."""
 
     def __init__(self, file: BinaryIO, magic: bytes, header: msgspec.Struct) -> None:
         self._file = file

@@ -1,4 +1,4 @@
-"""Read a dump to its end before anything is written, and name what cannot be imported."""
+"""Checks a whole dump before anything is written, and reports what cannot be imported."""
 
 from __future__ import annotations
 

@@ -216,7 +216,7 @@ class Importer:
             self._pool.submit(self._run, self._take_sender(), batch)
 
     def _take_sender(self) -> _Sender:
-        """Wait for a sender that is free, and count what it has done."""
+        """Wait for an idle sender, and count its results."""
         sender, result = self._free.get()
         if isinstance(result, BaseException):
             self._free.put((sender, Outcome()))

@@ -1,4 +1,4 @@
-"""The commands that Redis writes to replicas and append-only files, as rafter takes them."""
+"""Translates the commands that Redis writes to replicas and append-only files."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ def dated_name(moment_ms: int) -> str:
 
 
 def unused_name(store: FileStore, moment_ms: int) -> str:
-    """Return the first `dated_name` from a time on that no file is known to have."""
+    """Return the first unused `dated_name` at or after a time."""
     taken: set[str] = set()
     with suppress(OSError):  # pruning reports it, once the backup is safe
         taken.update(file.name for file in store.names())
@@ -40,7 +40,7 @@ def unused_name(store: FileStore, moment_ms: int) -> str:
 
 
 def remove_unfinished(store: FileStore, is_abandoned: Callable[[str], bool]) -> None:
-    """Remove what killed processes have left. A failure is only a warning."""
+    """Remove the leftovers of killed processes. A failure is only a warning."""
     try:
         for name in filter(is_abandoned, store.unfinished()):
             store.remove_unfinished(name)

@@ -132,7 +132,7 @@ class Bucket:
         self.ask("delete_object", Key=key)
 
     def abort(self, key: str, upload: str) -> None:
-        """Free what an unfinished upload has sent."""
+        """Discard the parts of an unfinished upload."""
         self.ask("abort_multipart_upload", Key=key, UploadId=upload)
 
     @contextmanager

@@ -204,7 +204,7 @@ def verify(settings: Settings, name: str) -> None:
 
 
 def check(file: BinaryIO, name: str) -> None:
-    """Look for damage in a file, and go back to its beginning; end the process if there is any."""
+    """Check a file for damage and rewind it. Exits if it is damaged."""
     from rafter_kv.backup.backup_file import find_damage
     from rafter_kv.backup.blocks import BackupError
 

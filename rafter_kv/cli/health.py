@@ -67,7 +67,7 @@ def problems_of(status: ClusterStatus) -> list[str]:
 
 
 def record_backup(client: Client, moment_ms: int) -> None:
-    """Tell the cluster of a complete backup. A failure is only a warning."""
+    """Report a completed backup to the cluster. A failure is only a warning."""
     try:
         client.call(b"RAFTER.NODE", b"BACKUP", moment_ms)
     except RafterError as error:

@@ -38,7 +38,7 @@ _NOT_LOCAL: Final = "the commands of an append-only file are read only from a na
 
 
 class _Receiver(Protocol):
-    """Takes the entries; see `Importer`."""
+    """Receives the entries; see `Importer`."""
 
     outcome: Outcome
 

@@ -20,7 +20,7 @@ class Progress(Protocol):
     """Receives the number of bytes read after each key."""
 
     def show(self, keys: int, offset: int) -> None:
-        """Take the number of keys and of bytes."""
+        """Report the number of keys and bytes."""
 
 
 class _Lines:

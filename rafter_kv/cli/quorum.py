@@ -52,7 +52,7 @@ def groups_that_need(node: int, status: ClusterStatus, earlier: ClusterStatus) -
 
 
 def _all_groups(status: ClusterStatus) -> list[Replicas]:
-    """Return group 0, then the data groups. Nodes that were only invited are no members."""
+    """Return group 0, then the data groups. Invited nodes are not members yet."""
     up = {number_of(row.get("id")) for row in status.nodes if cell_text(row.get("state")) == "up"}
     joined = {number_of(row.get("id")) for row in status.nodes if row.get("incarnation")}
     damaged = {number_of(row.get("node")) for row in status.shards if row.get("map_damaged")}

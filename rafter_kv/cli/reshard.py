@@ -34,7 +34,7 @@ SILENCE_SECONDS: Final = 120.0
 _COMMAND: Final = "RAFTER.RESHARD"
 
 Show = Callable[[int, str], None]
-"""Takes the percentage that is done, and what happens now."""
+"""Receives the percentage completed and the current activity."""
 
 
 @click.command()

@@ -144,7 +144,7 @@ def restore(
 
 @contextmanager
 def _opened_file(name: str) -> Iterator[tuple[_Backup, int | None]]:
-    """Open a backup, and tell its length if it has one."""
+    """Open a backup, and report its length if known."""
     from rafter_kv.backup.backup_file import BackupReader
     from rafter_kv.backup.blocks import BackupError
 

@@ -137,7 +137,7 @@ def _troubles(status: ClusterStatus) -> Iterator[str]:
 
 
 def _next_level(status: ClusterStatus) -> tuple[int, list[str]]:
-    """Return the highest feature level that a node knows, and the nodes that keep it back.
+    """Return the highest feature level of any node, and the nodes that do not support it.
 
     There are none if the cluster has that level.
     """

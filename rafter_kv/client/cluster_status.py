@@ -34,7 +34,7 @@ class NodeRemoved(Unavailable):
 
 
 def fetch_status(client: Client) -> ClusterStatus:
-    """Ask the cluster; raise ServerError for a reply that is no status, and NodeRemoved."""
+    """Query the cluster. Raises ServerError for a malformed reply, and NodeRemoved."""
     status = parse_status(client.call(b"RAFTER.STATUS"))
     for row in status.nodes:
         if cell_text(row.get("stage")) == "removed":

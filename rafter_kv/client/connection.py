@@ -27,7 +27,7 @@ _PARTING_SECONDS: Final = 0.05
 """How long to wait for the error that a server sent before closing."""
 
 _LIBRARY_POSITION: Final = re.compile(r"^\[[A-Z0-9]+\] | \(_ssl\.c:\d+\)$")
-"""What `ssl` puts around some of OpenSSL's texts."""
+"""The library prefix and source position that `ssl` adds to OpenSSL's messages."""
 
 _REFUSAL_CODES: Final = frozenset({"NOAUTH", "NOPERM", "WRONGPASS"})
 """Answers to HELLO that every endpoint would give: trying the next one would hide the cause."""
@@ -140,7 +140,7 @@ class Connection:
         self._socket.close()
 
     def is_stale(self) -> bool:
-        """Tell whether the peer closed it, or sent something unasked, while idle."""
+        """Return whether the peer closed it, or sent something unasked, while idle."""
         poll = select.poll()  # not select(): a program may have more than 1024 descriptors
         poll.register(self._socket, select.POLLIN)
         return bool(poll.poll(0))
@@ -265,7 +265,7 @@ def _knows_no_resp3(reply: ServerError) -> bool:
 
 
 def pack_command(arguments: Sequence[bytes | str | int]) -> bytes:
-    """Return one request: text goes as UTF-8, numbers in decimal."""
+    """Encode one request: text as UTF-8, numbers in decimal."""
     parts = [b"*%d\r\n" % len(arguments)]
     for argument in arguments:
         data = argument if isinstance(argument, bytes) else str(argument).encode()

@@ -128,7 +128,7 @@ class ClientWatch:
             self.transport.abort()
 
     def _has_received(self) -> bool:
-        """Tell whether the client received some bytes since the last call, and others wait."""
+        """Return whether the client received bytes since the last call, and more are pending."""
         buffered_bytes = self.transport.get_write_buffer_size()
         try:
             info = self._socket().getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)

@@ -27,7 +27,7 @@ AFTER_FAILURE: Final = Outcome(
 
 
 def is_ordered(connection: ClientConnection) -> bool:
-    """Tell whether a connection's order has to hold across groups."""
+    """Return whether a connection's order has to hold across groups."""
     front_end = connection.front_end
     return (
         front_end.limits.orders_across_groups
@@ -37,7 +37,7 @@ def is_ordered(connection: ClientConnection) -> bool:
 
 
 def has_outage(replies: list[Result]) -> bool:
-    """Tell whether a command has failed because its group was not available."""
+    """Return whether a command has failed because its group was not available."""
     return any(type(reply) is Outcome and reply.is_outage for reply in replies)
 
 

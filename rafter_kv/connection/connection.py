@@ -96,7 +96,7 @@ class RespConnection(ClientConnection):
         self._block_timer: asyncio.TimerHandle | None = None
         self._send_away: Callable[[ClientConnection], bool] | None = None
         self.restore: Callable[[RespConnection], None] | None = None
-        """For a connection that comes from another shard: restores its state and registers it."""
+        """Restore and register a connection that migrated from another shard."""
 
     @property
     def retained_bytes(self) -> int:
@@ -537,7 +537,7 @@ class RespConnection(ClientConnection):
         return self._send_away is not None
 
     def _is_bound(self) -> bool:
-        """Tell whether it has lasting state that only this shard can keep."""
+        """Return whether it has lasting state that only this shard can keep."""
         return (
             self.answers_for_shard
             or self.state.must_log_in
@@ -594,7 +594,7 @@ class RespConnection(ClientConnection):
 
 
 def _chunk_length(data: bytearray) -> int:
-    """Return where a chunk of a long read ends: between two requests, if it looks like that.
+    """Return the end of a chunk of a long read, preferably at a request boundary.
 
     A request that is cut is left to the slow parser, and with hiredis perhaps the whole chunk.
     """

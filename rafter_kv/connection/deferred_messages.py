@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def follows_others(slots: deque[ReplySlot]) -> bool:
-    """Tell whether commands other than messages may be unanswered, if none is deferred."""
+    """Return whether commands other than messages may be unanswered, if none is deferred."""
     name = slots[-1].command
     return name is None or (len(slots) > 1 and slots[-2].command != name)
 
@@ -36,7 +36,7 @@ class DeferredMessages:
         self._slots = slots
         self._positions: dict[ReplySlot, list[int]] = {}
         self._answered: set[ReplySlot] = set()
-        """The slots that wait for nothing but their messages."""
+        """The slots that wait only for their messages."""
         self._refused: set[ReplySlot] = set()
         self._is_sending = False
 
@@ -50,7 +50,7 @@ class DeferredMessages:
         self._positions.setdefault(slot, []).append(position)
 
     def reopens(self, slot: ReplySlot) -> bool:
-        """Take a complete slot, and tell whether it waits again. Call `send` afterwards."""
+        """Return whether a completed slot must wait again. Call `send` afterwards."""
         if slot not in self._answered and has_outage(slot.replies):
             self._refused.update(self._positions)
         if slot in self._positions:

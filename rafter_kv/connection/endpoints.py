@@ -1,4 +1,4 @@
-"""What CLIENT LIST shows of a connection's socket."""
+"""The socket details in CLIENT LIST."""
 
 import asyncio
 

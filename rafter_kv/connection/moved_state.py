@@ -1,4 +1,4 @@
-"""The state that a connection takes along to another shard of its node.
+"""The state of a connection that migrates to another shard of its node.
 
 A connection with any other state does not move: see `RespConnection.leave`.
 """
@@ -29,7 +29,7 @@ def pack_state(connection: ClientConnection) -> bytes:
 
 
 def restore_state(state: bytes, connection: ClientConnection) -> None:
-    """Register a connection that has arrived; close it if its user has changed on the way."""
+    """Register a migrated connection; close it if its user has changed meanwhile."""
     database, user_name, fingerprint, copied = msgpack.unpackb(state)
     for name, value in zip(_COPIED, copied, strict=True):
         setattr(connection, name, value)

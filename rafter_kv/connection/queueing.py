@@ -29,8 +29,8 @@ _NOT_INSIDE: Final = {
 def queue_commands(connection: ClientConnection, commands: list[list[bytes]], first: int) -> None:
     """Queue the commands of a transaction, from `commands[first]` on, up to the one that ends it.
 
-    Their answers take their places in `commands`. Those without a route stay, as they are answered
-    with their own errors; each error makes EXEC refuse the transaction.
+    Their replies replace them in `commands`. Commands without a route remain, and get their own
+    errors. Any error makes EXEC refuse the transaction.
     """
     queued = connection.queued
     assert queued is not None, "the caller has looked"

@@ -63,9 +63,9 @@ def needs_own_slot(
 
 
 def is_barrier(connection: ClientConnection, command: list[bytes]) -> bool:
-    """Tell whether a command must wait for the runs and the deferred messages before it.
+    """Return whether a command must wait for the runs and the deferred messages before it.
 
-    That is all but what fits a run (see `command_order`), and commands on the connection itself.
+    This applies to all but connection commands and those that fit a run (see `command_order`).
     """
     route = ROUTES.get(command[0]) or find_route(command[0])
     if route is None or not route[1] <= len(command) <= route[2]:

@@ -32,7 +32,7 @@ class UnreadReplies:
 
     @property
     def is_full(self) -> bool:
-        """Whether no further request should be taken, unless to refuse it."""
+        """Whether further requests should only be refused."""
         return self._waiting_bytes > self._bytes_max and not self.is_refusing
 
     def add(self, slot: ReplySlot) -> None:

@@ -47,7 +47,7 @@ VALUE_CONDITIONS: Final = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
 
 
 class SetOptions:
-    """The options of SET and GETEX, parsed and found free of conflicts."""
+    """The validated options of SET and GETEX."""
 
     __slots__ = ("condition", "expected", "expiry", "expiry_value", "returns_old", "ttl")
 

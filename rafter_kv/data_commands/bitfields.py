@@ -1,4 +1,4 @@
-"""BITFIELD: integers of 1 to 64 bits that lie anywhere in a string."""
+"""BITFIELD: integers of 1 to 64 bits at any offset in a string."""
 
 from typing import Final, NamedTuple
 
@@ -16,7 +16,7 @@ command: Final = data_commands(group="bitmap")
 
 
 class _Step(NamedTuple):
-    """One subcommand. `amount` is what SET and INCRBY are given."""
+    """One subcommand. `amount` is the argument of SET or INCRBY."""
 
     name: bytes
     is_signed: bool
@@ -101,7 +101,7 @@ def _read(value: Text, step: _Step) -> int:
 
 
 def _patch(value: Text, step: _Step, new: int) -> tuple[int, bytes]:
-    """Return where the bytes around a field begin, and what they are once it has a new value."""
+    """Return the offset and the new contents of the bytes that contain a field."""
     begin, number, below = _window(value, step)
     mask = (1 << step.width) - 1
     number = number & ~(mask << below) | (new & mask) << below

@@ -13,12 +13,12 @@ _WRITTEN_TYPE: Final = b"\x18"
 
 
 def has_field_deadlines(payload: bytes) -> bool:
-    """Tell whether a payload is of a hash with deadlines."""
+    """Return whether a payload is of a hash with deadlines."""
     return len(payload) > 0 and payload[0] in _READ_TYPES
 
 
 def moved_payload(payload: bytes, by_ms: int) -> bytes:
-    """Return a payload that DUMP has made here, with later field deadlines if it has any."""
+    """Return a local DUMP payload with its field deadlines, if any, shifted."""
     if not payload.startswith(_WRITTEN_TYPE):
         return payload
     earliest_ms = max(1, int.from_bytes(payload[1:9], "little") + by_ms)

@@ -1,4 +1,4 @@
-"""RAFTER.EVENTS: gives the writes that stand for one client command the events of that command.
+"""RAFTER.EVENTS: makes the writes that implement a client command emit that command's events.
 
     RAFTER.EVENTS key BEGIN
     RAFTER.EVENTS key END [event…]

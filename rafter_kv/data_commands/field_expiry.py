@@ -140,7 +140,7 @@ def _count(arguments: Arguments, at: int, error: str, count_max: int = (1 << 31)
 
 
 def _take_fields(arguments: Arguments, at: int, count: int, options: FieldOptions) -> int:
-    """Take the clause that begins at `at`, and return the position after it."""
+    """Parse the clause that begins at `at`, and return the position after it."""
     options.first, options.end = at + 2, at + 2 + count
     if options.end > len(arguments):
         raise CommandError("-ERR wrong number of arguments")

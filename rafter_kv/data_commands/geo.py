@@ -229,7 +229,7 @@ class _Search:
         self._sides: tuple[float, float] | None = None
 
     def parse(self, arguments: Arguments) -> None:
-        """Take the arguments of the command. Raises CommandError."""
+        """Parse the command's arguments. Raises CommandError."""
         if self._name == b"GEOSEARCHSTORE":
             self.destination = arguments[1]
             first = 3
@@ -251,7 +251,7 @@ class _Search:
         self._check()
 
     def _parse_option(self, word: bytes, following: Arguments) -> int:
-        """Take an option; return how many words it had."""
+        """Parse an option; return the number of arguments consumed."""
         if word in (b"WITHDIST", b"WITHHASH", b"WITHCOORD", b"ANY"):
             self._flags.add(word)
             return 1
@@ -393,7 +393,7 @@ class _Search:
 
 
 def _entries_near(members: SortedSet, shape: Shape) -> Iterator[list[Any]]:
-    """Yield the entries in the cells around a shape, in lists that take a slice each."""
+    """Yield the entries in the cells around a shape, in pages."""
     order = members.order()
     size = PAGE_VALUES if shape.functions is QUICK else CHANGES_PER_PAGE  # exact ones are slow
     for low, high in score_ranges(shape):
@@ -405,7 +405,7 @@ def _entries_near(members: SortedSet, shape: Shape) -> Iterator[list[Any]]:
 
 
 def _first_as_in_redis(distances: Sequence[float], count: int) -> Incremental[list[list[int]]]:
-    """Do as `first_indexes`; among equal distances, choose those that Redis returns."""
+    """Like `first_indexes`, but break ties as Redis does."""
     first = [*chain.from_iterable((yield from first_indexes(distances, count + 1)))]
     if len({distances[at] for at in first}) < len(first):  # otherwise every sort gives the same
         first = yield from smallest([*distances], count)

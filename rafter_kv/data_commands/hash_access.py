@@ -32,7 +32,7 @@ def take_hash(keyspace: KeySpace, key: bytes, names: Arguments, now_ms: int) -> 
 
 
 def of_live_fields(fields: HashValue, now_ms: int, read: Callable[[HashValue], Result]) -> Result:
-    """Return what `read` makes of a whole hash without its expired fields."""
+    """Apply `read` to a hash without its expired fields."""
     if isinstance(fields, ExpiringHash) and fields.expired_count(now_ms):
         return run_inline(_reading_copy(fields, now_ms, read))
     return read(fields)

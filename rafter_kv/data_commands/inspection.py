@@ -1,4 +1,4 @@
-"""OBJECT and MEMORY: how a value is kept, and the memory that it takes."""
+"""OBJECT and MEMORY: the encoding and memory use of a value."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -49,7 +49,7 @@ command: Final = data_commands(group="generic")
 def encoding(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """OBJECT ENCODING key: the form in which Redis would load the value from a dump.
 
-    Of a sorted set it is the form that Redis would have by now.
+    For a sorted set, it is the encoding that Redis would currently use.
     """
     value = keyspace.look_at(arguments[2], now_ms)
     if isinstance(value, ListValue):
@@ -86,7 +86,7 @@ def idle_time(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _usage(keyspace: KeySpace) -> KeyUsage | None:
-    """Return the records of use, unless all replicas have to give the same result."""
+    """Return the access records, unless the result must be the same on all replicas."""
     return None if keyspace.repeats_reads else keyspace.usage
 
 

@@ -100,7 +100,7 @@ def keys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
 
 
 class ScanOptions(NamedTuple):
-    """What SCAN is asked for besides its cursor."""
+    """The MATCH, COUNT and TYPE options of SCAN."""
 
     keys_count: int
     pattern: bytes

@@ -32,7 +32,7 @@ command: Final = data_commands(group="string")
 
 
 class _Match(NamedTuple):
-    """A piece of both strings that is part of the subsequence: where it begins, and its length."""
+    """A matching range of both strings: its start positions and length."""
 
     first: int
     second: int
@@ -110,7 +110,7 @@ def lcs(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Re
 def _table(first: bytes, second: bytes, *, keeps_all: bool) -> Incremental[tuple[list[int], int]]:
     """Return the rows and the length: bit j is 0 if the length grows with byte j of the second.
 
-    There is no row if they need not be kept.
+    No rows are returned unless they are needed.
     """
     all_ones = (1 << len(second)) - 1
     places: dict[int, int] = {}

@@ -128,7 +128,7 @@ def push(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @command(b"RPUSHX", -3, GROW_FAST, "2.2.0", "Appends elements to a list only if it exists.",
          _PER_ELEMENT, division=_PUSHES, access=Access.WRITE)  # fmt: skip
 def pushx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """LPUSHX and RPUSHX key element [element ...]: only if the list is there."""
+    """LPUSHX and RPUSHX key element [element ...]: only if the list exists."""
     return _push(keyspace, arguments, now_ms, must_exist=True)
 
 

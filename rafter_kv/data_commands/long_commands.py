@@ -1,4 +1,4 @@
-"""Runs commands whose work grows with the data: inline, and by the scheduler beyond a budget.
+"""Runs commands whose cost grows with the data: inline within a budget, then incrementally.
 
 See `rafter_kv.costs`. Commands that take constant time are plain functions.
 """

@@ -17,7 +17,7 @@ def whole_text(value: Text | None) -> Result:
 
 
 def text_between(value: Text, begin: int, end: int) -> Result:
-    """Return what `part_of` does as the result of a read."""
+    """Like `part_of`, but return a command result."""
     end = min(end, len(value))
     if isinstance(value, bytes) and end - begin == len(value):
         return value  # compiled code would copy it for a slice

@@ -33,7 +33,7 @@ def parse_cursor(text: bytes) -> int:
 def scan_members(
     table: Table | None, position: int, words: Arguments, show: Show
 ) -> Incremental[Result]:
-    """Return the next cursor, and what `show` makes of the matching members of one step.
+    """Return the next cursor, and one page of matching members formatted by `show`.
 
     `words` are the options of the command. A cursor that no scan has returned is the end. Raises
     CommandError.

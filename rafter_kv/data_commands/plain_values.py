@@ -76,7 +76,7 @@ def _in_range(deadline_ms: int) -> int:
 def plain_parts(value: Value) -> Iterator[plain.Value] | None:
     """Return copies of some hundred members each, or of some kilobytes of a string.
 
-    None if a value has to be taken as a whole.
+    Returns None if the value cannot be split.
     """
     match value:
         case bytes():

@@ -97,7 +97,7 @@ command: Final = data_commands(group="scripting", positions=NONE)
          "Returns the number of libraries and functions.", routing=Routing.ANY_GROUP,
          tips=("nondeterministic_output", *EVERY_SHARD, "response_policy:special"))  # fmt: skip
 def run(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """Run a script or a function, or change or list those that are kept."""
+    """Run a script or function, or manage the stored ones."""
     host = keyspace.databases.script_host
     assert host is not None, "only state machines have scripts"
     return host.execute(keyspace, arguments, now_ms)

@@ -67,7 +67,7 @@ class Round:
 
 
 class ScanCall:
-    """One SCAN command, which takes rounds until it has COUNT keys or has examined as many."""
+    """One SCAN command. It runs until it has found or examined COUNT keys."""
 
     __slots__ = ("_count", "_examined", "_options", "_passes", "_place", "keys", "passes_done")
 
@@ -93,7 +93,7 @@ class ScanCall:
         self.passes_done += not self._place
 
     def is_complete(self) -> bool:
-        """Tell whether the reply is due."""
+        """Return whether the reply is due."""
         used = max(len(self.keys), self._examined if self._place else 0)
         return used >= self._count or self.passes_done == len(self._passes)
 

@@ -87,7 +87,7 @@ class _Pattern:
 
 
 class _Options:
-    """What follows the key. Raises CommandError."""
+    """The options after the key. Raises CommandError."""
 
     __slots__ = (
         "_joined",
@@ -257,7 +257,7 @@ def _store(keyspace: KeySpace, key: bytes, parts: list[list[Any]]) -> Incrementa
 def _look_up(
     keyspace: KeySpace, patterns: list[_Pattern], elements: list[bytes], now_ms: int
 ) -> Iterator[list[Any]]:
-    """Yield what each pattern leads to for each element, in lists that take a slice each."""
+    """Yield the value of each pattern for each element, in pages."""
     values: list[Any] = []
     steps = 0
     for element in elements:

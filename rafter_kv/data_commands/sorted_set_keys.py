@@ -26,12 +26,12 @@ def _as_sorted_set(value: Value | None) -> SortedSet | None:
 
 
 def read_sorted_set(keyspace: KeySpace, key: bytes, now_ms: int) -> SortedSet | None:
-    """Return the sorted set of a key for reading. Raises CommandError for another value."""
+    """Return the sorted set of a key for reading. Raises CommandError for another type."""
     return _as_sorted_set(keyspace.read(key, now_ms))
 
 
 def take_sorted_set(keyspace: KeySpace, key: bytes, now_ms: int) -> SortedSet | None:
-    """Return the sorted set of a key for a change. Raises CommandError for another value."""
+    """Return a key's sorted set for writing. Raises CommandError for another type."""
     return _as_sorted_set(keyspace.take(key, now_ms))
 
 

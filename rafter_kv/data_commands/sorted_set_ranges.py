@@ -237,7 +237,7 @@ class _Options:
 def zrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES].
 
-    And its older forms, whose names say BYSCORE, BYLEX and REV.
+    Also handles the older commands that imply BYSCORE, BYLEX or REV.
     """
     options = _Options(arguments[0], arguments[4:])
     members, (first, end) = _find(keyspace, arguments[1:4], options, now_ms)

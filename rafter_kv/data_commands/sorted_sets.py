@@ -116,7 +116,7 @@ def zincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def add_members(
     keyspace: KeySpace, key: bytes, options: set[bytes], pairs: Arguments, now_ms: int
 ) -> Result:
-    """Do what ZADD does with its options, in upper case, and its scores and members."""
+    """Execute ZADD, given its upper-case options and its scores and members."""
     is_increment = b"INCR" in options
     conditions = options.intersection(_CONDITIONS)
     _check_options(conditions, is_increment, len(pairs))
@@ -350,7 +350,7 @@ def parse_multiple_pop(arguments: Arguments, at: int) -> tuple[Sequence[bytes], 
 def pop_first(
     keyspace: KeySpace, keys: Sequence[bytes], is_max: bool, count: int, now_ms: int
 ) -> Incremental[Result]:
-    """Take up to `count` members out of the first key that has any: `[key, [[member, score] …]]`.
+    """Pop up to `count` members from the first non-empty key: `[key, [[member, score] …]]`.
 
     The null array if there are none. Raises CommandError for a value of another type.
     """

@@ -60,7 +60,7 @@ def meet_consumer(
 
 
 def no_group(key: bytes, name: bytes) -> str:
-    """Return Redis's answer where there is no such stream or group."""
+    """Return Redis's error for a missing stream or group."""
     return f"-NOGROUP No such key '{printable(key)}' or consumer group '{printable(name)}'"
 
 
@@ -78,7 +78,7 @@ def entry_reply(entry_id: int, fields: bytes) -> Result:
 
 
 def entry_replies(entries: tuple[list[int], list[Any]]) -> list[Result]:
-    """Return what `IdTable.between` has found as replies show it."""
+    """Format the result of `IdTable.between` as a reply."""
     return [entry_reply(entry_id, fields) for entry_id, fields in zip(*entries, strict=True)]
 
 

@@ -264,7 +264,7 @@ def _sum_up(group: ConsumerGroup) -> Result:
 
 
 class _ClaimOptions:
-    """What follows the IDs of XCLAIM. Raises CommandError for wrong options."""
+    """The options after the IDs of XCLAIM. Raises CommandError for invalid ones."""
 
     __slots__ = ("delivered_ms", "deliveries", "is_forced", "is_id_only", "last_id")
 

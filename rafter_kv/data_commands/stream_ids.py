@@ -32,7 +32,7 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> int:
 
 
 def parse_bound(text: bytes, missing_sequence: int = 0) -> int:
-    """Do as `parse_id`, and take `-` and `+` for the lowest and the highest ID."""
+    """Like `parse_id`, but accept `-` and `+` for the lowest and the highest ID."""
     if text == b"-":
         return 0
     if text == b"+":
@@ -69,7 +69,7 @@ def _is_open(text: bytes) -> bool:
 
 
 def _parse_word(text: bytes) -> int:
-    """Return an unsigned 64-bit integer, -1 for anything else. As C, it takes spaces and a plus."""
+    """Parse an unsigned 64-bit integer, or return -1. Like C, accept spaces and a plus sign."""
     if not text.isdigit() and not _NUMBER.fullmatch(text):
         return -1
     value = int(text)

@@ -44,7 +44,7 @@ NEW_ENTRIES: Final = ID_MAX
 """Stands for `>`: entries that no consumer of the group was given."""
 
 _OPTION_WORDS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
-"""How many words an option has, itself included."""
+"""The number of arguments of each option, including its name."""
 
 DOLLAR_IN_GROUP: Final = (
     "-ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of "
@@ -252,7 +252,7 @@ def _read_again(
     now_ms: int,
     replies: PagedArray,
 ) -> Incremental[None]:
-    """Deliver pending entries of the consumer again; those that were deleted without fields."""
+    """Redeliver the consumer's pending entries. Deleted entries have no fields."""
     consumer = group.consumer(request.consumer)
     assert consumer is not None, "it was met"
     for ids, _ in pages(consumer.pending, after + 1, request.count):

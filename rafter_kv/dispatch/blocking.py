@@ -106,13 +106,13 @@ class BlockedCommand(KeyWaiter):
 
     @property
     def reads_values(self) -> bool:
-        """Whether it looks into the result of a try, to put it back or to join it with others."""
+        """Whether it inspects an attempt's result, to undo it or to merge it with others."""
         is_divided = len(self._parts) > 1 and not self._is_across
         return self._is_ended or (is_divided and self._blocking.resume is not None)
 
     @property
     def is_write(self) -> bool:
-        """Whether a try may take something."""
+        """Whether an attempt may consume data."""
         return self._spec.is_write
 
     # The plan ---------------------------------------------------------------------------------
@@ -340,12 +340,12 @@ class BlockedCommand(KeyWaiter):
             self._end(result)
 
     def _may_wait_on(self) -> bool:
-        """Return whether the leader of the group that was tried will know when to call."""
+        """Return whether the leader of the attempted group can wake this command."""
         has_ids = self._blocking.resume is None or bool(self.places[self._tried].seen)
         return has_ids and not (self._is_expired or self._is_across)
 
     def _note_seen(self, groups: list[int], seen: list[bytes]) -> None:
-        """Take the last IDs of the streams in some groups, in the order of the command."""
+        """Record the last stream IDs from some groups, in command order."""
         if self._blocking.resume is None:
             return
         ids = self._command[-len(self._keys) :]

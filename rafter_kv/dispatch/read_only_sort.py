@@ -51,7 +51,7 @@ class _Conversion(Replies):
         self._groups.submit(self._group, [IS_COMPACT, self._key], False, self, 0)
 
     def complete(self) -> None:
-        """Take the answer to the query, or the result of the write, which is no number."""
+        """Handle the query's numeric reply, or the result of the write."""
         if self.replies[0] == 1:
             self.waiting = 1
             self._groups.submit(self._group, converting(b"SORT", self._key), True, self, 0)

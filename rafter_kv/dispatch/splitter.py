@@ -153,7 +153,7 @@ def _find_wrong(division: Division, members: list[bytes]) -> list[bytes] | None:
 def scatter(
     front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
 ) -> int:
-    """Submit `command`, whose arity is right, as its routing asks.
+    """Route and submit `command`, whose arity has been checked.
 
     Returns 1 if the reply is in the slot already; the caller then reduces `slot.waiting`.
     """

@@ -25,7 +25,7 @@ class ClientPause:
     __slots__ = ("_connections", "_held", "_timer", "_until_seconds", "holds_all")
 
     def __init__(self, connections: Mapping[int, CommandSource]) -> None:
-        """Take the connections of the shard, by their ids."""
+        """Start unpaused. `connections` are the shard's connections, by ID."""
         self._connections = connections
         self._held: deque[Callable[[], None]] = deque()
         self._until_seconds = 0.0

@@ -154,7 +154,7 @@ class ClientConnection(Subscriber):
 
     @property
     def write_buffer_bytes(self) -> int:
-        """Bytes of replies that the client has not taken yet."""
+        """Reply bytes that the client has not read yet."""
         raise NotImplementedError
 
     @property
@@ -264,7 +264,7 @@ class ClientConnection(Subscriber):
         self.state.process(Event.QUIT)
 
     def close_after_replies(self) -> None:
-        """Take no further request, answer those that were taken, then close (a draining server)."""
+        """Stop reading requests, answer the pending ones, then close. Used for draining."""
         raise NotImplementedError
 
 
@@ -422,10 +422,10 @@ class Groups(Protocol):
     ) -> None:
         """Execute one command of one group; takes over `command`, whose name is canonical.
 
-        Fills `slot.replies[position]`, takes one from `slot.waiting` and at zero calls
+        Fills `slot.replies[position]`, decrements `slot.waiting` and at zero calls
         `slot.complete()`, exactly once and possibly before it returns. Commands of one connection
-        to one group take effect in the order of the calls. Never raises: what cannot be done is an
-        error result.
+        to one group take effect in the order of the calls. Never raises: failures are error
+        results.
         """
 
     def submit_together(
@@ -442,7 +442,7 @@ class FrontEnd(Groups, Protocol):
 
     @property
     def limits(self) -> ClientLimits:
-        """What clients may do; a connection reads it when it is made."""
+        """Client limits. A connection reads them when it is created."""
 
     @property
     def clients(self) -> ClientRegistry:
@@ -481,7 +481,7 @@ class FrontEnd(Groups, Protocol):
     def request_replacement(
         self, node: int, incarnation: int | None, is_forced: bool, slot: ReplySlot, position: int
     ) -> None:
-        """Have a node replaced, and fill the position with +OK, or with an error that says why not.
+        """Request a node replacement, and fill the position with +OK or an error.
 
         It is filled when the decision is committed; the replacement itself takes longer. Without an
         `incarnation` the present incarnation of the node is replaced. Unless `is_forced`, a risk

@@ -76,7 +76,7 @@ class Subscriber(CommandSource):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MessageHub:
-    """Takes subscriptions and messages. Called on the loop of its shard only.
+    """Handles subscriptions and messages. Called only on its shard's event loop.
 
     Where a method takes `slot` and `position` it returns the result of the command, or PENDING if
     it fills that position of the slot later.
@@ -97,7 +97,7 @@ class MessageHub:
         raise NotImplementedError
 
     def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
-        """Answer `reply` when all shards that can be reached know the subscriptions made so far."""
+        """Send `reply` once all reachable shards know the current subscriptions."""
         raise NotImplementedError
 
     def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:

@@ -61,7 +61,7 @@ _SMALL_COUNTS: Final = {b"%d" % count: count for count in range(10)}
 
 
 class _Command:
-    """What distinguishes the commands that run scripts."""
+    """The properties of a command that runs a script."""
 
     __slots__ = ("has_source", "is_full", "is_function", "is_logged")
 
@@ -81,7 +81,7 @@ _COMMANDS: Final = {
 }
 
 _idle: list[Interpreter] = []
-"""Interpreters that run nothing at the moment. The machines of a process share them."""
+"""Idle interpreters, shared by the state machines of a process."""
 
 
 def _register(text: bytes, _tick: Callable[[], None]) -> tuple[bytes, list[Function]]:
@@ -104,9 +104,9 @@ class ScriptEngine(ScriptHost):
         self.owns_slot: Callable[[int], bool] | None = None
         """Returns whether the group owns a slot; None if it owns all. Equal on all replicas."""
         self.publish: Callable[[bytes, bytes], None] | None = None
-        """Takes what scripts publish, while `is_heard`."""
+        """Receives the messages that scripts publish, while `is_heard`."""
         self.log: Callable[[int, bytes], None] | None = None
-        """Takes what scripts log, while `is_heard`."""
+        """Receives the log lines of scripts, while `is_heard`."""
         self.is_heard = False
         """Whether this replica proposed the entry. Only the proposer publishes and logs."""
         # Programs by their sources and by their names. No part of the state.

@@ -1,7 +1,7 @@
-"""Scripts that take longer than a turn of the event loop.
+"""Scripts that run longer than one event loop iteration.
 
-Lua 5.1 cannot stop in the middle of a script and go on later, but a thread can wait there. So a
-long script has a thread of its own, and either that or the event loop runs, never both.
+Lua 5.1 cannot suspend a script, but a thread can block inside it. So a long script runs in its own
+thread, never concurrently with the event loop.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class Abandoned(Exception):
 class LongRun:
     """A script that is still to be run, by one call of `in_slices`.
 
-    `run` gets a function that it has to call often with the number of steps that it has done.
+    `run` receives a callback, to which it must frequently report the steps done.
     """
 
     def __init__(self, run: Callable[[Callable[[int], None]], Result]) -> None:

@@ -39,7 +39,7 @@ class Tables(TableBuilder):
         self._set: Callable[..., LuaValue] = entry[b"set"]
 
     def array(self, values: list[LuaValue]) -> LuaValue:
-        """Return a table of values that Lua knows."""
+        """Return an array of Lua values."""
         table: LuaValue = None
         for begin in range(0, len(values), VALUES_AT_ONCE):
             part = values[begin : begin + VALUES_AT_ONCE]

@@ -130,7 +130,7 @@ class ScriptContext:
         self.is_read_only = not is_logged
         self.is_full = is_full
         self.owns_slot: Callable[[int], bool] | None = None
-        """Tells the slots of this group; None if it has all."""
+        """Tests whether this group owns a slot; None if it owns all."""
         self.publish: Callable[[bytes, bytes], None] | None = None
         self.log: Callable[[int, bytes], None] | None = None
 
@@ -138,8 +138,8 @@ class ScriptContext:
 class RedisLibrary:
     """The functions behind the Lua table `redis`, for one interpreter.
 
-    The results of commands are kept in `results`. A script that is run again from the beginning, as
-    `replay` says, gets them in their order, and goes on with true ones where it was ended.
+    Command results are kept in `results`. A restarted script (see `replay`) receives them in order,
+    and executes commands again from where it was stopped.
 
     Lua's memory has a limit of its own, RESERVE_BYTES above `bytes_max`, where it raises an error.
     Within a call from Lua to Python that must never happen, as it would jump over C that lupa has
@@ -286,7 +286,7 @@ class RedisLibrary:
         return self.tables.result(result, self.protocol)
 
     def tick(self) -> bytes | None:
-        """Count instructions; return what ends the script."""
+        """Count instructions; return the error that stops the script, if any."""
         self.steps += TICK_STEPS
         if self.steps > self.steps_max:
             return self.too_long()[1:].encode()
@@ -466,7 +466,7 @@ class RedisLibrary:
             self.spend(steps)
 
     def _find(self, command: list[bytes]) -> Call | Result:
-        """Return what executes a command, or its result where no group needs to be asked."""
+        """Return a command's handler, or its result if it needs no group."""
         name = command[0].upper()
         if name in _CONTAINERS and len(command) > 1:
             name += b"|" + command[1].upper()

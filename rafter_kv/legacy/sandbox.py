@@ -1,4 +1,4 @@
-"""One Lua interpreter, closed off: scripts reach nothing but `redis` and the libraries of Redis."""
+"""One sandboxed Lua interpreter. Scripts can access only `redis` and Redis's libraries."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from rafter_kv.results import Result
 GARBAGE_BYTES_MAX: Final = 4 << 20
 """Garbage is collected after a script that leaves this much."""
 LIVE_BYTES_MAX: Final = 16 << 20
-"""An interpreter whose functions take more is replaced."""
+"""An interpreter whose functions use more memory is replaced."""
 FUNCTIONS_MAX: Final = 1000
 _MODULES: Final = ("common", "math", "redis", "functions", "cjson", "cmsgpack", "struct", "bit")
 _ERROR: Final = b"!"

@@ -32,7 +32,7 @@ _BINDING: Final = (
     rb"\blocal\s+(%b)\s*=\s*KEYS\s*\[\s*\w+\s*\](?!\s*(?:[^\w\s;]|and\b|or\b))"
     rb"|\bfor\s+\w+\s*,\s*(%b)\s+in\s+ipairs\s*\(\s*KEYS\s*\)\s*do\b"
 )
-"""Makes a variable stand for one of KEYS."""
+"""Matches the assignment of an element of KEYS to a variable."""
 _ANY_BINDING: Final = re.compile(_BINDING % (rb"[A-Za-z_]\w*", rb"[A-Za-z_]\w*"))
 _ARGUMENT: Final = (
     rb"(redis\s*\.\s*p?call\s*\(\s*(['\"])\w+\2\s*,(?:\s*(?:\w+|KEYS\s*\[[^\[\]]+\])\s*,)*\s*)"
@@ -65,7 +65,7 @@ _for_all: set[bytes] = set()
 
 
 def stays_in_group(command: Arguments) -> bool:
-    """Tell whether a script, whose keys are all in one group, can run there."""
+    """Return whether a script, whose keys are all in one group, can run there."""
     if touches_only_keys(command):
         return True
     has_tag = any(b"{" in key for key in DATA_COMMANDS[command[0]].keys(command))
@@ -73,7 +73,7 @@ def stays_in_group(command: Arguments) -> bool:
 
 
 def touches_only_keys(command: Arguments) -> bool:
-    """Tell whether a script is known to touch no other keys than it declares."""
+    """Return whether a script is known to touch no other keys than it declares."""
     if command[0] not in SCRIPTS:
         return False  # functions are not analyzed
     script = _script_of(command)
@@ -89,7 +89,7 @@ def _script_of(command: Arguments) -> bytes:
 
 
 def learn(name: bytes, source: bytes) -> bool:
-    """Look at the source of a script; return whether it touches nothing but KEYS."""
+    """Analyze a script's source; return whether it accesses only KEYS."""
     if name in _known and source in _known:
         return _known[name]
     if len(_known) >= _KNOWN_MAX:

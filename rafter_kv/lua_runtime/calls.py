@@ -36,7 +36,7 @@ class ScriptCalls:
         """
 
     def log(self, level: int, text: bytes) -> None:
-        """Take a line from redis.log. Levels go from 0 (debug) to 3 (warning)."""
+        """Handle a line from redis.log. Levels range from 0 (debug) to 3 (warning)."""
 
     def seed(self) -> int:
         """Return the seed for math.random; the low 32 bits count. Called at most once."""

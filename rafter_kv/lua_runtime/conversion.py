@@ -18,7 +18,7 @@ from rafter_kv.results import (
 )
 
 LuaValue: TypeAlias = Any
-"""What lupa hands over: bytes, numbers, booleans, None, or an object of its own."""
+"""A value from lupa: bytes, a number, a boolean, None or a Lua object wrapper."""
 VALUES_AT_ONCE: Final = 200
 _INTEGER_END: Final = 1 << 63
 

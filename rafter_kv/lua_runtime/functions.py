@@ -60,7 +60,7 @@ Tick: TypeAlias = Callable[[], None]
 class LibraryLoader:
     """Learns the functions of libraries by running their code, and caches the result.
 
-    `register` does what `load_library` does.
+    `register` has the contract of `load_library`.
     """
 
     def __init__(self, register: Callable[[bytes, Tick], tuple[bytes, list[Function]]]) -> None:
@@ -270,7 +270,7 @@ def check_library_level(source: bytes, level: int, tick: Tick) -> None:
 
 
 def is_flush_mode(argument: bytes) -> bool:
-    """Tell whether an argument is one of SYNC and ASYNC, which are the same here."""
+    """Return whether an argument is one of SYNC and ASYNC, which are the same here."""
     return argument.upper() in (b"SYNC", b"ASYNC")
 
 
@@ -292,7 +292,7 @@ def _described(library: Library, has_code: bool) -> Result:
 
 
 def _restored(payload: bytes) -> list[bytes]:
-    """Return the sources in what FUNCTION DUMP has returned, here or in Redis."""
+    """Return the library sources in a FUNCTION DUMP payload of rafter or Redis."""
     body_bytes = len(payload) - _FOOTER_BYTES
     if (
         body_bytes < 0

@@ -65,7 +65,7 @@ class ReplyReader:
         return [self.read(values[index], depth) for index in range(1, values.index(None))]
 
     def _split(self, table: LuaValue) -> tuple[list[LuaValue], dict[LuaValue, LuaValue]]:
-        """Return the values that come in the order of an array, and the other fields."""
+        """Return the array part of a table, and its other fields."""
         items: list[LuaValue] = []
         fields: dict[LuaValue, LuaValue] = {}
         for key, value in table.items():

@@ -35,7 +35,7 @@ _CHECKED_OR_MARK: Final = _CHECKED | frozenset(DATABASE_PREFIXES[1:])
 
 
 def needs_check(batch: Batch) -> bool:
-    """Tell whether `admitted` could refuse anything. Every batch with a write comes here."""
+    """Return whether `admitted` could refuse anything. Called for every write batch."""
     for command in batch.commands:
         name = command[0]
         if name not in _CHECKED_OR_MARK:
@@ -48,7 +48,7 @@ def needs_check(batch: Batch) -> bool:
 def admitted(
     batch: Batch, pending: Sequence[Batch], databases: Databases, now_ms: int, allowance: Allowance
 ) -> Batch:
-    """Return a batch that `needs_check` with refusals in place of what costs too much.
+    """Replace the commands that cost too much with refusals, in a batch that `needs_check`.
 
     `pending` will be applied before it, and may create the values that it copies.
     """

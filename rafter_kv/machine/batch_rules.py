@@ -132,14 +132,14 @@ def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
 
 
 def _is_in_place(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) -> bool:
-    """Tell whether a command is not a stray PREPARED, which would enter the log unreplaced."""
+    """Return whether a command is not a stray PREPARED, which would enter the log unreplaced."""
     return command[0] != PREPARED or (
         len(commands) == 3 and command is commands[2] and step_of(commands)[0] in (HOLD, DECIDE)
     )
 
 
 def _is_direct(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) -> bool:
-    """Tell whether a command heads a direct request, or is a message in a CALL."""
+    """Return whether a command heads a direct request, or is a message in a CALL."""
     if command is commands[0]:
         return is_direct_request(command) and (len(commands) == 1 or command[0] == CALL)
     return commands[0][0] == CALL and command[0] in MESSAGES and len(command) == 3

@@ -1,6 +1,6 @@
 """Estimates the memory that the short commands of a batch add, before the leader proposes it.
 
-The estimate is no part of the state machine, so it may change without affecting how logs replay.
+The estimate is not part of the state machine, so it may change without affecting how logs replay.
 Where it is too low, `rafter_kv.machine.store_budget` applies.
 """
 
@@ -71,7 +71,7 @@ class Growth:
         self._counted: dict[tuple[int, bytes], tuple[int, int]] = {}
 
     def begin_batch(self) -> None:
-        """Count from zero, and remember how large the commands so far make their keys."""
+        """Reset the count, but remember the key sizes that earlier commands produce."""
         self.total_bytes = 0
         self._counted.clear()
 

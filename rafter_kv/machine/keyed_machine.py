@@ -1,4 +1,4 @@
-"""What key locks and wait queues need to know of a state machine."""
+"""The state machine interface that key locks and wait queues use."""
 
 from collections.abc import Mapping
 
@@ -31,7 +31,7 @@ class KeyedMachine(ServedMachine):
         return 0
 
     def owns(self, key: bytes) -> bool:  # noqa: ARG002 - overridden
-        """Tell whether a key that some table has routed here still belongs here."""
+        """Return whether this group still owns a key that was routed here."""
         return True
 
     def await_key(self, database: int, key: bytes) -> None:
@@ -43,7 +43,7 @@ class KeyedMachine(ServedMachine):
         raise NotImplementedError
 
     def take_touched(self) -> list[tuple[int, bytes]]:
-        """Return the watched keys whose members have changed since this was last asked."""
+        """Return the watched keys whose members have changed since the last call."""
         raise NotImplementedError
 
     def kind_of_key(self, database: int, key: bytes) -> tuple[str, int]:

@@ -82,7 +82,7 @@ class KeyValueMachine(MachineState):
         super().__init__()
         self._watch: KeyWatch | None = None
         self.publish: Callable[[Arguments], None] | None = None
-        """Takes each PUBLISH and SPUBLISH of scripts, in entries that this replica has proposed."""
+        """Receives the messages that scripts publish, for entries that this replica proposed."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
         self._emits_events = False
@@ -98,7 +98,7 @@ class KeyValueMachine(MachineState):
     def admit(
         self, batch: Batch, pending: Sequence[Batch], allowance: Allowance | None = None
     ) -> Batch:
-        """Return the batch to propose behind `pending`: see `rafter_kv.machine.admission`."""
+        """Return the batch to propose after `pending`: see `rafter_kv.machine.admission`."""
         if self.feature_level() >= NEWER_PAYLOADS_LEVEL:
             batch = with_newer_payloads(batch)
         allowance = allowance or Allowance()
@@ -120,8 +120,8 @@ class KeyValueMachine(MachineState):
         `Update.context`, if there is one, is the list of the entry's batches in their order.
         Raises PayloadError for an entry that cannot be read; the replica must then stop.
 
-        If it `may_stop`, it does so within an entry that takes long: there are fewer outcomes then,
-        and `update_in_slices` has to apply the rest of the first entry that has none.
+        With `may_stop`, it can stop within a long entry and return fewer outcomes.
+        `update_in_slices` must then finish the first entry without an outcome.
         """
         results: list[object] = []
         for update in updates:
@@ -139,8 +139,8 @@ class KeyValueMachine(MachineState):
     def update_in_slices(self, update: Update) -> Incremental[list[BatchOutcome]]:
         """Apply one entry as `update` does; each yield reports a cost.
 
-        Between two yields the state is in the middle of the entry: look up nothing, and prepare no
-        snapshot, before the end.
+        While suspended, the entry is partly applied. Do not read the state or prepare a snapshot
+        until it finishes.
         """
         work, self._suspended = self._suspended, None
         return self._apply(update, True, []) if work is None else work

@@ -123,7 +123,7 @@ class MachineState(KeyedMachine):
         return b"" if table is None else table.pack()
 
     def owns(self, key: bytes) -> bool:
-        """Tell whether a key that some table has routed here still belongs here."""
+        """Return whether this group still owns a key that was routed here."""
         state = self._databases.migration
         return state.table is None or state.table.group_by_slot[slot_of(key)] == state.group
 
@@ -234,21 +234,21 @@ class MachineState(KeyedMachine):
         return len(value.entries.between(found.last_id + 1, ID_MAX, count_max)[0])
 
     def are_unchanged(self, watched: Sequence[bytes], now_ms: int) -> bool:
-        """Tell whether the keys that a client watches are as they were; for a leader."""
+        """At the leader, return whether a client's watched keys are unchanged."""
         now_ms = max(now_ms, self._timestamp_ms)
         return self._watched_keys.are_unchanged(self._databases, watched, now_ms)
 
     def is_late(self) -> bool:
-        """Tell whether further commands should wait for the next turn of the event loop."""
+        """Return whether further commands should wait for the next loop iteration."""
         slices = self.slices
         return slices is not None and slices.is_late()
 
     def takes_chunks(self) -> bool:
-        """Tell whether all replicas can apply a batch that comes in chunks."""
+        """Return whether all replicas can apply a batch that comes in chunks."""
         return self.has_new_formats()
 
     def lazy_free_source(self, result: LongResult) -> None:
-        """Free a long result that was sent, and what it was made from, unless others hold them."""
+        """Free a long result and its source after sending it, unless they are still referenced."""
         assert isinstance(result, PagedArray)
         if result.count:
             self._databases.lazy_free(result.allocations())
@@ -272,7 +272,7 @@ class MachineState(KeyedMachine):
         return self._look_up(commands, now_ms, False)
 
     def look_up_some(self, commands: Sequence[Arguments], now_ms: int) -> list[Any]:
-        """Do as `lookup` for the first commands: one at least, and all if there is time."""
+        """Like `lookup`, for as many commands as time allows, and at least one."""
         self._check_between_entries()
         return self._look_up(commands, now_ms, True)
 
@@ -333,9 +333,10 @@ class MachineState(KeyedMachine):
         return self._transactions.outcomes
 
     def take_counts(self) -> tuple[int, int, int]:
-        """Return how many keys were found, not found and expired since this was last asked.
+        """Return the numbers of hits, misses and expirations since the last call.
 
-        Entries without a context count nothing: another replica led, or it was long ago.
+        Entries without a context are not counted: they are replayed, or another replica proposed
+        them.
         """
         hits = misses = expired = 0
         for keyspace in self._databases.counted():
@@ -381,7 +382,7 @@ class MachineState(KeyedMachine):
         )
 
     def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
-        """Yield the image in chunks. May run on another thread than the updates.
+        """Yield the snapshot in chunks. May run concurrently with updates, on another thread.
 
         When the iterator ends or is closed, `prepared` is closed with it. Raises RuntimeError
         if the state was prepared again meanwhile.

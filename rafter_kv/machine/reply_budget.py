@@ -25,7 +25,7 @@ _BOUNDED: Final = names_with(Trait.DROPPABLE_REPLY) | {
     for name, spec in DATA_COMMANDS.items()
     if not spec.is_write and spec.division is None and spec.routing is not Routing.SPLIT_ARRAY
 }
-"""Not pops, whose reply is the only copy, nor reads such as MGET, with one value per argument."""
+"""Excludes pops, whose reply is the only copy, and reads with one value per argument."""
 
 
 class ReplyBudget:
@@ -43,7 +43,7 @@ class ReplyBudget:
         self._used_bytes = 0
 
     def drops(self, name: bytes, result: Result, position: int) -> bool:
-        """Tell whether the reply at `position` is dropped, so that it need not be built."""
+        """Return whether the reply at `position` is dropped, so that it need not be built."""
         return self._used_bytes > REPLY_BYTES_MAX and self._counts(name, result, position)
 
     def take(self, name: bytes, result: Result, position: int) -> Result:

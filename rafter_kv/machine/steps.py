@@ -223,7 +223,7 @@ def _with_held(hold: Hold | None, commands: Sequence[Arguments]) -> Sequence[Arg
 
 
 def is_step(command: Arguments) -> bool:
-    """Tell whether a command of another process belongs to a step, and is well formed."""
+    """Return whether a command of another process belongs to a step, and is well formed."""
     least = LEAST_ARGUMENTS.get(command[0]) or _PARTS.get(command[0])
     return least is not None and len(command) >= least and all(map(bytes.isdigit, command[1:]))
 
@@ -240,8 +240,8 @@ def keys_of(commands: Sequence[Arguments], count_max: int = 1 << 40) -> dict[byt
 
     Also None if there are far too many to list: about `count_max`.
 
-    Databases are not told apart: some commands are about two of them. Of a script that is still to
-    be evaluated, only the declared keys count: it checks the others when it reaches them.
+    The database is ignored, since some commands use two. For an unevaluated script, only the
+    declared keys count: it checks the others when it reaches them.
     """
     keys: dict[bytes, None] = {}
     for marked in commands:

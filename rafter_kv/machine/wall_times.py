@@ -53,7 +53,7 @@ def _earlier_result(result: Result, amount: int) -> Result:
 def unit_of_result(command: Sequence[bytes]) -> int:
     """Return the unit in milliseconds of the wall-clock time in a command's reply; 0 if none.
 
-    A RESULT stands for a command that the group has kept, and says so itself.
+    A RESULT represents a command that the group has stored, and carries its own unit.
     """
     _, plain = split_database(command)
     if plain[0] == RESULT:

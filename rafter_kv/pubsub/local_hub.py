@@ -39,7 +39,7 @@ class LocalHub(MessageHub):
 
     @property
     def dropped_total(self) -> int:
-        """How many messages did not get to another shard."""
+        """The number of messages that could not be delivered to another shard."""
         return 0
 
     def name_added(self, kind: int, name: bytes) -> None:

@@ -21,6 +21,6 @@ def _model() -> Any:  # noqa: ANN401 - a class without types
 
 
 def crc64(data: bytes | memoryview, before: int = 0) -> int:
-    """Return the checksum of `data`, or of what had the checksum `before` and then `data`."""
+    """Return the checksum of `data`, continuing from the checksum `before`."""
     checksum: int = _model().calc(data, before)
     return checksum

@@ -74,7 +74,7 @@ def _read_fields(kind: int, source: Source) -> Iterator[tuple[bytes, bytes, int 
 
 
 def redis_head(count: int, earliest_ms: int) -> bytes:
-    """Return what precedes the fields of an EXPIRING_HASH."""
+    """Return the header that precedes the fields of an EXPIRING_HASH."""
     return earliest_ms.to_bytes(8, "little") + write_length(count)
 
 

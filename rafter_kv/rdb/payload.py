@@ -1,4 +1,4 @@
-"""What DUMP returns and RESTORE takes: a value, the version of its form, and a checksum."""
+"""The payload of DUMP and RESTORE: a value, its format version and a checksum."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def version_of(payload: bytes) -> int:
 
 
 def is_known(version: int) -> bool:
-    """Tell whether payloads of a format version are read."""
+    """Return whether payloads of a format version are read."""
     return version <= REDIS_NEWEST or version == VALKEY_9
 
 
@@ -94,7 +94,7 @@ def dump_in_slices(
 
 
 def dump_stream_in_slices(parts: Iterator[StreamData]) -> Generator[int, None, bytes]:
-    """Return what `dump` does for a stream that comes in parts, as `write_stream` takes them."""
+    """Like `dump`, for a stream in parts: see `write_stream`."""
     kind, chunks = yield from write_stream(parts)
     chunks.insert(0, bytes((kind,)))
     chunks.append(_VERSIONS[ValueType(kind)].to_bytes(2, "little"))

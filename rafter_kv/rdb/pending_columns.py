@@ -54,7 +54,7 @@ class PendingColumns:
         self._consumers.append(None)
 
     def assign(self, entry_id: StreamId, consumer: bytes) -> None:
-        """Give an entry to a consumer. Raises RdbError if it is not there, or has one."""
+        """Assign an entry to a consumer. Raises RdbError if it is missing or already assigned."""
         ms, sequence = entry_id
         end = bisect_right(self._ms, ms)
         at = bisect_left(self._sequences, sequence, bisect_left(self._ms, ms), end)

@@ -42,7 +42,7 @@ def _read_head(source: Source) -> int:
 
 
 def read_length(source: Source) -> int:
-    """Take a length or another number of 0 to 2**64 - 1."""
+    """Read a length or another unsigned 64-bit number."""
     length = _read_head(source)
     if length < 0:
         raise RdbError("there is a string where a number should be")
@@ -73,7 +73,7 @@ def read_string(source: Source) -> bytes:
 
 
 def read_integer(source: Source, size: int) -> int:
-    """Take a signed number of `size` bytes."""
+    """Read a signed number of `size` bytes."""
     return int.from_bytes(source.take(size), "little", signed=True)
 
 

@@ -35,11 +35,11 @@ class Source:
 
     @property
     def offset(self) -> int:
-        """How many bytes were taken."""
+        """The number of bytes consumed."""
         return self._passed_bytes + self._at
 
     def take(self, size: int) -> bytes:
-        """Take `size` bytes; raise RdbError if there are fewer."""
+        """Read `size` bytes; raise RdbError if there are fewer."""
         end = self._at + size
         if end > self._end:
             self._fill(size)
@@ -49,7 +49,7 @@ class Source:
         return data
 
     def take_byte(self) -> int:
-        """Take one byte as a number of 0 to 255; raise RdbError if there is none."""
+        """Read one unsigned byte; raise RdbError at the end of the input."""
         if self._at == self._end:
             self._fill(1)
         value = self._data[self._at]
@@ -80,7 +80,7 @@ class Source:
         return left
 
     def checksum(self) -> int:
-        """Return the CRC64 of all that was taken."""
+        """Return the CRC64 of the consumed bytes."""
         return crc64(memoryview(self._data)[: self._at], self._checksum)
 
     def _fill(self, size: int) -> None:

@@ -1,4 +1,4 @@
-"""Streams: entries in listpacks that leave out what repeats, then IDs, groups and consumers."""
+"""Reads streams: entries in delta-encoded listpacks, then IDs, groups and consumers."""
 
 from __future__ import annotations
 

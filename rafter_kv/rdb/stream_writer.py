@@ -34,8 +34,8 @@ def write_stream(
 ) -> Generator[int, None, tuple[int, list[bytes]]]:
     """Return the number of the form and the chunks of a stream in it, in slices.
 
-    The stream comes as `read_stream` yields it: the last part has all that is known besides the
-    entries. `take_node` gets the chunks with entries instead; they belong behind the first chunk.
+    `parts` are as `read_stream` yields them: the last one has the metadata. `take_node` receives
+    the chunks with entries instead; they belong after the first chunk.
     """
     stream = StreamData([])
     chunks: list[bytes] = []

@@ -1,8 +1,8 @@
 """The value of a key, in any form that Redis 2 to 8 or Valkey has written.
 
-A large value comes in parts of about PART_BYTES: several of the same type, to be put together in
-their order. So a list of many GB takes no more memory than one part of it does. What Redis keeps
-as one packed string comes whole.
+A large value is yielded in consecutive parts of about PART_BYTES, all of the same type. So a list
+of many GB needs the memory of only one part. Values that Redis stores as one packed string are
+yielded whole.
 """
 
 from __future__ import annotations

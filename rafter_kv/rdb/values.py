@@ -91,7 +91,7 @@ class ConsumerGroup:
     last_id: StreamId
     """The last entry that was given to a consumer."""
     entries_read: int | None
-    """How many entries were read up to `last_id`; None if that cannot be told."""
+    """How many entries were read up to `last_id`; None if unknown."""
     consumers: list[Consumer] = field(default_factory=list)
     pending: PendingEntries = field(default_factory=list)
     """In the order of the IDs."""
@@ -125,12 +125,12 @@ _TYPE_NAMES: Final[dict[type, str]] = {
 
 
 def type_name(value: Value) -> str:
-    """Return what TYPE answers for a value."""
+    """Return a value's type, as TYPE reports it."""
     return _TYPE_NAMES[type(value)]
 
 
 def is_empty(value: Value) -> bool:
-    """Tell whether `value` has no members, so that no key can have it. Streams may be empty."""
+    """Return whether `value` is too empty to be stored. Empty streams are allowed."""
     match value:
         case ListData(elements=members) | SetData(members=members):
             return not members

@@ -99,7 +99,7 @@ class _Evening:
     def _exchange(
         self, field: int, source: int, target: int, held: Mapping[int, Sequence[int]]
     ) -> Steps:
-        """Exchange the heaviest groups of one node for groups of another that even both out."""
+        """Swap a node's heaviest groups with those of another node, to balance both."""
         total = self._totals[field]
         heaviest = yield from self._sorted(held[source], field, source, target, -1)
         others = [_NO_GROUP] if self.counts()[source] > self.counts()[target] else []
@@ -142,7 +142,7 @@ class _Evening:
         return heapq.merge(*parts, key=key)
 
     def _is_worth(self, field: int, heavy: int, light: int, source: int, target: int) -> bool:
-        """Whether an exchange takes enough off `source`, and gives no node too much."""
+        """Whether a swap relieves `source` enough without overloading any node."""
         for each in self.fields:
             total, limit = self._totals[each], ENOUGH * self._means[each]
             shift = self._load(heavy)[each] - self._load(light)[each]

@@ -75,7 +75,7 @@ def all_moves(
 
 
 def _repair(spread: Spread, movable: Sequence[int], replication: int) -> Steps:
-    """Give each group as many replicas as it should have, on nodes that may have them."""
+    """Bring each group to its replica count, using only eligible nodes."""
     wanted = min(replication, len(spread.zones))
     for group in movable:
         nodes = spread.members[group]

@@ -56,7 +56,7 @@ class Spread:
         self.members[group] = nodes
 
     def move(self, group: int, nodes: list[int]) -> Move:
-        """Do as `put`, and return the move."""
+        """Like `put`, but return the move."""
         before = self.members[group]
         self.put(group, nodes)
         return Move(group, before, nodes)

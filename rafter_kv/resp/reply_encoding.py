@@ -23,7 +23,7 @@ _NO_PAIRS: Final = -1
 
 
 class ErrorTally:
-    """Counts the errors that were encoded: cheaper than to look through all replies for them."""
+    """Counts errors during encoding, which is cheaper than scanning the replies."""
 
     __slots__ = ("total",)
 
@@ -95,7 +95,7 @@ class Encoder(LongResult):
         self._protocol = protocol
         self._budget_bytes = 0
         self.is_suspended = False
-        """Whether a part of the reply is written, and another is left."""
+        """Whether the reply is only partly written."""
 
     @staticmethod
     def of_array(count: int, results: list[Any], protocols: list[int]) -> Encoder:
@@ -225,7 +225,7 @@ class Encoder(LongResult):
 
 
 def held_bytes(replies: list[Any]) -> int:
-    """Estimate what replies hold in memory."""
+    """Estimate the memory use of replies."""
     total = 0
     for reply in replies:
         if isinstance(reply, bytes):

@@ -1,15 +1,14 @@
 """Parse the requests of one connection, and encode replies: the Redis protocol, versions 2 and 3.
 
-Compiled, `rafter_kv.resp.request_splitter` takes the usual requests apart, and leaves all else to
+Compiled, `rafter_kv.resp.request_splitter` parses ordinary requests, and leaves all else to
 `rafter_kv.resp.slow_parser.SlowParser`, which has Redis's limits and texts.
 
-Interpreted that would be too slow. Then hiredis parses; a guard in front of it lets only such bytes
-through as it handles exactly as Redis would. hiredis is a parser of *replies*: it takes nested
-arrays, status lines and sets as elements of a request, and allocates an array for whatever count a
-header promises. So a read is handed to it only when the stream stands at the boundary of two
-requests, each header that is in sight is sane, and no element of another type is in sight. All
-else, and the request that the end of a read cuts in two, goes to the slow parser. hiredis therefore
-never retains a byte from one read to the next.
+Interpreted, that would be too slow, so hiredis parses instead, behind a guard that passes only
+input that it handles exactly as Redis does. hiredis parses *replies*: it accepts nested arrays,
+status lines and sets within a request, and allocates whatever length a header declares. So it
+receives a read only at a request boundary, if all headers are sane and no other element type
+appears. Everything else, including a request split across reads, goes to the slow parser. hiredis
+therefore retains no bytes between reads.
 """
 
 import re
@@ -161,11 +160,11 @@ def _split(data: bytes) -> tuple[list[list[bytes]], bytes]:
 
 
 def _is_plain(data: bytes) -> bool:
-    """Tell whether hiredis may see these bytes, which begin at the boundary of two requests.
+    """Return whether hiredis can safely parse these bytes, which start at a request boundary.
 
-    It may if every array in sight is a request of up to 999999 arguments, the first of them a
-    bulk string, and nothing looks like an element of the types that hiredis mishandles. Binary
-    values may look like that too: then the request is parsed slowly, with the same result.
+    It can if every array is a request of up to 999999 arguments, the first of them a bulk string,
+    and nothing looks like an element of the types that hiredis mishandles. Binary values may look
+    like that too: then the request is parsed slowly, with the same result.
     """
     return (
         _FIRST_HEADER.match(data) is not None

@@ -1,7 +1,7 @@
 """The fast parser: it splits complete, ordinary requests and leaves everything else.
 
-Made to be compiled: then it takes a request apart in less time than a library call. Interpreted it
-is several times as slow as hiredis, which `rafter_kv.resp.request_parser` uses instead.
+Compiled, this parses a request faster than a library call. Interpreted, it is several times as slow
+as hiredis, which `rafter_kv.resp.request_parser` uses instead.
 """
 
 from typing import Final
@@ -52,7 +52,7 @@ def split_requests(data: bytes, commands: list[list[bytes]]) -> int:
 def split_arguments(data: bytes, arguments: list[bytes], count: int, bytes_max: int) -> int:
     """Append up to `count` arguments that `data` begins with; return where they end.
 
-    What follows is incomplete, written otherwise than usual, or longer than `bytes_max`.
+    The remainder is incomplete, unusually encoded, or longer than `bytes_max`.
     """
     size: i64 = len(data)
     end: i64 = 0

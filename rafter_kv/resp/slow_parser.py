@@ -18,7 +18,7 @@ INLINE_BYTES_MAX: Final = 64 * 1024
 ARGUMENTS_MAX: Final = 1024 * 1024
 """Most arguments in one request."""
 ARGUMENT_OVERHEAD_BYTES: Final = 56
-"""What one retained argument costs besides its bytes: object header and list slot."""
+"""The overhead of one retained argument: object header and list slot."""
 
 MANY_ARGUMENTS: Final = 32
 """With more arguments outstanding, a request is parsed in bulk."""
@@ -49,8 +49,8 @@ class ParserLimits(NamedTuple):
 class ProtocolError(Exception):
     """The client sent an invalid request. `commands` were complete before the error.
 
-    The text is what Redis answers after "-ERR "; the connection has to be closed then, since
-    nothing tells where the next request would begin.
+    The text is Redis's message after "-ERR ". The connection must be closed, since the start of the
+    next request is unknown.
     """
 
     def __init__(self, text: str, commands: list[list[bytes]]) -> None:
@@ -60,7 +60,7 @@ class ProtocolError(Exception):
 
 
 def refuse_long_argument(limits: ParserLimits) -> RefusedCommand:
-    """Return what stands in for a request with an argument over `argument_bytes_max`."""
+    """Return the placeholder for a request with an argument over `argument_bytes_max`."""
     return RefusedCommand(f"-ERR value exceeds the limit of {limits.argument_bytes_max} bytes")
 
 
@@ -162,7 +162,7 @@ class SlowParser:
                 return
 
     def _read_line(self, too_big: str) -> bytes | None:
-        """Take one header line, without its sign and line end; None if it is incomplete."""
+        """Read one header line, without its type byte and line end; None if it is incomplete."""
         buffer, offset = self._buffer, self._offset
         end = buffer.find(b"\r", offset, offset + INLINE_BYTES_MAX + 1)
         if end < 0:

@@ -78,7 +78,7 @@ class Fiber:
             self._slices.begin_soon(self.rest())
 
     def start_soon(self, body: Callable[[], None]) -> None:
-        """Do as `start` in the next loop iteration."""
+        """Like `start`, but in the next loop iteration."""
         self._body = body
         self._slices.begin_soon(self.rest())
 

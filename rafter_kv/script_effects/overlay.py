@@ -46,7 +46,7 @@ from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import UNSORTED_MAX, SortedSet
 
 ARGUMENT_BYTES: Final = 32
-"""What an argument of a write counts besides its length."""
+"""The overhead counted for each argument of a write."""
 COMMAND_COST: Final = 8
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
 _CLONE_COST: Final = 32
@@ -60,7 +60,7 @@ _WITHOUT_DATA: Final = names_with(Trait.NO_DATA)
 _REMOVALS: Final = names_with(Trait.NO_OP_IF_ZERO)
 """Writes that have changed nothing if they return 0 or nil. They are then not recorded."""
 _OMITTED_BYTES_MAX: Final = 256 << 10
-"""Beyond this they are: they shadow keys, so the limits on written bytes have to cover them."""
+"""Beyond this size no-ops are recorded: they shadow keys, so write limits must cover them."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

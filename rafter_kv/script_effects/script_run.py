@@ -168,7 +168,7 @@ class ScriptData:
         raise NotImplementedError
 
     def is_full(self, keys: Sequence[bytes]) -> bool:
-        """Tell whether a node that holds one of the keys has reached maxmemory."""
+        """Return whether a node that holds one of the keys has reached maxmemory."""
         raise NotImplementedError
 
     def wall_ms(self) -> int:

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def client_line(client: ClientConnection, now: float, command: bytes | None) -> bytes:
-    """Describe a client in the fields and order of Redis, those that do not apply being zero."""
+    """Describe a client with Redis's fields, in order. Inapplicable fields are zero."""
     name = command or client.last_name[:32].lower() or b"NULL"
     printable = bytes(byte if 33 <= byte <= 126 else 63 for byte in name)
     subscriptions = ((),) * KINDS if client.subscriptions is None else client.subscriptions.names

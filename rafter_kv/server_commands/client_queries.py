@@ -1,4 +1,4 @@
-"""What CLIENT LIST, KILL and UNBLOCK ask each shard of the node.
+"""The per-shard queries of CLIENT LIST, KILL and UNBLOCK.
 
 A filter is a pair of an option of CLIENT KILL and its value, which was checked.
 """
@@ -39,7 +39,7 @@ CLIENT_TYPES: Final = {
 
 
 def client_answers(front_end: FrontEnd) -> dict[str, Callable[[list[Any]], Any]]:
-    """Return what answers these queries for the clients of a shard."""
+    """Return the handlers of these queries for a shard's clients."""
 
     def list_clients(arguments: list[Any]) -> Later:
         asking, filters = arguments

@@ -36,7 +36,7 @@ _tasks: Final[set[asyncio.Task[None]]] = set()
 
 
 def is_connected(connection: ClientConnection) -> bool:
-    """Tell whether a client is still there."""
+    """Return whether a client is still connected."""
     return connection.client_id in connection.front_end.clients.connections
 
 

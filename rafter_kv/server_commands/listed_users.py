@@ -16,7 +16,7 @@ class ListedUsers(Mapping[bytes, User]):
         self._parsed: dict[bytes, User] = {}
 
     def with_lines(self, lines: Mapping[bytes, bytes]) -> ListedUsers:
-        """Return another list. Unchanged users are not parsed again."""
+        """Return an updated list. Unchanged users are not parsed again."""
         users = ListedUsers(lines, self._parse)
         users._parsed = {
             name: user for name, user in self._parsed.items() if lines.get(name) == self.lines[name]

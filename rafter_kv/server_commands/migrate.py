@@ -1,4 +1,4 @@
-"""MIGRATE: move keys to another server, without holding any group while that answers.
+"""MIGRATE: moves keys to another server, without blocking any group while it waits.
 
 Each key is watched, dumped, restored at the target, and deleted unless it has changed. If it has,
 it is sent again. So no acknowledged write is lost.

@@ -104,7 +104,7 @@ def with_handler(spec: CommandSpec) -> CommandSpec:
 
 
 def changes_functions(command: Sequence[bytes]) -> bool:
-    """Tell whether a command is a write of FUNCTION. All groups execute it in one transaction."""
+    """Return whether a FUNCTION subcommand writes. All groups run it in one transaction."""
     if command[0] != b"FUNCTION":
         return False
     spec = DATA_COMMANDS.get(b"|".join(command[:2]).upper())

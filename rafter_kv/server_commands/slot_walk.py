@@ -46,7 +46,7 @@ class Rounds:
         raise NotImplementedError
 
     def _advance(self, done: Round, pages: list[Result]) -> bool:
-        """Take the replies to a round; return whether another is needed."""
+        """Process the replies to a round; return whether another is needed."""
         raise NotImplementedError
 
     def _end(self, error: str | None) -> None:

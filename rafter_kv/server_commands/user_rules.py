@@ -49,7 +49,7 @@ _NO_COMMAND: Final = "Unknown command or category name in ACL"
 class RulesError(Exception):
     """A list of users cannot be used. The text names the line and the rule, but no password.
 
-    `rule` is the wrong one, and `reason` what Redis says of it.
+    `rule` is the invalid rule, and `reason` is Redis's error text.
     """
 
     def __init__(self, text: str, rule: bytes = b"", reason: str = "Syntax error") -> None:
@@ -260,7 +260,7 @@ def _named(rule: bytes, commands: Commands) -> set[bytes]:
 
 
 def _key_matcher(patterns: Mapping[bytes, int]) -> Callable[[bytes, int], bool] | None:
-    """Return what tells whether one pattern gives some access to a key; None if that is always."""
+    """Return a predicate for whether a pattern grants access to a key; None if it always does."""
     if patterns.get(b"*") == READ_WRITE:
         return None
     compiled: list[tuple[Callable[[bytes], bool], int]] = []
@@ -290,7 +290,7 @@ def list_text(users: Mapping[bytes, User]) -> bytes:
 
 
 def lines_of(text: bytes) -> dict[bytes, bytes]:
-    """Return the lines that `list_text` has made, by the names of their users."""
+    """Split the output of `list_text` into lines, by user name."""
     return {line.split()[1]: line for line in text.splitlines()}
 
 

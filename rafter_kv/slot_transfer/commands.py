@@ -75,7 +75,7 @@ _KEYS_PER_COMMAND: Final = 8192
 
 
 def is_well_formed(command: Arguments) -> bool:
-    """Tell whether a command from another process is one of these, with the right arguments."""
+    """Return whether a command from another process is one of these, with the right arguments."""
     count = MIGRATION_COMMANDS.get(command[0], 0)
     numbers = command[1 : 1 + count]
     is_complete = count > 0 and len(command) == count + (1 if command[0] in (SWEEP, EXPIRE) else 2)
@@ -188,7 +188,7 @@ def _sweep(databases: Databases) -> Generator[int, None, Result]:
 
 
 def _hand_over(databases: Databases, table: SlotTable) -> None:
-    """Show the imported keys or hide the exported ones, in a time that does not depend on them."""
+    """Reveal the imported keys or hide the exported ones, in constant time."""
     state = databases.migration
     moving = state.moving
     if moving is None or moving.is_hidden:

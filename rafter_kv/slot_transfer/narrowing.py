@@ -24,7 +24,7 @@ _DIVISIBLE: Final = _POPS | names_with(Trait.LIST_MOVE | Trait.STREAM_READ) | {b
 def narrowed(
     spec: CommandSpec, command: Arguments, key: bytes, value: Collection, is_changed: bool
 ) -> Arguments | None:
-    """Return a command that repeats what one has just done in place to `value`, at `key`.
+    """Return a command that repeats an in-place change of `value` at `key`.
 
     It is empty if there is nothing to repeat, and None if no command can. Deadlines are ignored.
     """

@@ -38,7 +38,7 @@ class ChangeJournal:
         return self._count
 
     def has_changed(self, keys: list[bytes], version: int) -> bool:
-        """Tell whether any of the keys may have changed since a version."""
+        """Return whether any of the keys may have changed since a version."""
         if version == self._count:
             return False
         newer, older = self._newer, self._older

@@ -23,7 +23,7 @@ DATABASES: Final = 16
 """Their numbers are 0 to 15, as in Redis by default."""
 
 DATABASE_PREFIXES: Final = tuple(b"@%d" % number for number in range(DATABASES))
-"""What commands begin with, by database; nothing in database 0."""
+"""The command prefix of each database; empty for database 0."""
 
 DATABASE_NUMBERS: Final = {b"%d" % number: number for number in range(DATABASES)}
 """The databases by their numbers in text."""

@@ -1,10 +1,10 @@
 """An index of deadlines by bucket, for hash fields and for keys that are not stored in pages.
 
-Each bucket has a dict (key -> deadline) that is the truth, and a heap in which outdated entries
-stay until they surface or outnumber the true ones. Over the heaps lies one more, of buckets, by
-their earliest deadline. So no structure grows with the whole key space, no pause does either,
-and the order in which keys are handed out, (deadline, bucket, key), does not depend on which
-outdated entries a replica happens to carry: a replica restored from a snapshot carries none.
+Each bucket has an authoritative dict (key -> deadline) and a heap. Stale heap entries remain until
+they reach the top or outnumber the valid ones. Another heap orders the buckets by their earliest
+deadline. So neither a structure nor a pause grows with the whole keyspace. Keys expire in the order
+(deadline, bucket, key), regardless of stale entries, which a replica restored from a snapshot does
+not have.
 """
 
 from collections.abc import Sized
@@ -19,7 +19,7 @@ HEAP_SLACK: Final = 32
 NO_KEYS: Final[dict[bytes, Any]] = {}
 """Stands for every bucket that has no keys, and is never changed.
 
-To make a thousand empty dicts takes a millisecond where memory is cold.
+Shared by empty buckets: allocating a thousand dicts can take a millisecond.
 """
 _NO_HEAP: Final[list[tuple[int, bytes]]] = []
 
@@ -51,7 +51,7 @@ class Deadlines:
         return self.by_bucket[number].get(key)
 
     def set(self, number: int, key: bytes, deadline_ms: int) -> None:
-        """Give a key of bucket `number` a deadline, in place of the one it may have."""
+        """Set or replace the deadline of a key in bucket `number`."""
         if self.by_bucket[number] is NO_KEYS:
             self.by_bucket[number], self._heaps[number] = {}, []
         bucket, heap = self.by_bucket[number], self._heaps[number]
@@ -62,7 +62,7 @@ class Deadlines:
         self._trim(number)
 
     def discard(self, number: int, key: bytes) -> bool:
-        """Forget a key's deadline and tell whether it had one."""
+        """Forget a key's deadline and return whether it had one."""
         if not self._due_buckets:
             return False  # as in `get`
         bucket = self.by_bucket[number]

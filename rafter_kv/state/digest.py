@@ -81,7 +81,7 @@ class StateDigest:
         return total
 
     def close(self) -> None:
-        """Unfreeze the keys, and incrementally free what only this has kept. Idempotent."""
+        """Unfreeze the keys, and incrementally free values that only this retained. Idempotent."""
         views, self._views = self._views, []
         for _, keyspace, keys in views:
             keys.close(keyspace.lazy_free)

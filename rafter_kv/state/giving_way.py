@@ -7,9 +7,9 @@ rest: Callable[[], None] | None = None
 
 
 def give_way() -> None:
-    """Hand the interpreter to a thread that has asked for it, such as that of the event loop.
+    """Yield the GIL to a waiting thread, such as the event loop's.
 
-    Python looks for such a request whenever an interpreted function begins; compiled code does not.
+    Python checks for waiting threads on entry to an interpreted function; compiled code does not.
     """
     if rest is not None:
         rest()

@@ -57,7 +57,7 @@ class UsageRules:
         self.now_ms = now_ms
 
     def record(self, frequency: int) -> int:
-        """Return the record of a use at this moment."""
+        """Return the record for an access at the current time."""
         return self.now_ms << 8 | frequency
 
     def frequency(self, record: int) -> int:

@@ -62,7 +62,7 @@ _EPOCH: Final = _Epoch()
 
 
 def type_name(value: Value) -> str:
-    """Return what TYPE answers for a value."""
+    """Return a value's type, as TYPE reports it."""
     return "string" if isinstance(value, bytes) else value.type_name
 
 
@@ -78,7 +78,7 @@ def _free(_parts: list[Sized]) -> None:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ScriptHost:
-    """What executes the commands on scripts; a state machine has one."""
+    """Executes script commands. Each state machine has one."""
 
     __slots__ = ()
 
@@ -96,9 +96,9 @@ class Siblings:
     migration: SlotState
     scripts: ScriptStore
     script_host: ScriptHost | None
-    """What runs the scripts."""
+    """Runs the scripts."""
     keep_image: Callable[[bytes], None]
-    """Keeps an image of all databases for a backup that has this name; no part of the state."""
+    """Keeps a snapshot of all databases for the named backup. Not replicated."""
     mark: Callable[[bytes], None]
     """Called with the name of each RAFTER.MARK as it executes. Not replicated state."""
     set_writer: Callable[[bytes], None]
@@ -131,8 +131,8 @@ class KeySpace:
     One owner changes it. Readers of `table` must hide keys past their deadline themselves, and
     change none. A mutation names its keyspace `event` as Redis does; b"" emits none.
 
-    `hits` and `misses` count the keys that were read and were there or not, `expired` those
-    that were removed for their deadline. They are for statistics, and no part of the state.
+    `hits` and `misses` count key lookups, and `expired` counts expirations. These statistics are
+    not replicated.
     """
 
     __slots__ = (
@@ -195,7 +195,7 @@ class KeySpace:
         self._draws = self._dropped_bytes = 0
         self._random_reads = 0
         self.on_miss: Callable[[KeySpace, bytes], bool] | None = None
-        """In an overlay: may fetch a key that is not here, and tells whether it has."""
+        """In an overlay: tries to fetch a missing key, and returns whether it succeeded."""
         self.seed: int | None = None
         """Decides the random choice of the present write, instead of its position in the log."""
         self.changes: list[KeyChange] | None = None
@@ -204,7 +204,7 @@ class KeySpace:
         """Receives keyspace events; None while they are off."""
         self.journal: ChangeJournal | None = None
         self.watched: OrderedDict[bytes, int] = OrderedDict()
-        """Numbers of keys that clients watch, until they change. This is no part of the state: see
+        """Version numbers of watched keys, removed when they change. Not replicated: see
         `rafter_kv.state.watched_keys`."""
         self.repeats_reads = False
         """Whether reads must give the same result on all replicas, whose key order may differ.
@@ -365,7 +365,7 @@ class KeySpace:
             self.usage.touch(self.table.bucket_of(key), key)
 
     def peek(self, key: bytes, now_ms: int) -> Value | None:
-        """Do as `read` for commands such as TYPE, which do not protect a key from eviction."""
+        """Like `read`, for commands such as TYPE that do not protect a key from eviction."""
         value = self.look_at(key, now_ms)
         self.count_read(value)
         return value
@@ -373,7 +373,7 @@ class KeySpace:
     def read_text(self, key: bytes, now_ms: int) -> Text | None:
         """Return a string of which only a part is read: a long one is not copied.
 
-        Raises CommandError if the value is no string.
+        Raises CommandError if the value is not a string.
         """
         return _text(self.read(key, now_ms))
 
@@ -385,7 +385,7 @@ class KeySpace:
             self.hits += 1
 
     def look_at(self, key: bytes, now_ms: int) -> Value | None:
-        """Do as `read`, and count nothing."""
+        """Like `read`, without updating statistics."""
         return self._look_up(key, now_ms, False)
 
     def _look_up(self, key: bytes, now_ms: int, is_write: bool) -> Value | None:
@@ -435,7 +435,7 @@ class KeySpace:
             self._pack(other)
 
     def rest(self) -> bool:
-        """Pack some of the collections that are no longer used; tell whether others are left.
+        """Pack some idle collections; return whether unpacked ones remain.
 
         To be called about ten times a second.
         """
@@ -546,7 +546,7 @@ class KeySpace:
     def changed(self, key: bytes, value: Collection, event: bytes = b"") -> None:
         """Record that a collection has changed. Its key is deleted unless it `is_to_stay`.
 
-        It is the one that `take` returned, or a new one for a key that is not there.
+        `value` is the result of `take`, or a new collection for a missing key.
         """
         if self.events is not None and value.is_to_stay and self.table.get(key) is None:
             self.notify(b"new", key)
@@ -623,7 +623,7 @@ class KeySpace:
         self._store(key, value, KEEP)
 
     def remove(self, key: bytes, event: bytes = b"del") -> bool:
-        """Remove a key with its deadline; tell whether it was there, due or not."""
+        """Remove a key and its deadline; return whether it existed, even if expired."""
         if self.events is not None and self.is_due(key, self.events.now_ms):
             event = b"expired"
         if not self._remove(key):
@@ -710,7 +710,7 @@ class KeySpace:
         return count_max
 
     def clear(self) -> None:
-        """Remove all keys, in a time that does not depend on their number: see `lazy_free`."""
+        """Remove all keys in constant time: see `lazy_free`."""
         # A key that is not there does not change.
         absent = {key: each for key, each in self.watched.items() if self.table.get(key) is None}
         parts = [*self._retire(), RemovedKeys(self._unpacked.keys)]

@@ -20,7 +20,7 @@ class RemovedBuckets:
     __slots__ = ("_buckets",)
 
     def __init__(self, buckets: list[Any]) -> None:
-        """Take over a list, which is emptied as they are freed. The buckets stay as they are."""
+        """Take ownership of a list, and empty it while freeing. The buckets are not modified."""
         self._buckets = buckets
 
     def __len__(self) -> int:
@@ -45,7 +45,7 @@ class RemovedKeys:
     __slots__ = ("_keys",)
 
     def __init__(self, keys: dict[bytes, None]) -> None:
-        """Take over a dict, which is emptied as they are freed."""
+        """Take ownership of a dict, and empty it while freeing."""
         self._keys = keys
 
     def __len__(self) -> int:

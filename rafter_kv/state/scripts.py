@@ -19,7 +19,7 @@ def script_name(source: bytes) -> bytes:
 
 
 class ScriptStore:
-    """Sources by name: scripts by their SHA-1 in hexadecimal digits, those used last at the end."""
+    """Sources by name. Scripts are keyed by hexadecimal SHA-1, most recently used last."""
 
     __slots__ = ("_scripts", "libraries", "size_bytes", "version")
 

@@ -1,7 +1,7 @@
 """Random numbers that are equal on all replicas, seeded with the index of a log entry.
 
-Some commands choose at random and change the state, such as SPOP. What they draw follows from the
-entry that they are in and from how many commands before them have drawn.
+Some writes, such as SPOP, make random choices. Their seed derives from the log entry and the number
+of earlier random commands in it.
 """
 
 from typing import Final

@@ -60,7 +60,7 @@ class MovingSlots:
         """Not replicated."""
 
     def has(self, key: bytes) -> bool:
-        """Tell whether a key is in one of the slots."""
+        """Return whether a key is in one of the slots."""
         return self.mask[slot_of(key)] == 1
 
 
@@ -71,7 +71,7 @@ class SlotState:
 
     def __init__(self) -> None:
         self.table: SlotTable | None = None
-        """The last table that changed the slots of `group`; None while they are as founded."""
+        """The last table that changed the slots of `group`; None before the first migration."""
         self.group = 0
         self.number = self.attempt = 0
         """The latest migration and its attempt. Commands of earlier ones are refused."""
@@ -114,7 +114,7 @@ class SlotState:
         return [head, *[[self._kind, part] for part in self._parts]]
 
     def restore(self, record: list[Any]) -> None:
-        """Take the next of the `records`. Raises ValueError or TypeError for anything else."""
+        """Load the next of the `records`. Raises ValueError or TypeError if it is invalid."""
         if self.number:
             self.add_part(*record)
             return

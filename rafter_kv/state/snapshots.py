@@ -216,7 +216,7 @@ def script_frames(scripts: ScriptStore) -> list[tuple[int, list[bytes]]]:
 
 
 def collection_digest(value: Collection, seed: int) -> int:
-    """Return a checksum of what an image would hold of a collection."""
+    """Return a checksum of a collection's snapshot data."""
     if isinstance(value, LongString):
         return value.digest(seed)
     if isinstance(value, PackedCollection):

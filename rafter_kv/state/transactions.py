@@ -26,7 +26,7 @@ HOLD_SECONDS_MAX: Final = 64
 def hold_seconds(number: int) -> int:
     """Return the length of a transaction's lease: how long its coordinator may be silent.
 
-    That is the lowest bit that is set in its number, so every group and every leader knows it.
+    It is encoded as the lowest set bit of the transaction number, so every leader knows it.
     """
     return min(number & -number, HOLD_SECONDS_MAX)
 
@@ -39,9 +39,8 @@ def with_hold_seconds(odd_number: int, seconds: int) -> int:
 class Hold:
     """A prepared transaction at a participant. Its keys are locked until it ends.
 
-    `commands` are executed if the transaction commits. `watched` has keys that are held
-    because the client watches them, each between its database and a token; `taken` those whose
-    values the transaction goes by, None for all.
+    `commands` are executed if the transaction commits. `watched` has the watched keys, as database,
+    key and token. `taken` has the keys whose values the transaction depends on; None for all.
     """
 
     __slots__ = ("commands", "coordinator", "taken", "timestamp_ms", "watched")
@@ -64,7 +63,7 @@ class Hold:
 class Outcome:
     """A committed transaction, and the participants that may still have to finish it.
 
-    `commands` are by group those that it gets for that, if there are any.
+    `commands` has, by group, any commands that a participant needs to finish.
     """
 
     __slots__ = ("commands", "groups", "timestamp_ms")
@@ -129,7 +128,7 @@ class Transactions:
             yield [_ABORTED, number, timestamp_ms]
 
     def restore(self, record: list[Any]) -> None:
-        """Take one of the `records`. Raises ValueError or TypeError for anything else."""
+        """Load one of the `records`. Raises ValueError or TypeError if it is invalid."""
         kind, number, *fields = record
         if kind == _HOLD:
             coordinator, timestamp_ms, commands, watched, taken = fields

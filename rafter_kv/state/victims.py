@@ -1,7 +1,7 @@
 """Chooses the keys to evict, at the leader of a group. See docs/guides/eviction.md.
 
-A hand goes round the buckets of all databases and gathers samples. Of each sample the worst one in
-`maxmemory-samples` is evicted. Buckets follow from a hash, so each is like all others.
+A clock hand sweeps the buckets of all databases and collects samples. The worst key of every
+`maxmemory-samples` is evicted. Keys are hashed to buckets, so the samples are unbiased.
 """
 
 from __future__ import annotations

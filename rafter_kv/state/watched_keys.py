@@ -1,8 +1,8 @@
-"""The keys that clients WATCH, as the leader of their group knows them.
+"""The leader's record of the keys that clients WATCH.
 
-A watched key gets a number, which it loses when it changes: `KeySpace.note` sees to that. A token
-names the number and the replica, so that a key which changed under another leader, or is no longer
-known here, counts as changed. Nothing of this is part of the state.
+A watched key gets a version number, which `KeySpace.note` removes when it changes. A token contains
+the number and the replica's identity. So a key counts as changed after a leader change, or if its
+number was dropped. None of this is replicated.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ WATCHED_MAX: Final = 1 << 16
 
 
 class WatchedKeys:
-    """Makes and checks the tokens of one replica. `identity` is a number that no other has."""
+    """Issues and checks the tokens of one replica. `identity` is unique among replicas."""
 
     __slots__ = ("_identity", "_number")
 
@@ -34,7 +34,7 @@ class WatchedKeys:
         self._number = 0
 
     def watch(self, keyspace: KeySpace, keys: Sequence[bytes]) -> list[bytes]:
-        """Return a token for each key, as it is now."""
+        """Return a token for the current version of each key."""
         return [self._token(self._watch(keyspace.watched, key)) for key in keys]
 
     def _watch(self, watched: OrderedDict[bytes, int], key: bytes) -> int:
@@ -47,7 +47,7 @@ class WatchedKeys:
         return number
 
     def are_unchanged(self, databases: Databases, watched: Sequence[bytes], now_ms: int) -> bool:
-        """Tell whether no key has changed since its token was made, nor passed its deadline.
+        """Return whether no key has changed or expired since its token was issued.
 
         `watched` is a flat list of database, key and token.
         """

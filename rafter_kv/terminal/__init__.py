@@ -1,1 +1,1 @@
-"""What rafterd and rafter-cli share: printing, and the files and variables that they are given."""
+"""Shared by rafterd and rafter-cli: terminal output, input files and environment variables."""

@@ -14,7 +14,7 @@ PASSWORD_FILE_BYTES_MAX: Final = 2 * PASSWORD_BYTES_MAX + 8
 def password_in(data: bytes) -> bytes:
     """Return the password in a file: its one line, without a byte-order mark or empty lines.
 
-    Raises ValueError, whose text has nothing of the password.
+    Raises ValueError, whose message never contains the password.
     """
     wide = wide_encoding(data)
     if wide is not None:

@@ -22,7 +22,7 @@ EXIT_OUTPUT: Final = 1
 def printable(text: str) -> str:
     r"""Return text as one line, with control characters escaped as \n, \x1b and so on.
 
-    A backslash stays as it is.
+    Backslashes are not escaped.
     """
     if text.isprintable():
         return text

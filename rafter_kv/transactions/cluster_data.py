@@ -57,7 +57,7 @@ class ClusterData(ScriptData):
         self._forwarded: set[tuple[int, bytes]] = set()
         self._functions: Functions | None = None
         self.messages: list[list[bytes]] | None = None
-        """Takes the messages of the running script; with None they are among its effects."""
+        """Collects the running script's messages. If None, they are among its effects."""
         self._message_bytes = 0
         self._prediction = prediction
         self._values: SmallValues | None = None

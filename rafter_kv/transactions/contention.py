@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
 
 COMMIT_BYTES: Final = 512 << 10
-"""The size up to which a commit takes further members."""
+"""The size up to which more transactions can join a commit."""
 MEMBERS_MAX: Final = 256
 INTERACTIVE_MEMBERS_MAX: Final = 64
 INTERACTIVE_ROUNDS_MAX: Final = 64
@@ -129,7 +129,7 @@ class Round:
         self.waiting: list[Member] = []
         self.size_bytes = self.ticks = self.began_ms = 0
         self.expected = 0
-        """Once it has ended: how many have to wait so that the next begins at once."""
+        """After it ends: the number of waiters at which the next round starts immediately."""
         self.is_open = True
         self.expects_conflict = False
         self.spans_groups = True

@@ -49,10 +49,10 @@ class CopiedValues(Base):
         self.dumps: dict[tuple[int, bytes], tuple[Result, Result]] = {}
         """By database and key."""
         self.missing: dict[tuple[int, bytes], None] = {}
-        """Keys that were taken for absent, since they were not fetched."""
+        """Keys that were assumed absent because they were not fetched."""
 
     def add(self, database: int, key: bytes, payload: Result, deadline_ms: Result) -> None:
-        """Take a fetched value."""
+        """Store a fetched value."""
         if is_error(payload) or is_error(deadline_ms):
             raise ScriptStopped(TOO_LARGE)
         self.reserve(len(payload) if isinstance(payload, bytes) else 0)

@@ -77,7 +77,7 @@ class Dispatcher:
         return self._group_by_slot[slot_of(key)]
 
     def execute(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
-        """Execute a command that is no script, and return its whole result."""
+        """Execute a non-script command, and return its whole result."""
         is_one_key = len(command) == 2 and spec.routing is Routing.SPLIT_SUM
         position = 1 if is_one_key else ONLY_KEY.get(command[0], 0)
         if position and size_of(command) < _SHORT_BYTES:
@@ -91,7 +91,7 @@ class Dispatcher:
         return results[0]
 
     def submit(self, database: int, spec: CommandSpec, command: list[bytes], take: Take) -> None:
-        """Do as `execute`, but `take` may get the result as late as the next `flush`."""
+        """Like `execute`, but `take` may get the result as late as the next `flush`."""
         is_large = len(command) > ARGUMENTS_PER_PART_MAX
         if is_large and (spec.division is not None or spec.routing in SPLIT_BY_KEYS):
             take(self._split(database, spec, command))
@@ -150,7 +150,7 @@ class Dispatcher:
         return self.ask(database, [(self.group_of(each[1]), each) for each in commands])
 
     def _as_one(self, writes: Commands, events: Sequence[bytes]) -> Commands:
-        """Do as `as_one_command`, if the feature level allows it."""
+        """Like `as_one_command`, if the feature level allows it."""
         return as_one_command(writes, events) if self._names_events else writes
 
     def _write(self, commands: Iterable[tuple[int, list[bytes]]]) -> None:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
 
 _LIFETIME_MAX: Final = 1 << 32
-"""Seconds, or milliseconds, that certainly make a valid deadline."""
+"""A TTL up to this value is valid in both seconds and milliseconds."""
 
 
 class GroupPart:
@@ -56,7 +56,7 @@ class GroupPart:
         self._positions += other._positions
 
     def deliver(self, results: list[Result]) -> None:
-        """Put the result of each command into its place. Once, if the transaction is executed."""
+        """Deliver each command's result to its position. Called once, after execution."""
         deliver(self._slots, self._positions, results)
 
 

@@ -1,4 +1,4 @@
-"""Commands that move one member, or a value as it is, between the keys of two groups.
+"""Commands that move one member or a whole value between keys of two groups.
 
 No value is built at the coordinator: each group answers two reads, and gets a plain command. So the
 length of a list costs LMOVE no time.
@@ -127,6 +127,6 @@ def move_of(command: Arguments) -> Move | None:
 
 
 def restoring(key: bytes, payload: bytes, deadline_ms: Result) -> list[bytes]:
-    """Return the command that sets a key to what RAFTER.DUMP and PEXPIRETIME have answered."""
+    """Return the command that restores a key from the replies of RAFTER.DUMP and PEXPIRETIME."""
     time = max(0, deadline_ms) if isinstance(deadline_ms, int) else 0
     return [*permitted([b"RESTORE", key, b"%d" % time, payload, b"REPLACE", b"ABSTTL"])]

@@ -210,7 +210,7 @@ class Participants:
         return group in self._open and group in self.local
 
     def run_one(self, group: int, key: bytes, marked: list[bytes]) -> Result:
-        """Do as `run` for one single-key command, directly if this shard leads its group."""
+        """Like `run`, for one single-key command. Runs directly if this shard leads its group."""
         participant, workspaces = self._open.get(group), self.local.get(group)
         if participant is not None and workspaces is not None:
             self.locks.add(group, [key])
@@ -222,7 +222,7 @@ class Participants:
         return self.run({group: [marked]})[group][0]
 
     def write(self, commands: Mapping[int, Commands]) -> None:
-        """Do as `run` for single-key writes whose results are known or of no interest."""
+        """Like `run`, for single-key writes whose results are known or unused."""
         self.run(commands)
 
     def renew(self) -> None:

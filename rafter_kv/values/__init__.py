@@ -1,1 +1,1 @@
-"""What keys hold besides strings: hashes, lists, sets, sorted sets, streams."""
+"""Collection types: hashes, lists, sets, sorted sets and streams."""

@@ -41,7 +41,7 @@ class Collection:
 
     @property
     def type_name(self) -> str:
-        """What TYPE answers."""
+        """The name that TYPE reports."""
         raise NotImplementedError
 
     @property
@@ -68,7 +68,7 @@ class Collection:
         return 0
 
     def is_expired(self, now_ms: int) -> bool:  # noqa: ARG002 - overridden
-        """Tell whether all members are past their deadlines. Not for packed collections."""
+        """Return whether all members are past their deadlines. Not for packed collections."""
         return False
 
     def has_news(self, seen: bytes) -> bool:
@@ -86,14 +86,14 @@ class Collection:
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield all that it consists of, as lists for msgpack of some PART_BYTES each.
 
-        Collections that the same changes have made yield the same lists.
+        Collections with the same history of changes yield the same lists.
         """
         raise NotImplementedError
 
     def take_part(self, part: list[Any]) -> None:
-        """Take one of the lists of `image_parts`, in their order, into an empty collection.
+        """Load the next list of `image_parts` into an initially empty collection.
 
-        Raises ValueError or TypeError for what `image_parts` cannot have yielded.
+        Raises ValueError or TypeError for a malformed part.
         """
         raise NotImplementedError
 

@@ -145,7 +145,7 @@ class ConsumerGroup:
         consumer.pending.put(entry_id, True)
 
     def release(self, entry_id: int) -> bool:
-        """Forget a pending entry; tell whether it was pending."""
+        """Forget a pending entry; return whether it was pending."""
         old: Pending | None = self.pending.pop(entry_id)
         if old is None:
             return False

@@ -136,7 +136,7 @@ class ExpiringHash(HashValue):
 
 
 def as_expiring(fields: HashValue) -> ExpiringHash:
-    """Return the hash itself, or one that takes its place."""
+    """Return the hash if it supports field deadlines, or else a replacement that does."""
     if isinstance(fields, ExpiringHash):
         return fields
     converted = ExpiringHash()

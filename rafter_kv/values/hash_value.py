@@ -48,7 +48,7 @@ class HashValue(Collection):
         return value
 
     def get_at(self, field: bytes, now_ms: int) -> bytes | None:  # noqa: ARG002 - overridden
-        """Do as `get`, but return None for an expired field."""
+        """Like `get`, but return None for an expired field."""
         value: bytes | None = self.table.get(field)
         return value
 
@@ -61,17 +61,17 @@ class HashValue(Collection):
         return 0
 
     def persist(self, field: bytes) -> bool:  # noqa: ARG002 - overridden
-        """Remove the deadline of a field; tell whether it had one."""
+        """Remove the deadline of a field; return whether it had one."""
         return False
 
     def put(self, field: bytes, value: bytes) -> bool:
-        """Set a field and keep its deadline; tell whether it is new."""
+        """Set a field and keep its deadline; return whether it is new."""
         old: bytes | None = self.table.exchange(field, value)
         self._bytes += len(value) + (len(field) if old is None else -len(old))
         return old is None
 
     def remove(self, field: bytes) -> bool:
-        """Remove a field; tell whether it was there."""
+        """Remove a field; return whether it existed."""
         old: bytes | None = self.table.pop(field)
         if old is None:
             return False

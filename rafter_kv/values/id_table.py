@@ -86,7 +86,7 @@ class Chunk:
         return other
 
     def allocations(self) -> list[Sized]:
-        """Return what takes time to be freed."""
+        """Return the parts that are slow to free."""
         return [self._ids, self._values]
 
 
@@ -190,7 +190,7 @@ class IdTable:
         return chunk.values[at] if chunk.ids[at] == entry_id else None
 
     def put(self, entry_id: int, value: Any) -> bool:  # noqa: ANN401 - any but None
-        """Set the value of an ID; tell whether the ID is new."""
+        """Set the value of an ID; return whether the ID is new."""
         number = self._find(entry_id)
         if number == len(self._chunks):
             self._append(entry_id, value)
@@ -310,7 +310,7 @@ class IdTable:
     def between_backwards(
         self, first: int, last: int, count: int = 0
     ) -> tuple[list[int], list[Any]]:
-        """Return what `between` would, from `last` to `first`."""
+        """Like `between`, in reverse order."""
         ids: list[int] = []
         values: list[Any] = []
         if first > last or not self._count:
@@ -415,7 +415,7 @@ class IdTable:
                 self.saved_bytes += self._chunks[number].saved_bytes
 
     def _split(self, number: int) -> None:
-        """Move the second half of a chunk to one of its own."""
+        """Move the second half of a chunk to a new chunk."""
         chunk = self._own(number)
         middle = len(chunk.ids) // 2
         ids, values = chunk.ids[middle:], chunk.values[middle:]

@@ -12,7 +12,7 @@ from rafter_kv.values.sorted_set import SortedSet
 from rafter_kv.values.stream import Stream
 
 STRING_KIND: Final = 0
-"""The type of a string, beside those of `KINDS`."""
+"""The type number of strings, which are not in `KINDS`."""
 EXPIRING_HASH: Final = 6
 """From feature level 2 on."""
 
@@ -27,6 +27,6 @@ KINDS: Final[dict[int, Callable[[], Collection]]] = {
 """Number -> type."""
 
 NAMES: Final = {1: "hash", 2: "list", 3: "set", 4: "zset", 5: "stream", EXPIRING_HASH: "hash"}
-"""Number -> what TYPE answers."""
+"""Type number -> the name that TYPE reports."""
 
 NUMBERS: Final[dict[object, int]] = {kind: number for number, kind in KINDS.items()}

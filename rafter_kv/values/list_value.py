@@ -3,7 +3,7 @@
 The elements lie in chunks of some CHUNK_MEMBERS. Only the first and the last chunk are lists; those
 between are tuples or, if their elements are short, one msgpack array. So a fork shares nearly all.
 
-How the elements are divided is no part of the state: it may differ between replicas.
+Chunk boundaries are not replicated state: they may differ between replicas.
 """
 
 from __future__ import annotations
@@ -148,7 +148,7 @@ class ListValue(Collection):
         return removed
 
     def get(self, index: int) -> bytes:
-        """Return an element. Far from both ends it takes time for each chunk on the way."""
+        """Return an element. The cost is linear in the chunks from the nearer end."""
         number, offset = self._find(index)
         return _elements(self._chunks[number])[offset]
 
@@ -309,7 +309,7 @@ class ListValue(Collection):
         return opened if len(opened) < _TRACKED_MAX else untracked(opened)
 
     def _find(self, index: int) -> tuple[int, int]:
-        """Return the number of the chunk that has the element, and the element's place there."""
+        """Return the chunk number and the offset of an element."""
         chunks = self._chunks
         if 2 * index < self._count:
             number = 0

@@ -22,9 +22,9 @@ _SCORE: Final = itemgetter(0)
 
 
 class Selection:
-    """Takes items in short lists, and sorts at least the first `count`. Equal ones are alike.
+    """Sorts at least the first `count` of the added items. Equal items are interchangeable.
 
-    If `count` is small, it drops the items that cannot be among them as they come.
+    If `count` is small, items that cannot qualify are dropped on arrival.
     """
 
     __slots__ = ("_count", "_first", "_is_descending", "_parts", "compares_slowly")
@@ -38,7 +38,7 @@ class Selection:
         """Set it before adding items so large that a slice has time for only a few comparisons."""
 
     def add(self, items: list[Any]) -> None:
-        """Take some hundred items."""
+        """Add a few hundred items."""
         first = self._first
         if self.compares_slowly or self._count > SORTED_AT_ONCE_MAX:
             self._parts.append(items)
@@ -105,7 +105,7 @@ def _heap_sort(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
 def sort_in_slices(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
     """Sort the items of many short lists; return short lists again. Equal items keep their order.
 
-    Takes the items out of `parts`, so that none of these lists takes long to be freed.
+    Empties `parts` as it proceeds, so that freeing them causes no pause.
     """
     count = sum(map(len, parts))
     if count <= SORTED_AT_ONCE_MAX:
@@ -134,7 +134,7 @@ def sort_in_slices(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
 
 
 def _is_scored(item: object) -> bool:
-    """Tell whether an item, and so every other, is a tuple that begins with a float."""
+    """Return whether an item, and so every other, is a tuple that begins with a float."""
     return isinstance(item, tuple) and isinstance(item[0], float)
 
 

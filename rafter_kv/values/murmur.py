@@ -1,4 +1,4 @@
-"""MurmurHash64A: what Redis hashes the elements of a HyperLogLog with."""
+"""MurmurHash64A, the hash function of Redis's HyperLogLog."""
 
 from typing import Final
 

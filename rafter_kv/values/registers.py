@@ -37,7 +37,7 @@ _MAGIC: Final = b"HYLL"
 _DENSE: Final = 0
 _SPARSE: Final = 1
 _STALE: Final = 0x80
-"""This bit of the last byte of the header tells that the estimate is no longer true."""
+"""This bit of the last header byte marks the cached estimate as stale."""
 EMPTY: Final = b"HYLL\x01\0\0\0" + bytes(7) + bytes([_STALE]) + ALL_ZERO
 
 _SEED: Final = 0xADC83B19
@@ -97,7 +97,7 @@ def place_of(element: bytes) -> tuple[int, int]:
 def raised(value: bytes, places: list[tuple[int, int]]) -> bytes:
     """Return a HyperLogLog whose registers are at least the given ranks.
 
-    If nothing has grown it is the value itself. Raises CorruptError.
+    Returns the same value if no register has grown. Raises CorruptError.
     """
     header = value[: _HEADER_BYTES - 1] + bytes([value[_HEADER_BYTES - 1] | _STALE])
     if not is_dense(value):

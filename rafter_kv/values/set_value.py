@@ -50,14 +50,14 @@ class SetValue(Collection):
         return self.table.get(member) is not None
 
     def add(self, member: bytes) -> bool:
-        """Add a member; tell whether it is new."""
+        """Add a member; return whether it is new."""
         if not self.table.put(member, True):
             return False
         self._bytes += len(member)
         return True
 
     def remove(self, member: bytes) -> bool:
-        """Remove a member; tell whether it was there."""
+        """Remove a member; return whether it existed."""
         if self.table.pop(member) is None:
             return False
         self._bytes -= len(member)

@@ -97,7 +97,7 @@ class SortedSet(Collection):
         return score
 
     def put(self, member: bytes, score: float) -> float | None:
-        """Give a member a score; return the one that it had, None if it was not there.
+        """Set a member's score; return the previous score, or None if it is new.
 
         As in Redis, 0 and -0 do not replace each other, and -0 is 0 if the set `is_compact`.
         """
@@ -164,7 +164,7 @@ class SortedSet(Collection):
                 yield len(page)
 
     def remove(self, member: bytes) -> bool:
-        """Remove a member; tell whether it was there."""
+        """Remove a member; return whether it existed."""
         score: float | None = self.table.pop(member)
         if score is None:
             return False
@@ -215,7 +215,7 @@ class SortedSet(Collection):
         return self.table.image_parts(-buckets if self.is_converted else buckets, _SCORE_BYTES)
 
     def take_part(self, part: list[Any]) -> None:
-        """See `Collection`. The order grows with each member, as sorting all would take long."""
+        """See `Collection`. The order is built incrementally, to avoid one long sort."""
         first = len(part) % 2
         if first:
             self.table.begin_with(abs(part[0]))

@@ -7,7 +7,7 @@ Three sorts of runs follow each other, in Redis' own form, `HLL_SPARSE`:
 - VAL `1vvvvvnn`: n + 1 registers that are v + 1.
 
 A change splits runs, and joins only those near it. So the bytes depend on the order of the changes,
-and are those that Redis would have made of them.
+and match those of Redis.
 """
 
 from typing import Final
@@ -27,7 +27,7 @@ class CorruptError(ValueError):
 
 
 class SparseRegisters:
-    """Registers that only grow. `runs` may be taken at any time."""
+    """Registers that only grow. `runs` may be read at any time."""
 
     __slots__ = ("_begin", "_begin_register", "_last_index", "runs")
 

@@ -106,7 +106,7 @@ class Stream(Collection):
         self.added_count += 1
 
     def remove(self, entry_id: int) -> bool:
-        """Delete an entry; tell whether it was there."""
+        """Delete an entry; return whether it existed."""
         if self.entries.pop(entry_id) is None:
             return False
         self.max_deleted_id = max(self.max_deleted_id, entry_id)
@@ -149,12 +149,12 @@ class Stream(Collection):
     # -- how far a group has read
 
     def has_deleted_from(self, entry_id: int) -> bool:
-        """Tell whether an entry at this ID or above it may have been deleted."""
+        """Return whether an entry at this ID or above it may have been deleted."""
         max_deleted_id = self.max_deleted_id
         return len(self.entries) > 0 and max_deleted_id > 0 and max_deleted_id >= entry_id
 
     def count_until(self, entry_id: int) -> int:
-        """Return how many entries were ever added up to an ID, UNKNOWN if that cannot be told."""
+        """Return how many entries were ever added up to an ID, or UNKNOWN."""
         if not self.added_count:
             return 0
         count = len(self.entries)
@@ -168,9 +168,9 @@ class Stream(Collection):
         return self.added_count - count + (entry_id == first_id)
 
     def lag_of(self, group: ConsumerGroup) -> int | None:
-        """Return how many entries a group has yet to read, None if that cannot be told.
+        """Return how many entries a group has yet to read, None if unknown.
 
-        The number is negative if a client has set a higher one of those that were read.
+        The result is negative if a client has set ENTRIESREAD too high.
         """
         if not self.added_count:
             return 0
@@ -328,7 +328,7 @@ class Stream(Collection):
 
 
 def _group_segments(name: bytes, group: ConsumerGroup) -> Iterator[list[Any]]:
-    """Yield what an image holds of a group. Consumers have numbers in the order of their table."""
+    """Yield a group's snapshot data. Consumers are numbered in table order."""
     yield [_GROUP, name, *_halves(group.last_id), group.read_count, group.consumers.bucket_count]
     numbers: dict[bytes, int] = {}
     segment: list[Any] = [_CONSUMERS]

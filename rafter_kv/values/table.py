@@ -92,7 +92,7 @@ class Table:
         return None if index < 0 else bucket.value_at(index)
 
     def put(self, member: bytes, value: Any) -> bool:  # noqa: ANN401 - any but None
-        """Set the value of a member; tell whether the member is new."""
+        """Set the value of a member; return whether the member is new."""
         return self.exchange(member, value) is None
 
     def exchange(self, member: bytes, value: Any) -> Any:  # noqa: ANN401 - any but None
@@ -150,7 +150,7 @@ class Table:
         return iter(self._only.items())
 
     def pick(self, below: Callable[[int], int]) -> bytes:
-        """Return a member at random, each as likely; `below(n)` gives an int of 0 to n - 1.
+        """Return a uniformly random member. `below(n)` returns an int from 0 to n - 1.
 
         The table must not be empty.
         """
@@ -159,7 +159,7 @@ class Table:
         return self._buckets[number].members.get(place) if only is None else _member_at(only, place)
 
     def _choose(self, below: Callable[[int], int]) -> tuple[int, int]:
-        """Do as `pick`, and return where the member is: the number of its bucket, and the place."""
+        """Like `pick`, but return the member's bucket number and position."""
         buckets = self._buckets
         number, place = 0, 0
         if not buckets:
@@ -376,7 +376,7 @@ class Table:
         return self._buckets[number]
 
     def _split(self) -> None:
-        """Add a bucket, and move to it what belongs there: about half of one other."""
+        """Add a bucket, and move about half of an existing bucket into it."""
         added, only = self.bucket_count, self._only
         number = added - self._round
         members = self._members_in(number)
@@ -421,7 +421,7 @@ def _values(bucket: MemberBucket) -> list[Any]:
 
 
 def _member_at(bucket: dict[bytes, Any], place: int) -> bytes:
-    """Count from the nearer end: each member on the way has to be fetched from memory."""
+    """Iterate from the nearer end, since each skipped member costs a memory access."""
     if 2 * place < len(bucket):
         return next(islice(bucket, place, None))
     return next(islice(reversed(bucket), len(bucket) - 1 - place, None))

@@ -33,7 +33,7 @@ class TransferContext:
         return self.loop.run_in_executor(self.executor, function)
 
     def report_error(self, message: str, error: BaseException) -> None:
-        """Give an error of our own to the loop's exception handler; it ends one transfer only."""
+        """Pass an internal error to the loop's exception handler. It ends only one transfer."""
         self.loop.call_exception_handler({"message": message, "exception": error})
 
 

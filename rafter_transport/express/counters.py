@@ -1,4 +1,4 @@
-"""What express counts for each shard."""
+"""Per-shard counters of snapshot transfers."""
 
 
 class ExpressCounters:

@@ -24,7 +24,7 @@ from rafter_transport.payload import PayloadError, unpack
 NUMBER_MAX = (1 << 63) - 1
 CODE_CHARACTERS_MAX = 32
 OVERHEAD_BYTES = 128
-"""The most that a message has beside its `message`, `manifest`, `data` and texts."""
+"""The maximum size of a message, excluding `message`, `manifest`, `data` and texts."""
 
 OK = "ok"
 BUSY = "busy"
@@ -61,7 +61,7 @@ class Accept(NamedTuple):
 
 
 class Refuse(NamedTuple):
-    """The receiver does not take the offer, and keeps nothing of it."""
+    """The receiver rejects the offer, and keeps no state for it."""
 
     transfer: int
     code: str

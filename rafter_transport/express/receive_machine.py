@@ -45,7 +45,7 @@ class _State(Enum):
 
 
 class ReceiveMachine:
-    """One transfer. First the offer comes, then a sink is opened for it, then chunks are written.
+    """One incoming transfer: receives the offer, opens a sink, then writes the chunks.
 
     `offer` is None until it has come. `written` is the number of chunks that the sink has,
     `resumed_at` how many of them it had at the beginning. `is_damaged`: a chunk arrived damaged;
@@ -76,7 +76,7 @@ class ReceiveMachine:
 
     @property
     def task(self) -> SinkTask:
-        """What to do now; NOTHING also while the previous task still runs."""
+        """The next task; NOTHING while the previous one is still running."""
         if self._is_working:
             return SinkTask.NOTHING
         if self._state is _State.OPENING:

@@ -56,7 +56,7 @@ class ReceiveTransfer:
 
     @property
     def frame_bytes_max(self) -> int:
-        """The longest frame that this connection takes."""
+        """The longest frame that this connection accepts."""
         return self._context.limits.frame_bytes_max
 
     @property

@@ -1,6 +1,6 @@
 """Sends one snapshot: connects `SendMachine` with a connection, a source and the clock.
 
-A transfer has one attempt after the other, each on a connection of its own.
+A transfer makes consecutive attempts, each on a new connection.
 """
 
 import asyncio
@@ -85,7 +85,7 @@ class SendAttempt:
         self._pump()
 
     def _pump(self) -> None:
-        """Read and send what can be read and sent now, and set the timer for the next call."""
+        """Read and send as much as possible, and schedule the next call."""
         loop = self._context.loop
         machine = self.machine
         now_seconds = loop.time()

@@ -68,7 +68,7 @@ class Express:
         tls: PeerTls | None = None,
         connect: Connect | None = None,
     ) -> None:
-        """Take the hello and registry of the shard. Raises ValueError for impossible limits.
+        """Create the service of one shard. Raises ValueError for invalid limits.
 
         `tls` is for dialled connections; accepted connections come from the listener, to which the
         caller gives `open_lane` for Lane.EXPRESS.
@@ -171,7 +171,7 @@ class Express:
         return found
 
     def open_lane(self, link: SocketLink, hello: Hello) -> ReceiveTransfer:
-        """Take a connection that a peer has dialled for Lane.EXPRESS. Called by the listener."""
+        """Accept a connection that a peer has dialled for Lane.EXPRESS. Called by the listener."""
         self._track(link)
         receiving = ReceiveTransfer(link, hello.node_id, owner=self, context=self._context)
         if self._is_closed:

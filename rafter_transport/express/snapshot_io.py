@@ -65,7 +65,7 @@ class SinkState(NamedTuple):
 
 
 class Sink(Protocol):
-    """Stores one offered snapshot. Made on the loop thread; used for one connection.
+    """Stores one offered snapshot. Created on the loop thread; used for one connection.
 
     The last call is `suspend`, `abort`, or a `finish` that returns.
     """
@@ -86,4 +86,4 @@ class Sink(Protocol):
         """
 
     async def abort(self, run: Run) -> None:
-        """Remove what was written, as far as the disk allows. Also called after an error."""
+        """Remove the written data, on a best-effort basis. Also called after an error."""

@@ -103,7 +103,7 @@ class MapDistribution:
             self._send()
 
     def publish_settings(self, settings: Settings, *, is_log_end: bool = False) -> None:
-        """Do as `publish_sharding`, for the users and settings.
+        """Like `publish_sharding`, for the users and settings.
 
         Those published at the start may have an uncommitted document. `is_log_end` says that the
         whole log is applied, so that such a document was discarded.

@@ -55,8 +55,7 @@ class Placement(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
 class Stage(IntEnum):
     """The lifecycle stage of a node. The numbers are stored on disk.
 
-    DRAINING: it gives its replicas away, and stays a node without any. REMOVING: after that it
-    leaves the cluster.
+    DRAINING: its replicas move away, and it remains a member. REMOVING: it then leaves the cluster.
     """
 
     SERVING = 0
@@ -132,7 +131,7 @@ class StageNode(
 class ForgetNode(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="forget"
 ):
-    """Take a node out of the map. It has no replica any more."""
+    """Remove a node without replicas from the map."""
 
     node: NodeId
 

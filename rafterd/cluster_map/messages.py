@@ -40,7 +40,7 @@ Row = dict[bytes, int | bytes]
 class Publication(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="map"
 ):
-    """What shards need of the map. Shard 0 sends it to the other shards of its node.
+    """The part of the map that shards need. Shard 0 sends it to its node's other shards.
 
     Shard 0 also sends them to shard 0 of each node that connects. `to_wire` gives the form to send.
     `sharding` is always committed, even while the rest is not.
@@ -162,7 +162,7 @@ class MessageReader:
         self._placements: list[Placement] = []
 
     def read(self, item: object) -> Message:
-        """Do as `message_from_wire`. Raises DecodeError."""
+        """Like `message_from_wire`. Raises DecodeError."""
         match item:
             case ["map", _, _, _, _, [_, _, list(rows), *_], *_] if len(rows) <= GROUPS_MAX:
                 return self._read_map([*item], rows)

@@ -1,4 +1,4 @@
-"""Where the data groups have their replicas, by the newest map that a shard knows."""
+"""The placement of data groups, according to a shard's newest map."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from rafterd.library.placement import SYSTEM_GROUP, group_members, node_of
 
 
 class Places:
-    """The places of all data groups: the initial ones, and those that the map has changed.
+    """The placements of all data groups: the initial ones, and the map's changes.
 
     `unsettled` are the placements that the members of their groups do not match yet. `version` is
     that of the map. The groups are 1 to `count`; `created` are the initial members of those that
@@ -29,7 +29,7 @@ class Places:
         self.created: Sequence[Sequence[int]] = ()
 
     def take_created(self, created: Sequence[Sequence[int]]) -> range:
-        """Take the groups that a committed map has created; return those that are new."""
+        """Adopt the groups that a committed map has created; return the new ones."""
         first = self.count + 1
         for members in created[len(self.created) :]:
             self.count += 1
@@ -38,7 +38,7 @@ class Places:
         return range(first, self.count + 1)
 
     def take(self, layout: LayoutRecord, version: int) -> list[int]:
-        """Take the layout of a newer map; return the groups whose places have changed."""
+        """Adopt the layout of a newer map; return the groups whose placement changed."""
         moved = {item.group: item for item in layout.placements}
         known = self._moved
         # Most are the same objects as before.
@@ -85,9 +85,9 @@ class Places:
         return members[0] if members and self._config.raft.first_leader == "spread" else 0
 
     def replica_on(self, group: int, node: int) -> int:
-        """Return the id in raft of the replica that a node has to have, 0 for none.
+        """Return the Raft ID of the replica assigned to a node, or 0.
 
-        A replica that leaves has to run until the group has let it go.
+        A leaving replica must run until the group has removed it.
         """
         placement = self._moved.get(group)
         if placement is None:
@@ -95,5 +95,5 @@ class Places:
         return placement.replica_on(node)
 
     def own_replica(self, group: int) -> int:
-        """Return the id in raft of the replica that this node has to have, 0 for none."""
+        """Return the Raft ID of the replica assigned to this node, or 0."""
         return self.replica_on(group, self._node)

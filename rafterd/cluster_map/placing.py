@@ -43,7 +43,7 @@ class GroupPlacer:
         self._changes = ProposedChanges()
 
     def poll(self, placements: Iterable[Placement], paused: Collection[int]) -> None:
-        """Take the next step for each placement that is not settled, but for `paused` groups."""
+        """Advance each unsettled placement, except those of `paused` groups."""
         wanted = {item.group: item for item in placements if item.group not in paused}
 
         def step(replica: Replica) -> None:

@@ -37,7 +37,7 @@ class _Basis(NamedTuple):
 
 
 class Planner:
-    """Plans the moves of a cluster that has changed since it was founded, or that lacks a node.
+    """Plans replica moves after the cluster has changed or lost a node.
 
     A node counts as lost when it has been away for `away_seconds`; with 0 it never does. `loads`
     gets the nodes that may have replicas, and returns the groups' loads.
@@ -122,7 +122,7 @@ class Planner:
         self._basis, self._planned, self._next = basis, state, None
 
     def _next_move(self, state: MapState, basis: _Basis) -> Move | None:
-        """Return the next move of the plan, if it is found within the steps of one slice."""
+        """Return the next move, if it is found within one loop iteration's budget."""
         steps_left = STEPS_PER_SLICE
         while self._next is None and self._plan is not None and steps_left > 0:
             item = next(self._plan, None)
@@ -165,7 +165,7 @@ def _basis_of(state: MapState, lost: frozenset[int]) -> _Basis:
 
 
 def _plan(state: MapState, basis: _Basis, fixed: set[int], loads: Mapping[int, Load]) -> Steps:
-    """Spread the groups with slots, then the others: these are no counterweight to the first."""
+    """Balance the groups with slots, and then the empty groups separately."""
     unused = unused_groups(state)
     used = (group for group in state.groups if group not in unused)
     members = _members(state, used, basis.lost, fixed)

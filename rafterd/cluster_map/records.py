@@ -58,7 +58,7 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
     client_port: Port = 0
 
     def info(self) -> NodeInfo:
-        """Return this record in the form that the registry of the transport takes."""
+        """Convert this record for the transport's registry."""
         return NodeInfo(
             self.node,
             self.host,
@@ -71,7 +71,7 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
 
 
 class GroupRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """One data group as it was founded: its slots, and its members, preferred leader first.
+    """One data group at bootstrap: its slots and its members, preferred leader first.
 
     Both ends of the range are included. It is empty for a group that was created later.
     """
@@ -102,7 +102,7 @@ class UpdateNode(
 class ReplaceNode(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="replace"
 ):
-    """Give up an incarnation of a node, so that a new incarnation can take its place."""
+    """Retire an incarnation of a node, so that a new one can replace it."""
 
     node: NodeId
     incarnation: Uint64
@@ -111,7 +111,7 @@ class ReplaceNode(
 class RaiseLevel(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="level"
 ):
-    """Raise the feature level of the cluster: all nodes know it."""
+    """Raise the cluster's feature level to one that all nodes support."""
 
     level: RaisedLevel
 
@@ -278,7 +278,7 @@ def create_map_command(config: Config) -> CreateMap:
 
 
 def record_from_hello(hello: Hello, known: NodeRecord) -> NodeRecord:
-    """Return the record of a node after its hello. Without an address there, `known` gives it."""
+    """Build a node's record from its hello. `known` supplies a missing address."""
     has_address = hello.peer_port != 0
     return NodeRecord(
         hello.node_id,

@@ -93,7 +93,7 @@ class NodeReplacer:
         return False
 
     def _add(self, replica: Replica, item: Replacement, is_present: bool) -> None:
-        """Take a step towards the mark which says that the member is the new incarnation."""
+        """Advance toward the change that marks the member as the new incarnation."""
         member = replica.id_on(item.node)
         first_term = self._first_terms[item.node, item.incarnation][replica.group]
         if is_present and replica.node.term > first_term and item.node in replica.voters:

@@ -1,8 +1,7 @@
 """Sends the requests of operators to the leader of the system group, and replies.
 
 The client's shard repeats the request, each time to the current leader, until a reply comes or the
-time is up. Repeating is safe: a request names the incarnation to give up, or what is to become of a
-node.
+time is up. Requests are idempotent: they name the incarnation to retire, or a node's target state.
 """
 
 import logging

@@ -38,7 +38,7 @@ class Settings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     document: Document = b""
 
     def after(self, change: ChangeSettings) -> "Settings":
-        """Return the settings after a change. A change of another version has no effect."""
+        """Return the settings after a change. A change based on another version has no effect."""
         if change.version != self.version:
             return self
         tokens = (*self.tokens, change.token)[-TOKENS_MAX:]

@@ -52,7 +52,7 @@ def change_sharding(state: MapState, command: ShardingCommand) -> MapState | str
 
 
 def table_of(state: MapState) -> SlotTable:
-    """Return the slot table of a map that has been founded."""
+    """Return the slot table of a bootstrapped map."""
     return state.sharding.slot_table(len(state.groups) - len(state.sharding.created))
 
 

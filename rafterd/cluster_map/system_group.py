@@ -183,7 +183,7 @@ class SystemGroup(ReplicaListener):
         )
 
     def _outsiders(self, state: MapState) -> list[int]:
-        """Return the nodes that have no part in the system group, or may not have it again."""
+        """Return the nodes that are outside the system group, or may not rejoin it."""
         membership = self._replica.node.membership
         # A rebuilt replica begins only when its node has the map that names it.
         members = {*map(node_of, membership.voters), *membership.learners}
@@ -221,7 +221,7 @@ class SystemGroup(ReplicaListener):
         """Do nothing: the system group has no reads."""
 
     def leadership_lost(self) -> None:
-        """Do nothing: the replica tells each lost proposal."""
+        """Do nothing: the replica reports each lost proposal."""
 
 
 def _common_level(state: MapState, hellos: Mapping[int, Hello]) -> int:

@@ -70,7 +70,7 @@ class SystemMembers:
         return None
 
     def _remove(self, node: int, staying: list[int]) -> None:
-        """Remove a member. If a learner is to vote in its place, both are one change.
+        """Remove a member, promoting a learner in the same change if one replaces it.
 
         The group could otherwise lose its majority with the next node, before the learner votes.
         """

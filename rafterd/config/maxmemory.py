@@ -27,7 +27,7 @@ class MaxmemoryError(Exception):
 
 
 def with_maxmemory(config: Config) -> Config:
-    """Return the configuration with a number of bytes in place of a percentage.
+    """Return the configuration with a percentage resolved to bytes.
 
     The percentage is of the memory that is left without the shard processes themselves. Raises
     MaxmemoryError if none is left.

@@ -271,19 +271,19 @@ class ClusterSection(HostCluster, frozen=True):
 
     @property
     def is_automatic(self) -> bool:
-        """Whether the cluster splits and merges its groups without having been told to."""
+        """Whether the cluster splits and merges its groups automatically."""
         return False
 
 
 class OpenCluster(ClusterSection, frozen=True):
     """[cluster] without a number of groups. `groups` is the number that it was founded with.
 
-    That is 1, unless `rafterd.supervisor.bootstrap` finds that an earlier version has founded it.
+    That is 1, unless `rafterd.supervisor.bootstrap` finds that an earlier version bootstrapped it.
     """
 
     @property
     def is_automatic(self) -> bool:
-        """Whether the cluster was founded with one group."""
+        """Whether the cluster was bootstrapped with one group."""
         return self.groups == 1
 
 
@@ -337,7 +337,7 @@ class Config(HostConfig, frozen=True):
         return super().nodes or {own: self._reachable_peer_address()}
 
     def _reachable_peer_address(self) -> Address:
-        """Return `peer.listen`, with a host of this machine in the place of a wildcard."""
+        """Return `peer.listen`, with a wildcard replaced by an address of this machine."""
         peer, client = self.peer, self.client
         port = peer.announce_port or peer.port
         if self.cluster.pods:
@@ -351,7 +351,7 @@ class Config(HostConfig, frozen=True):
 
     @property
     def founds_alone(self) -> bool:
-        """Whether this node, started empty, founds a cluster without asking any other."""
+        """Whether this node, if empty, bootstraps a cluster without contacting any other."""
         return not self.cluster.token and len(self.cluster.initial) <= 1
 
     def with_earlier_groups(self) -> Config:

@@ -24,7 +24,7 @@ POLL_SECONDS_MAX: Final = 0.25
 
 
 class _Interrupted(Exception):
-    """The check cannot come to a result."""
+    """The check cannot be completed."""
 
 
 class GroupCheck:
@@ -48,7 +48,7 @@ class GroupCheck:
         self._awaited: dict[int, float] = {}
 
     def receive(self, node: int, name: bytes, answer: int) -> None:
-        """Take an answer of `Examiner`."""
+        """Handle an answer from `Examiner`."""
         if name != self._name or node not in self._awaited or answer == UNKNOWN:
             return
         if answer == WORKING:
@@ -58,7 +58,7 @@ class GroupCheck:
             del self._awaited[node]
 
     async def run(self) -> Verdict:
-        """Verify the files, compare the data, and compare again what has differed.
+        """Verify the files, compare the data, and recheck any differences.
 
         All parts are judged together: two replicas may be wrong in different parts.
         """

@@ -239,7 +239,7 @@ class ClientKeyWaits(KeyWaits):
     # Between shards ---------------------------------------------------------------------------
 
     def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Take items of the channel WAITING. Raises PayloadError."""
+        """Handle items of the WAITING channel. Raises PayloadError."""
         self._heard.add((node, shard))
         for item in items:
             _check(item)
@@ -312,7 +312,7 @@ class ClientKeyWaits(KeyWaits):
 
 
 def _check(item: Any) -> None:  # noqa: ANN401 - from the wire
-    """Raise PayloadError for what `ClientKeyWaits` would not have sent."""
+    """Raise PayloadError for a malformed item."""
     if type(item) is not list or len(item) < 3 or type(item[0]) is not int:
         raise PayloadError("an item about a waiter is an array that begins with kind and group")
     if [type(field) for field in item] not in _FIELDS.get(item[0], []):

@@ -14,14 +14,14 @@ The consumers of a stream have a line for each consumer group, whose members are
 entries. XREAD takes nothing away: its line is ordered by the ID that each waiter has seen, and all
 waiters with older IDs are called. No change of a key visits a waiter that it does not call.
 
-A call reserves members until the waiter ends or begins again, or until `expire_calls` gives up on
-it. Calls to that node then reserve nothing until it is heard from, so a hung node delays others
-once, however many waiters it has.
+A wake-up reserves members until the waiter ends or registers again, or until `expire_calls` times
+it out. After a timeout, wake-ups for that node reserve nothing until it responds. So a hung node
+delays others only once, however many waiters it has.
 
 A cross-group transaction that locks a key may have committed already, so a new waiter for that key
 is answered only after the transaction ends.
 
-A waiter for a key that has moved to another group is called: its try learns the new slot table.
+A waiter whose key has moved to another group is woken, and its retry learns the new slot table.
 
 The lines are not replicated. Routers register their waiters again with each new leader.
 """
@@ -42,7 +42,7 @@ Place = tuple[int, bytes]
 """A key in a database."""
 
 CallWaiter = Callable[[WaiterId, bool], None]
-"""Tells a waiter that it may try now (True), or that it is in line (False)."""
+"""Tells a waiter to retry now (True), or that it is queued (False)."""
 
 HolderOf = Callable[[list[bytes]], int]
 """Returns the undecided transaction that locks any of the keys, or 0."""
@@ -80,7 +80,7 @@ class _Line:
 
 
 class _Waiter:
-    """A waiter as the leader knows it."""
+    """The leader's record of a waiter."""
 
     __slots__ = (
         "awaited",
@@ -158,7 +158,7 @@ class WaitingList:
     def begin(self, waiter: WaiterId, awaited: AwaitedKeys, began_us: int) -> None:
         """Put a waiter in line, by the time at which its command began, and call it if it may.
 
-        One that is known waits on: it was called and got nothing, or tells of itself again.
+        A known waiter keeps waiting: its retry found nothing, or it has registered again.
         """
         wave, earlier = self._wave_of(waiter), self._waiters.get(waiter)
         if earlier is not None:
@@ -235,7 +235,7 @@ class WaitingList:
         self._notify()
 
     def _remove(self, waiter: WaiterId) -> _Line | None:
-        """Forget a waiter whose shard was heard from; return the line where it had reserved."""
+        """Remove a waiter whose shard responded; return the queue in which it had a reservation."""
         if waiter[0] in self._late_nodes:
             self._late_nodes[waiter[0]].add(waiter[1])
         known = self._waiters.pop(waiter, None)

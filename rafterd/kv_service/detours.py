@@ -23,12 +23,12 @@ DETOURS_MAX: Final = 32
 ASIDE: Final = DETOURS_MAX + 1
 """Marks writes on lanes and inquiries, so that no connection waits behind them."""
 STAY_SECONDS: Final = 0.25
-"""Connections stay on a detour for so long after it has met a lock: they may meet the next."""
+"""How long connections stay on a detour after a lock wait, since another may follow."""
 _FAILED: Final = -1
 
 
 class _Commands:
-    """Commands on their way to another route, in the form of its queue."""
+    """Commands that move to another route, in the format of its queue."""
 
     def __init__(self, since_seconds: float) -> None:
         self.since_seconds = since_seconds
@@ -39,7 +39,7 @@ class _Commands:
         self.units: list[tuple[int, int]] = []
 
     def divide(self, numbers: dict[object, int], by_detour: "dict[int, _Commands]") -> None:
-        """Append each command to those for the detour of its connection, by default 0."""
+        """Partition commands by their connection's detour, which defaults to 0."""
         sizes = dict(self.units)
         for at, slot in enumerate(self.slots):
             number = numbers.get(slot.source, 0)
@@ -55,7 +55,7 @@ class _Commands:
             part.writes.append(self.writes[at])
 
     def put_first(self, route: Route) -> None:
-        """Put the commands before those that wait on a route."""
+        """Prepend the commands to a route's queue."""
         count, since_seconds = len(self.commands), self.since_seconds
         if route.commands:
             later = [(place + count, seconds) for place, seconds in route.arrivals]

@@ -38,7 +38,7 @@ class InDoubtTransactions:
         # The groups that had leases at the last look. No other lease expires before the next.
         self._leasing: list[int] = []
         self.locking_count = 0
-        """Transactions that locked keys at the last look."""
+        """The number of transactions that held locks at the last check."""
         self.waiting_count = 0
         """Batches that waited for such keys then."""
 
@@ -60,7 +60,7 @@ class InDoubtTransactions:
                         ending.finish(outcome, outcome.timestamp_ms - service.time.ahead_ms)
 
     def tick(self) -> None:
-        """Begin to end the prepared parts whose leases have expired since the last look."""
+        """Start resolving the prepared parts whose leases have expired since the last check."""
         for group in self._leasing:
             service = self._services.get(group)
             if service is not None and service.has_transactions:
@@ -121,7 +121,7 @@ class _Ending:
         self._commands: Mapping[int, Sequence[Arguments]] = {}
 
     def resolve(self, coordinator: int, found_executed: Callable[[int, int], None] | None) -> None:
-        """Ask the coordinator group about a prepared part, and finish as it says.
+        """Query the coordinator group about a prepared part, and commit or abort it accordingly.
 
         If the transaction was executed, only call `found_executed`, unless that is None.
         """

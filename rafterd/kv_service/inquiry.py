@@ -21,7 +21,7 @@ NO_OP: Final = (b"LPOP", b"", b"-1")
 
 
 class _Discarded(Replies):
-    """Takes any number of results at position 0."""
+    """Discards any number of results at position 0."""
 
     __slots__ = ()
 

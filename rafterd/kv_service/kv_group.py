@@ -101,7 +101,7 @@ class KvService(GroupService):
         return self.scripts is not None and self.scripts.feature_level() >= EFFECTS_LEVEL
 
     def submit(self, request: Request) -> None:
-        """Do as `GroupService.submit`, with memory limits, key locks and scripts."""
+        """Like `GroupService.submit`, with memory limits, key locks and scripts."""
         scripts = self.scripts
         if scripts is not None and request.batch.commands[0][0] in DIRECT_REQUESTS:
             self._receive_direct(request, scripts)
@@ -198,7 +198,7 @@ class KvService(GroupService):
         return not name or (name == DECIDE and not self.locked_keys.is_held(number))
 
     def keep_waiting_alive(self) -> None:
-        """Send a keepalive for each request that waits, as it may behind a long script."""
+        """Send a keepalive for each waiting request, such as those behind a long script."""
         self.locked_keys.long_script_ms = self.now_ms()
         for request in [*self._barrier.waiting, *self._queue, *self.locked_keys.waiting()]:
             self.keep_alive(request)
@@ -375,7 +375,7 @@ class KvService(GroupService):
         super().leadership_lost()
 
     def entry_applied(self, writes: list[Request]) -> None:
-        """Wake blocked clients, and propose in the next round what waited for the entry."""
+        """Wake blocked clients, and schedule the requests that waited for the entry."""
         self.waiting.poll()
         self._poll_feeds()
         self._may_expire_more = not writes  # expirations per entry are limited
@@ -476,7 +476,7 @@ class KvService(GroupService):
         """Return whether a batch may follow `writes` in the entry that is forming.
 
         If the client of a transaction watches keys, all earlier entries have to be applied, and the
-        writes must not touch these keys: only then can be told whether they have changed. If they
+        writes must not touch these keys: only then is it known whether they have changed. If they
         have, it is refused in the log, since an earlier attempt may have been executed. `now_ms`
         will be the timestamp of the entry.
         """

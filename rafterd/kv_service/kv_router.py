@@ -56,13 +56,13 @@ class KvRouter(Router):
         self.follower_reads: FollowerReads | None = None
 
     def set_members(self, group: int, members: tuple[int, ...]) -> None:
-        """Give all routes of a group its new members."""
+        """Update the members in all routes of a group."""
         for route in [*self._routes[group].with_detours(), *self._lanes.values()]:
             if route.group == group:
                 route.set_members(members, self._node)
 
     def tick(self) -> None:
-        """Do as `Router.tick`, after returning idle connections from their detours."""
+        """Like `Router.tick`, after returning idle connections from their detours."""
         if self.is_draining:
             self.scheduler.schedule()
         for route in self._busy:
@@ -95,13 +95,13 @@ class KvRouter(Router):
         return {each for route in self._busy if route.main for each in connections_on(route)}
 
     def begin_lane(self, lane: int) -> None:
-        """Record that the next transaction on a lane goes by the current slot table."""
+        """Record that the next transaction on a lane uses the current slot table."""
         self._lane_epochs[lane] = self.epoch
 
     def submit_on_lane(
         self, lane: int, group: int, commands: list[list[bytes]], slot: Completion
     ) -> None:
-        """Take a step of a transaction, whose results go to `slot`.
+        """Submit a step of a transaction, whose results go to `slot`.
 
         It is a batch of writes, and no batch that is not on the same lane delays it.
         """
@@ -331,9 +331,9 @@ def _may_crash_leaders(route: Route, target: tuple[int, int]) -> bool:
 
 
 def between_transactions(commands: list[list[bytes]], count: int) -> int:
-    """Return how many commands a batch takes instead of `count`, so as to divide no transaction.
+    """Adjust a batch size of `count` commands so that no transaction is split.
 
-    It takes fewer, or the whole transaction if that is the first of them.
+    The batch shrinks, unless the transaction comes first: then it includes all of it.
     """
     end = 0
     while end < count:

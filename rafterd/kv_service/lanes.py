@@ -1,7 +1,7 @@
 """The lanes on which cross-group transactions reach the leaders.
 
-A lane has a session of its own with each group that it has led to. Lanes that were given back last
-are taken first, so there are no more sessions than there have been transactions at a time.
+A lane has its own session with each group that it has used. The most recently released lane is
+reused first, so the number of sessions is bounded by the peak of concurrent transactions.
 
 The lanes also renew the leases of the transactions that are prepared on them.
 """
@@ -68,7 +68,7 @@ class RouterLanes(TransactionLanes):
 
     @property
     def in_flight(self) -> int:
-        """The number of lanes that are taken."""
+        """The number of lanes in use."""
         return self._count - len(self._free)
 
     def take(self) -> int:

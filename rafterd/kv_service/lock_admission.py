@@ -77,7 +77,7 @@ class LockedKeys:
         return self._locks.waiting_count
 
     def concerns(self, request: Request) -> bool:
-        """Whether a request has to pass by `admit`."""
+        """Whether a request must go through `admit`."""
         return not self._locks.is_idle or step_of(request.batch.commands)[0] != b""
 
     def holder_of(self, keys: Iterable[bytes]) -> int:
@@ -121,7 +121,7 @@ class LockedKeys:
         may_wait: bool,
         now_ms: int,
     ) -> list[Request]:
-        """Do as `admit` for an OPEN, whose locks are in no log entry. None stands for all keys."""
+        """Like `admit`, for an OPEN, whose locks are not logged. None means all keys."""
         request.opens, request.waits_since_ms = number, now_ms
         request.waits_until_ms = now_ms + self._wait_of(request, None)
         if not may_wait and self._locks.would_wait(keys, self._ending):
@@ -282,7 +282,7 @@ class LockedKeys:
         return self._without_late(ready, now_ms)
 
     def end_waits(self, now_ms: int) -> list[Request]:
-        """Refuse the steps that have waited for too long; return what may be proposed now."""
+        """Refuse the steps whose lock wait has timed out; return the requests that can proceed."""
         return self._without_late(self._locks.end_waits(now_ms), now_ms)
 
     def begin(self, now_ms: int = 0) -> None:
@@ -300,7 +300,7 @@ class LockedKeys:
         return self._locks.clear()
 
     def _without_late(self, ready: list[Request], now_ms: int) -> list[Request]:
-        """Return the requests with refusals in place of the steps that have waited for too long."""
+        """Return the requests, with timed-out steps replaced by refusals."""
         for request in ready:
             if 0 < request.waits_until_ms < now_ms:
                 has_met_script = self.long_script_ms > request.waits_since_ms

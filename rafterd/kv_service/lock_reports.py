@@ -41,7 +41,7 @@ class LockReports:
         self._enqueue(ready)
 
     def hand_back(self, requests: list[Request]) -> None:
-        """Answer attempts that were removed from among those that wait."""
+        """Answer attempts that were removed from the wait queue."""
         for request in requests:
             locks = self._held.locks_of(request, self._answers.now_ms())
             self._answers.answer(request, ReplyStatus.RECALLED, [locks])

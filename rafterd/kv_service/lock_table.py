@@ -48,7 +48,7 @@ class Claim:
         """The waiting requests of its route, if it has to keep its place among them."""
 
     def has_priority(self) -> bool:
-        """Return whether later transactions have to leave its keys to it."""
+        """Return whether it has priority over later transactions for its keys."""
         return self.yields_to is None or not self.yields_to.is_locked
 
     def awaited_lock(self) -> Claim:
@@ -145,7 +145,7 @@ class KeyLocks:
         now_ms: int = 0,
         may_yield: bool = True,
     ) -> list[Request]:
-        """Do as `enter` for a HOLD: the keys are locked until `release`. A dict is not copied.
+        """Like `enter`, for a HOLD: the keys stay locked until `release`. A dict is not copied.
 
         Without a request the state machine says that they are locked: it does not wait, although
         another may hold them too, as far as this leader knows what scripts touch.
@@ -161,7 +161,7 @@ class KeyLocks:
         return [] if request is None else [request]
 
     def extend(self, number: int, keys: Iterable[bytes] | None) -> bool:
-        """Have a transaction that locks keys lock these too; return False if it would wait."""
+        """Add keys to a transaction's locks; return False if that would require waiting."""
         claim = self.held[number]
         own = claim.keys
         if own is None:
@@ -217,7 +217,7 @@ class KeyLocks:
         return None if claim is None else claim.request
 
     def withdraw(self, requests: list[Request], now_ms: int) -> list[Request]:
-        """Remove waiting requests, and return those that need not wait without them."""
+        """Remove waiting requests, and return those that this unblocks."""
         claims = [self._waiting[request.origin, request.ticket] for request in requests]
         for claim in claims:
             self._end_wait(claim)
@@ -289,7 +289,7 @@ class KeyLocks:
                 del self._routes[request.origin, request.detour]
 
     def _wake(self, gone: list[Claim], now_ms: int) -> list[Request]:
-        """Check the requests that are parked on some claims; return those that may go on."""
+        """Check the requests that are parked on some claims; return those that may proceed."""
         ready: list[Request] = []
         woken = [claim for each in gone for claim in each.parked]
         woken.sort(key=_latest_first)

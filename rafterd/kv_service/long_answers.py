@@ -77,7 +77,7 @@ def answer_in_pages(
     is_last: bool = True,
     status: ReplyStatus = ReplyStatus.DONE,
 ) -> Work:
-    """Do as `answer` for results of which some are long: arrays go page by page."""
+    """Like `answer`, but send long arrays in pages."""
     done = 0
     for at, found in enumerate(results):
         if not isinstance(found, LongResult):
@@ -109,7 +109,7 @@ def take_long_results(machine: KeyValueMachine) -> bool:
 
 
 def take_page(outbound: OutboundBatch, reply: Reply) -> bool:
-    """Take a partial reply if it is a page of one result; return whether it is."""
+    """Consume a partial reply if it is a page of one result; return whether it was."""
     page = reply.results[0] if len(reply.results) == 1 else None
     if type(page) is not list or not page or page[0] != PAGE:
         return False
@@ -136,7 +136,7 @@ def whole_results(outbound: OutboundBatch) -> list[Any]:
 
 
 def _end_array(outbound: OutboundBatch, position: int) -> None:
-    """Make the result of an array whose pages have all arrived, if there is such an array."""
+    """Complete the pending array, if all its pages have arrived."""
     if 0 <= position < len(outbound.slots):
         array, slot = outbound.results[position], outbound.slots[position]
         if isinstance(array, PagedArray) and isinstance(slot, Replies):

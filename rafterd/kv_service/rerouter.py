@@ -61,7 +61,7 @@ class _Submission:
         """The table that chose `group`; None if that has refused it."""
         self.group = group
         self.has_moved = False
-        """Whether `group` is another than its connection believes."""
+        """Whether `group` differs from the one that its connection chose."""
         self.is_write = is_write
         self.slot = slot
         self.is_unit = is_unit
@@ -70,12 +70,12 @@ class _Submission:
 
     @property
     def has_header(self) -> bool:
-        """Whether it is a transaction, whose first command only says so."""
+        """Whether it is a transaction, whose first command is only a header."""
         return self.commands[0][0] in (TOGETHER, TRANSACTION)
 
 
 class _Backlog:
-    """What one connection has submitted and no route has."""
+    """One connection's submissions that are not on any route."""
 
     __slots__ = ("deadline_seconds", "in_flight", "source", "waiting")
 
@@ -144,7 +144,7 @@ class Rerouter:
     def submit(
         self, group: int, command: list[bytes], is_write: bool, slot: Replies, position: int
     ) -> None:
-        """Do as `Router.submit`; `group` must have been chosen by `table`."""
+        """Like `Router.submit`; `group` must have been chosen by `table`."""
         if self._is_busy and self._must_wait(group, slot):
             waiting = self._backlog_of(slot.connection).waiting
             _add(waiting, _Submission(self.table, group, is_write, slot, False), command, position)
@@ -154,7 +154,7 @@ class Rerouter:
     def submit_together(
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
     ) -> None:
-        """Do as `Router.submit_together`; `group` must have been chosen by `table`."""
+        """Like `Router.submit_together`; `group` must have been chosen by `table`."""
         if self._is_busy and self._must_wait(group, slot):
             unit = _Submission(self.table, group, is_write, slot, True)
             unit.commands, unit.positions = commands, [*range(first, first + len(commands))]
@@ -171,7 +171,7 @@ class Rerouter:
         return self._backlogs[connection]
 
     def advance(self) -> None:
-        """Install a new table, and submit what need wait no longer. Call it before each round."""
+        """Install a new table, and submit the unblocked commands. Call it before each round."""
         router, newer = self._router, self._router.newer_table
         if not (self._is_busy or router.refused or newer is not None):
             return
@@ -254,7 +254,7 @@ class Rerouter:
         return is_plain or not self._route(later)
 
     def _replan(self, backlog: _Backlog) -> None:
-        """Answer the first submission with MOVED. What its owner submits now takes its place."""
+        """Answer the first submission with MOVED. Its owner's resubmission keeps its position."""
         head = backlog.waiting.popleft()
         before, count = len(backlog.waiting), len(head.positions)
         deliver([head.slot] * count, head.positions, [MOVED] * count)

@@ -48,5 +48,5 @@ class ScriptHooks:
         raise NotImplementedError
 
     def leadership_lost(self) -> None:
-        """Discard all overlays, and turn away the requests that work in them."""
+        """Discard all overlays, and reject the requests that use them."""
         raise NotImplementedError

@@ -112,7 +112,7 @@ class ScriptService(ScriptHooks):
             self._keep_ticking()
 
     def _evaluate(self, requests: list[Request], now_ms: int, fiber: Fiber) -> None:
-        """Evaluate batches for as long as it is certain which of them their sessions will run."""
+        """Evaluate batches while their sessions' decisions are predictable."""
         evaluator = self._evaluator(
             now_ms, fiber, self._service.locked_keys.are_free, self._pause_feed
         )

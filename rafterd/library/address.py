@@ -30,8 +30,7 @@ class Address(NamedTuple):
     def parse(cls, text: str) -> Address:
         """Parse `host:port` for a configuration. Raises ValueError, which says what is wrong.
 
-        A configuration needs more than `split_address` does: a port other than 0, and a host that
-        is no mistyped IP address.
+        This is stricter than `split_address`: it rejects port 0 and mistyped IP addresses.
         """
         host, port = split_address(text)
         if _literal(host) is None and (_looks_numeric(host) or not _HOST_NAME.match(host)):

@@ -77,7 +77,7 @@ def group_members(group: int, nodes: Iterable[int], replication: int) -> tuple[i
 
 
 def members_across_zones(group: int, zones: Mapping[int, str], replication: int) -> list[int]:
-    """Do as `group_members` for nodes with zones: use each zone once before any is used again.
+    """Like `group_members`, but use each zone once before repeating any.
 
     A node without a zone is a zone of its own. Returns all nodes if there are too few.
     """

@@ -134,7 +134,7 @@ class SharedState:
         return words[: words.index(0)] if 0 in words else words
 
     def add_node(self, node: int) -> None:
-        """Give each shard counters about a node, if there is space. Only shard 0 may call this."""
+        """Allocate per-shard counters for a node, if there is space. Only for shard 0."""
         known = self.nodes
         if node not in known and len(known) < NODES_MAX:
             self._words[self._nodes_base + len(known)] = node

@@ -23,7 +23,7 @@ from rafter_transport.pem import pem_fault
 
 AUTHORITY_NAME = "ca"
 CLOCK_TOLERANCE = dt.timedelta(minutes=10)
-"""Certificates are valid from this long ago on, as the clock of another host may be late."""
+"""Certificates are backdated by this much, since another host's clock may be behind."""
 
 _SECRET_MODE = 0o600
 _PUBLIC_MODE = 0o644
@@ -31,7 +31,7 @@ _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_A
 
 
 class CertificateError(Exception):
-    """A certificate cannot be made. The text has the file or the name, and the reason."""
+    """A certificate cannot be created. The message gives the file or name, and the cause."""
 
 
 class CertificateFiles(NamedTuple):

@@ -77,12 +77,12 @@ class Announcements:
             self._heard_by(peer, self._version)
 
     def heard(self, peer: Peer, version: int) -> None:
-        """Take the acknowledgement of a shard."""
+        """Handle a shard's acknowledgement."""
         self._silent.discard(peer)
         self._heard_by(peer, version)
 
     def acknowledge(self, peer: Peer, version: int) -> None:
-        """Tell a shard that its interest is known here, as soon as there is a link to it."""
+        """Acknowledge a shard's subscriptions as soon as its link is up."""
         if not self._peers.post(peer, [Item.HEARD, version]):
             self._unacknowledged[peer] = version
 
@@ -96,7 +96,7 @@ class Announcements:
                     self._told.discard(peer)
 
     def tick(self) -> None:
-        """Repeat what links refused, and give up waiting for shards that do not answer."""
+        """Resend refused items, and stop waiting for unresponsive shards."""
         for peer in [*self._unacknowledged]:
             self._acknowledge_again(peer)
         if len(self._told) < len(self._peers.connected):

@@ -58,11 +58,11 @@ class MessageExchange(LocalHub):
 
     @property
     def dropped_total(self) -> int:
-        """How many messages did not get to another shard, as the link was full."""
+        """The number of messages dropped because a link was full."""
         return self._publications.dropped_total
 
     def is_delivering(self) -> bool:
-        """Tell whether a message may still be on its way although its PUBLISH is answered."""
+        """Return whether a message may still be in flight after its PUBLISH was answered."""
         return self._publications.has_late_messages()
 
     # Of this shard's connections --------------------------------------------------------------

@@ -74,7 +74,7 @@ class OwnInterest:
         return given_up
 
     def announced(self) -> list[int]:
-        """Return all slots that the others know of, or have to know of."""
+        """Return all slots that are announced, or about to be."""
         return sorted(self._announced)
 
 

@@ -11,7 +11,7 @@ from rafterd.library.placement import shard_of_group
 from rafterd.pubsub.interest import Peer
 
 MESSAGES_VERSION: Final = 5
-"""The version of the peer protocol from which on nodes know the channel MESSAGES."""
+"""The first peer protocol version with the MESSAGES channel."""
 
 WAIT_SECONDS: Final = 1.0
 """How long a command waits for the answers of other shards."""
@@ -75,7 +75,7 @@ class Peers:
         self._counts = counts
         self._schedule = schedule
         self.connected: dict[Peer, None] = {}
-        """Those that items can be posted to."""
+        """The shards that items can be posted to."""
 
     def link_changed(self, peer: Peer, is_up: bool) -> bool:
         """Record a link change; return whether the peer supports Pub/Sub."""

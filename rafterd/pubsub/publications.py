@@ -38,7 +38,7 @@ class Publications:
         self._late_until_seconds = 0.0
 
     def has_late_messages(self) -> bool:
-        """Tell whether a PUBLISH was answered lately without the confirmation of some shard."""
+        """Return whether a recent PUBLISH was answered without some shard's confirmation."""
         return self._now_seconds() < self._late_until_seconds
 
     def publish(

@@ -106,7 +106,7 @@ class Surveys:
             raise PayloadError("a PUBSUB request must have a pattern or names")
 
     def answer(self, peer: Peer, number: int, is_last: bool, values: list[object]) -> None:
-        """Take a page of names, or the counts, from another shard. Raises PayloadError."""
+        """Handle a page of names, or the counts, from another shard. Raises PayloadError."""
         survey = self.requests.awaiting(number, peer)
         if survey is None:
             return

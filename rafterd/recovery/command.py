@@ -1,4 +1,4 @@
-"""`rafterd recover` and `rafterd wal skip`: what they print, and ask before any change."""
+"""The reports and confirmation prompts of `rafterd recover` and `rafterd wal skip`."""
 
 from __future__ import annotations
 

@@ -70,7 +70,7 @@ def may_have_migrated(group: Salvaged, files: FileSystem) -> bool:
 
 
 def read_holding(group: Salvaged, founding: SlotTable, files: FileSystem) -> Holding:
-    """Replay a replica, which takes the memory of its keys. Raises CannotRecover."""
+    """Replay a replica in memory. Raises CannotRecover."""
     machine = KeyValueMachine()
     machine.scripts.owns_slot = founding.owner_test(group.group)
     place = "the snapshot"

@@ -81,7 +81,7 @@ class _Report(msgspec.Struct, omit_defaults=True):
 
 
 class Recovery:
-    """The data of a stopped node, locked. `open_recovery` makes it.
+    """The locked data of a stopped node. Created by `open_recovery`.
 
     `groups` has every group of the cluster in ascending order, also those that are not here.
     `others` are the other nodes, as far as they are known here. `slots` is None if no slot has
@@ -251,7 +251,7 @@ def open_recovery(
 def _plan_slots(
     config: Config, state: MapState, groups: list[Salvaged], files: FileSystem
 ) -> SlotPlan | None:
-    """Replay the data groups one by one, unless nothing here has heard of a migration."""
+    """Replay the data groups one by one, if this node has any record of a migration."""
     count, sharding = config.cluster.groups, state.sharding
     is_resharded = sharding.version or len(groups) > count
     if not (is_resharded or any(may_have_migrated(each, files) for each in groups)):

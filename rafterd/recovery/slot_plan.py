@@ -129,7 +129,7 @@ class SlotPlan:
     def _resolutions(self, group: int, holding: Holding) -> Iterator[list[Arguments]]:
         """Abort a prepared handover, and end the transactions of a group that loses slots.
 
-        Finished after the start, as other transactions are, they would write to foreign slots.
+        If they finished after startup like other transactions, they would write to foreign slots.
         """
         owners, handover = self.table.group_by_slot, prepared_handover(holding.holds)
         owned = (slot for slot in range(SLOT_COUNT) if holding.copies[slot] == Copy.OWNED)

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 HANDOVER_FACTOR: Final = 1.5
 HANDOVER_SECONDS: Final = 10.0
-"""For so long another node must lead more than HANDOVER_FACTOR times the master's load."""
+"""How long another node must lead more than HANDOVER_FACTOR times the master's load."""
 _COMPARE_SECONDS: Final = 1.0
 
 

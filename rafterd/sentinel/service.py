@@ -48,7 +48,7 @@ _SILENT_POLLS_MIN: Final = 5
 _GROUPS_MAX: Final = 256
 """At most this many groups are considered, to bound the work of a poll."""
 _IDLE_LOAD: Final = 10
-"""What leading a group counts for besides its commands per second."""
+"""The base load of leading a group, added to its commands per second."""
 
 
 class _Report(NamedTuple):

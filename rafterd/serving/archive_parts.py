@@ -37,7 +37,7 @@ class ArchiveParts:
         ahead_ms: Callable[[int], int],
         call_soon: Callable[..., object],
     ) -> None:
-        """`take_snapshot` has a snapshot of a group taken soon.
+        """`take_snapshot` schedules a snapshot of a group.
 
         `ahead_ms` tells how far the time of a group is ahead of the wall-clock time.
         `call_soon` runs a function on the loop, and is called by another thread.

@@ -36,10 +36,10 @@ class SnapshotLender(Protocol):
     """The part of `SnapshotService` that is needed: a group has one image at a time."""
 
     def lend(self, group: int) -> None:
-        """Take no snapshot of a group until `take_back`."""
+        """Suspend snapshots of a group until `take_back`."""
 
     def take_back(self, group: int) -> None:
-        """Take snapshots of a group again."""
+        """Resume snapshots of a group."""
 
 
 class _Image:
@@ -77,7 +77,7 @@ class BackupImages:
         self._reader = ThreadPoolExecutor(1, thread_name_prefix="backup-read")
 
     def keep(self, group: int, name: bytes, machine: KeyValueMachine, ahead_ms: int) -> None:
-        """Keep an image of a group as it is at this moment, unless there is one."""
+        """Keep a point-in-time snapshot of a group, unless one exists."""
         if group in self._images:
             return  # `read` tells the client
         image = self._images[group] = _Image(name, ahead_ms, self._now_seconds())

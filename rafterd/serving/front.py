@@ -59,8 +59,8 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 CONNECTING_SECONDS: Final = 5.0
 """Within this time after the start of a shard the other nodes connect, if they are up."""
 PUSHES_PER_ROUND: Final = 256
-"""Connections that messages are written to at the end of one round. A message may have thousands of
-readers, and each takes a system call."""
+"""The number of connections that get their messages in one round. A message may have thousands
+of subscribers, and each costs a system call."""
 
 
 def client_limits(config: Config) -> ClientLimits:
@@ -217,7 +217,7 @@ class ClientFront:
         return self._shared.feature_level
 
     def nodes_below(self, level: int) -> Sequence[int]:
-        """Return the nodes that are down, or of a version that does not know a feature level.
+        """Return the nodes that are down, or do not support a feature level.
 
         A node that has not connected yet is not among them in the first seconds after the start.
         """

@@ -1,4 +1,4 @@
-"""What SLOWLOG, LATENCY, MONITOR and CLIENT PAUSE know, for all shards of a node.
+"""The node-wide state of SLOWLOG, LATENCY, MONITOR and CLIENT PAUSE.
 
 Each shard watches its own clients, and is asked for what it has seen. Settings and the numbers of
 monitors are in shared memory, where a shard that was started again finds them. Lines for monitors

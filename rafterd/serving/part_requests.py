@@ -23,9 +23,9 @@ _ANSWER: Final = "part-says"
 
 Part: TypeAlias = list[Result]
 Answer: TypeAlias = Callable[[Part | str], None]
-"""Takes a part, or an error."""
+"""Receives a part, or an error."""
 Reader: TypeAlias = Callable[[int, list[Any], Answer], None]
-"""Answers a query about a group, whose kind is taken off. Raises PayloadError."""
+"""Answers a query about a group, given without its kind. Raises PayloadError."""
 
 
 class _Request(NamedTuple):

@@ -23,7 +23,7 @@ class Saturation:
         self._samples = 0
 
     def sample(self, own_percent: int, all_percent: Sequence[int], free_cores: float) -> None:
-        """Take the load of this shard and of all shards, and the idle CPU of the machine."""
+        """Record the load of this shard and of all shards, and the idle CPU of the machine."""
         if self.is_saturated:
             differs = sum(each for each in all_percent if each > IDLE_PERCENT) < FITTING_PERCENT
         else:

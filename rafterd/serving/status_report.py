@@ -1,4 +1,4 @@
-"""The status reports of nodes, and the reply to RAFTER.STATUS that is made of them.
+"""Node status reports, and the RAFTER.STATUS reply built from them.
 
 A report is an array of the node's version, a row for each of its shards, a row for each of its
 groups, the highest feature level that the version knows, and the node's `Condition`. It travels
@@ -135,12 +135,12 @@ def status_reply(
     reports: Mapping[int, list[Any]],
     shared: SharedState,
 ) -> Generator[int, None, dict[bytes, Any]]:
-    """Return the reply to RAFTER.STATUS, made in slices: see `rafter_core.slices`.
+    """Build the reply to RAFTER.STATUS incrementally: see `rafter_core.slices`.
 
     A node without a report is listed as unreachable.
 
-    The row of a node has the highest feature level that it knows, and the reply that of the
-    cluster. The loads of groups are those that this node knows.
+    Each node's row has its highest supported feature level; the top level has the cluster's. Group
+    loads are this node's view.
     """
     layout = cluster_map.layout.layout()
     sharding = cluster_map.sharding
@@ -182,7 +182,7 @@ def status_reply(
 def redundancy_of(
     registry: Registry, cluster_map: MapView, places: Places, reports: Mapping[int, list[Any]]
 ) -> Generator[int, None, Redundancy]:
-    """Return which replicas are healthy, in slices. Nodes that were only invited are no members."""
+    """Find the healthy replicas incrementally. Invited nodes are not members yet."""
     damaged: dict[int, set[int]] = {}
     for node, report in reports.items():
         for row in report[1]:

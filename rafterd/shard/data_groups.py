@@ -1,4 +1,4 @@
-"""The data groups of a shard: their state machines, and what these use of the shard."""
+"""A shard's data groups: their state machines, and the shard services that they use."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ class Debt:
         self._demands: dict[int, tuple[int, int]] = {}
 
     def demand(self, node: int, index: int, size_bytes: int) -> None:
-        """Record the excess of a node, in place of its earlier one."""
+        """Update the amount by which a node exceeds its limit."""
         self._demands[node] = index, size_bytes
 
     def paid(self, index: int, size_bytes: int) -> None:
@@ -116,7 +116,7 @@ class Evictor:
             machine.databases.track_usage(self.rules if is_tracked else None)
 
     def makes_space(self, group: int) -> bool:
-        """Tell whether a group may grow on a full node, since eviction keeps up."""
+        """Return whether a group may grow on a full node, since eviction keeps up."""
         pressed = self._pressed.get(group)
         return self.is_on and (pressed is None or not pressed.falls_short)
 

@@ -83,7 +83,7 @@ class FormerPeers:
         return not self._accepted.isdisjoint(hello.client_host.split("."))
 
     def next_proofs(self) -> str:
-        """Return those for one call: of the default user, and of the others in turn."""
+        """Return the proofs for one call: the default user's, and the others in rotation."""
         users, founder = self._users(), self._config.founders[0]
         default = _hashes([users[DEFAULT_USER]])[: PROOFS_MAX // 2]
         keys = _hashes(users.values())

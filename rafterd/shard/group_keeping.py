@@ -85,7 +85,7 @@ class GroupKeeper:
         return bool(held)
 
     def open_present(self) -> None:
-        """Open the groups whose files belong to the replica that this node has to have.
+        """Open the groups whose files belong to the replica assigned to this node.
 
         Raises DataDirectoryError for a damaged mark.
         """
@@ -106,7 +106,7 @@ class GroupKeeper:
                 self._due.add(group)
 
     def _wanted(self, group: int, mark: ReplicaMark | None) -> int:
-        """Return the replica that this node has to have, 0 for none.
+        """Return the replica assigned to this node, or 0.
 
         A replica that is newer than the map stays: this node has not caught up with the map yet, or
         the log of the map is damaged here.
@@ -165,7 +165,7 @@ class GroupKeeper:
         return True
 
     def _has_replicas(self) -> bool:
-        """Whether any replica here is not gone. Goes by the marks: the map may lack groups."""
+        """Whether any local replica remains, by the marker files: the map may lack groups."""
         for group in (*self._founded, *self._groups):
             mark = self._marks.find(group)
             if group in self._founded if mark is None else not mark.is_gone:
@@ -173,7 +173,7 @@ class GroupKeeper:
         return False
 
     async def _settle(self, group: int) -> None:
-        """Close, remove and open what one group needs."""
+        """Close, remove or open a group's replica, as its placement requires."""
         host = self._host
         mark: ReplicaMark | None = await self._run(self._marks.find, group)
         wanted = self._wanted(group, mark)

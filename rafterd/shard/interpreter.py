@@ -10,10 +10,11 @@ from rafter_kv.state import giving_way
 from rafterd.library.snapshot.taker import rest_beside_loop
 
 GC_THRESHOLDS: Final = (2500, 1, 2**31 - 1)
-"""Short garbage collections, and never one of everything, which may take seconds.
+"""Keeps garbage collections short, and prevents full ones, which can take seconds.
 
-So what outlasts a turn of the loop, such as a connection or a transaction, must leave no reference
-cycle. The second kind of collection looks at 7,500 objects, which takes 3 ms if they are cold.
+So objects that outlive a loop iteration, such as connections and transactions, must leave no
+reference cycles. A middle-generation collection visits 7,500 objects, which takes 3 ms with cold
+caches.
 """
 
 SWITCH_SECONDS: Final = 0.0005

@@ -41,7 +41,7 @@ All shards together reserve at most a quarter of the limit. Under a limit, a sha
 more than it has grown beyond the peak of its data: otherwise deleted data would make no space.
 """
 FULL_SECONDS: Final = 3.0
-"""How long a node counts as full after it has said so."""
+"""How long a node's report that it is full remains in effect."""
 
 EVICTION_PERCENT: Final = 95
 """Eviction aims at this share of the limit. The rest is for caches, and for writes in between."""

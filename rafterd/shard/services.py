@@ -507,7 +507,7 @@ class ShardServices:
             self._migrations.poll(None if migration is None else migration.unpack())
 
     def advance_members(self) -> None:
-        """Replace nodes and move replicas: take the next steps."""
+        """Advance node replacements and replica moves."""
         self._map.advance_members()
         self.repairs.poll()
         self._keeper.poll()

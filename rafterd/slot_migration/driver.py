@@ -1,6 +1,6 @@
 """One migration in one term of the source's leader: copy, hand over, clean up.
 
-It keeps nothing that the next leader would need. That one learns from the two logs whether the
+It keeps nothing that the next leader would need. That leader learns from the two logs whether the
 handover has committed, and otherwise starts the copy again.
 """
 

@@ -25,7 +25,7 @@ class MigrationService:
         self._source_words: memoryview
 
     def poll(self, migration: Migration | None) -> None:
-        """Take the committed record of group 0. Call it several times a second."""
+        """Act on the committed record of group 0. Call it several times a second."""
         driver = self._driver
         if driver is not None and not (
             migration is not None and migration.number == driver.report.number and driver.is_leader

@@ -34,7 +34,7 @@ class StepSender:
         self._fiber = fiber
 
     def open(self) -> bool:
-        """Take a lane; False if none is free."""
+        """Acquire a lane; return False if none is free."""
         return self.lane.open(lambda _answer: self._fiber.wake())
 
     def send(self, group: int, *commands: list[bytes]) -> Answer:
@@ -42,7 +42,7 @@ class StepSender:
         return self.lane.log(group, [[TOGETHER], *commands])
 
     def call(self, group: int, *commands: list[bytes]) -> Any:  # noqa: ANN401 - by command
-        """Do as `send` in the fiber, and return the last result. Raises StepError."""
+        """Like `send`, but suspend the fiber and return the last result. Raises StepError."""
         return self.wait(self.send(group, *commands))
 
     def wait(self, results: Answer) -> Any:  # noqa: ANN401 - by command

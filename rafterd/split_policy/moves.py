@@ -52,7 +52,7 @@ def slot_sizes(
 
 
 def is_even(table: SlotTable, count: int) -> bool:
-    """Tell whether groups 1 to `count` have equal shares of the slots."""
+    """Return whether groups 1 to `count` have equal shares of the slots."""
     return len(table.groups) == count and slot_counts(table) == slot_counts(initial_table(count))
 
 

@@ -94,7 +94,7 @@ class Policy:
 
     @property
     def patience_seconds(self) -> float:
-        """How long after the last command or migration a decision may still come."""
+        """How long after the last command or migration a decision may still be made."""
         merging = 4 * self._merge_seconds if len(self._trends) > 1 else 0
         return merging + 2 * self._retry_seconds
 
@@ -388,7 +388,7 @@ class Policy:
         return sum(trend.cpu / (1 + (CROSS_COST - 1) * trend.cross_share) for trend in trends)
 
     def _stays_low(self, cluster: Cluster, source: int, target: int) -> bool:
-        """Tell whether the merged group would be far from every reason to split."""
+        """Return whether the merged group would be far from every reason to split."""
         figures, settings, added_cpu = (
             cluster.figures,
             self._settings,

@@ -15,7 +15,7 @@ from rafterd.library.settings import GROUPS_MAX
 from rafterd.split_policy.free_space import FreeSpace
 
 LARGE_SLOTS_MAX: Final = 128
-"""Slots whose size one report states."""
+"""The number of slots whose size one report includes."""
 REVERSALS_MAX: Final = 7
 LINKS_MAX: Final = 128
 TIMES_MAX: Final = 32
@@ -73,7 +73,7 @@ class History(msgspec.Struct, frozen=True, array_like=True):
     declined: _Note = ""
 
     def aged(self, seconds: float) -> History:
-        """Return it as it is that much later."""
+        """Return a copy aged by the given time."""
         return msgspec.structs.replace(
             self, age_seconds=self.age_seconds + seconds, clock_seconds=self.clock_seconds + seconds
         )
@@ -136,7 +136,7 @@ class Figures:
 
 
 def _room(report: Report, nodes: int) -> FreeSpace:
-    """Divide what is free among the nodes of a machine, as each may receive a copy."""
+    """Divide the free space among the nodes of a machine, as each may receive a copy."""
     memory, disk = (
         None if free is None else free // max(1, nodes)
         for free in (report.machine_memory_bytes, report.disk_bytes)

@@ -1,8 +1,8 @@
-"""Finds how many groups a cluster was founded with, when the configuration does not say.
+"""Finds a cluster's initial number of groups, if the configuration omits it.
 
-A new cluster has one. Earlier versions founded such clusters with eight, and the number is a part
-of the cluster id. A node with data reads it from its identity. An empty node asks its peers; if
-none answers it starts with one group, and keeps asking until the system group holds an election.
+A new cluster has one. Earlier versions bootstrapped such clusters with eight, and the number is a
+part of the cluster id. A node with data reads it from its identity. An empty node asks its peers;
+if none answers it starts with one group, and keeps asking until the system group holds an election.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def with_stored_groups(config: Config) -> Config:
 
 
 def with_initial_groups(config: Config, directory: DataDirectory) -> Config:
-    """Do as `with_stored_groups`, and ask the peers if there is no data. Raises TlsError."""
+    """Like `with_stored_groups`, but ask the peers if there is no data. Raises TlsError."""
     if os.path.lexists(directory.identity_path) or not _may_have_earlier_peers(config):
         return with_stored_groups(config)
     _, status = os.waitpid(_fork_probe(config, NodeTls(config)), 0)

@@ -1,4 +1,4 @@
-"""The metrics that come from one shared word each: name, word, documentation and scale.
+"""Metrics backed by one shared-memory counter each: name, counter, help text and scale.
 
 Names have the prefix rafter_ and base units, and follow those of etcd. The label `group` is kept
 for facts that have no meaning for a shard or a node.
@@ -14,7 +14,7 @@ MICROSECONDS = 1e-6
 
 
 class ShardMetric(NamedTuple):
-    """A metric with the label `shard`, from one word of each shard."""
+    """A metric with the label `shard`, from one counter per shard."""
 
     name: str
     counter: Counter
@@ -23,7 +23,7 @@ class ShardMetric(NamedTuple):
 
 
 class PeerMetric(NamedTuple):
-    """A metric with the labels `shard` and `node`, from one word of each shard for each node."""
+    """A metric with the labels `shard` and `node`, from one counter per shard and node."""
 
     name: str
     word: PeerCounter
@@ -32,7 +32,7 @@ class PeerMetric(NamedTuple):
 
 
 class GroupMetric(NamedTuple):
-    """A gauge with the label `group`, from one word of each group."""
+    """A gauge with the label `group`, from one counter per group."""
 
     name: str
     word: GroupCounter

@@ -23,8 +23,8 @@ def check_ports_are_free(ports: Iterable[Port]) -> None:
     """Bind each port for a moment. Raises PortError with a line for each port that is not free.
 
     The shards bind with SO_REUSEPORT, so two nodes of the same user would share the port and its
-    clients without an error. This check binds without SO_REUSEPORT, and finds the other node. It is
-    no lock: another process can still take the port before the shards bind it.
+    clients without an error. This check binds without SO_REUSEPORT, and finds the other node. It
+    reserves nothing: another process can still take the port before the shards bind it.
     """
     problems: list[str] = []
     for port in ports:

@@ -1,4 +1,4 @@
-"""One shard process as the supervisor knows it: its control socket, heartbeat and restarts.
+"""The supervisor's record of a shard process: its control socket, heartbeat and restarts.
 
 This module forks the process, exchanges messages with it and keeps its state. The supervisor
 decides when to start and when to kill it.

@@ -50,7 +50,7 @@ class SignalPipe:
         self.close_descriptors()
 
     def close_descriptors(self) -> None:
-        """Close the sockets alone: for a child process, which has signal handlers of its own."""
+        """Close only the sockets. For a child process, which has its own signal handlers."""
         self._reader.close()
         self._writer.close()
 

@@ -16,7 +16,7 @@ EXTENSION_SECONDS = 30
 
 
 class NodeState(NamedTuple):
-    """The state of a node, as far as the service manager has to know it."""
+    """The node state that is reported to the service manager."""
 
     is_stopping: bool
     is_ready: bool
@@ -73,7 +73,7 @@ class StateReporter:
         """Send the state if it has changed, or if the last message is REPEAT_SECONDS old.
 
         A message can be lost, for example when the manager is busy. Without READY=1 the manager
-        would wait for the end of the start for ever.
+        would wait for startup forever.
         """
         if state.is_stopping:
             message: tuple[str, ...] = ("STOPPING=1", "STATUS=draining")

@@ -49,7 +49,7 @@ logger = logging.getLogger(f"rafter.{__name__}")
 CHECK_SECONDS = 0.25
 """Time between two checks of the heartbeats."""
 PAUSED_SECONDS = 2.0
-"""After a pause this long of the supervisor itself, heartbeats are measured again.
+"""If the supervisor itself pauses this long, heartbeat timing restarts.
 
 The whole machine was paused then, as a rule, and the shards with it.
 """

@@ -66,7 +66,7 @@ def explained(difference: Difference, make: MachineFactory, steps: Sequence[Step
 
 
 def described(difference: Difference) -> list[str]:
-    """Return what differs, a line for each machine."""
+    """Describe the difference, with one line per machine."""
     if difference.results is not None:
         what = "result"
         values = [shown(unpack_value(result)) for result in difference.results]
@@ -233,7 +233,7 @@ _REAL: Final = (time.time, time.time_ns, time.monotonic, time.perf_counter, os.u
 
 
 def _kind(function: Any) -> str:
-    """Return whether a function tells the time or draws a number, else an empty string."""
+    """Classify a function as a clock or a random source; otherwise return ""."""
     owner, name = getattr(function, "__self__", None), function.__name__
     is_date = isinstance(owner, type) and issubclass(owner, dt.date)
     if (owner is time and name in _CLOCK_NAMES) or (is_date and name in ("now", "utcnow", "today")):

@@ -36,7 +36,7 @@ def _no_last_words() -> Iterator[None]:
 
 @contextlib.contextmanager
 def determined_by(world: World) -> Iterator[None]:
-    """Put the world's time and randomness in the place of the machine's; keep quiet meanwhile."""
+    """Replace real time and randomness with the simulation's, and silence logging."""
     kept = (
         os.urandom, secrets.randbits, time.time, time.monotonic, time.perf_counter,
         time.time_ns, time.sleep,

@@ -18,7 +18,7 @@ _HUNG_POLL_SECONDS = 0.1
 
 
 class ProcessFiles:
-    """A `FileSystem` for one process: what it has opened is closed with it."""
+    """A `FileSystem` for one process. Its files are closed when the process ends."""
 
     def __init__(self, disk: FakeFileSystem) -> None:
         self.disk = disk
@@ -50,7 +50,7 @@ class ProcessFiles:
 
 
 class Disk:
-    """One node's disk, through power cuts: `files` is what it is now."""
+    """One node's disk, which survives power cuts. `files` is its current state."""
 
     def __init__(self, world: World, sync_seconds: tuple[float, float]) -> None:
         self._world = world
@@ -59,7 +59,7 @@ class Disk:
         self.is_hung = False
         """Whether writes to the log wait, until this is reset."""
         self.is_faulty = False
-        """Whether calls have been made to fail, or bits to rot, since the last start."""
+        """Whether I/O errors or corruption were injected since the last start."""
 
     def end_jobs(self, loops: list[SimLoop]) -> None:
         """Let the in-flight disk jobs of dying processes finish partly or completely."""

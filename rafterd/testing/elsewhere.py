@@ -1,4 +1,4 @@
-"""The same commands in another process: with another order of hashes, and with other clocks.
+"""Replays commands in another process, with a different hash seed and different clocks.
 
 All nodes of a simulation are in one process, where every set has the same order for all of them. In
 production each node has its own.
@@ -31,7 +31,7 @@ PROGRAM: Final = (
 
 
 class NotExecutedElsewhere(Exception):
-    """The machine cannot be made in another process. The text says why."""
+    """The machine cannot be created in another process. The text says why."""
 
 
 class Executed(NamedTuple):
@@ -119,7 +119,7 @@ def _set_clocks_ahead() -> None:
 
 
 def answer(make: MachineFactory, runs: Sequence[Executed]) -> Other | None:
-    """Execute each run from the beginning, and again from the snapshot on the way."""
+    """Replay each run from the start, and again from its intermediate snapshot."""
     for number, run in enumerate(runs):
         steps = [Step(*step) for step in run.steps]
         with new_machine(make) as machine:

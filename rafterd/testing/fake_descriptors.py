@@ -13,7 +13,7 @@ from rafterd.testing.fake_names import path_error
 
 
 class Opened(NamedTuple):
-    """An open descriptor: the path and the flags of its open, and what it stands for."""
+    """An open descriptor: its path, its flags and the object that it refers to."""
 
     path: Path
     node: Node
@@ -39,7 +39,7 @@ class Opened(NamedTuple):
 
 
 class Misdirection(NamedTuple):
-    """A range of a file whose reads return what stands elsewhere."""
+    """A file range whose reads return data from another location."""
 
     file: File
     offset: int

@@ -80,7 +80,7 @@ class _Change(NamedTuple):
         )
 
     def without_data(self, size: int) -> "_Change":
-        """Return what this does to the size of a file of ``size`` bytes."""
+        """Return only the size change that this causes in a file of ``size`` bytes."""
         if self.data is None:
             return self
         return _Change(max(size, self.offset + len(self.data)), None)

@@ -1,8 +1,7 @@
 """Fault injection for the fake file system, and its record of calls.
 
-Counting is the key to exhaustive tests: every call that changes something has a number, so that a
-workload can be stopped before each of them in turn, and every call of a method can be made to fail
-in turn.
+Every mutating call is numbered. So an exhaustive test can stop a workload before each call in turn,
+or make each call fail in turn.
 """
 
 import os
@@ -23,7 +22,7 @@ class Crashed(BaseException):
 
 
 class Call(NamedTuple):
-    """A call as it was made. A descriptor's path is the one it was opened by."""
+    """A recorded call. A descriptor is shown as the path that it was opened with."""
 
     method: str
     path: Path

@@ -1,8 +1,8 @@
-"""A file system in memory that loses, after a crash, what a real one may lose.
+"""An in-memory file system that loses unsynced data in a crash, as a real one may.
 
-It does what ``rafter_storage.file_system.RealFileSystem`` does, errors included; the same tests
-hold for both (test_file_system.py). The fault model is told in fake_disk.py, the faults that can
-be ordered in fake_faults.py.
+It behaves like ``rafter_storage.file_system.RealFileSystem``, errors included, and passes the same
+tests (test_file_system.py). fake_disk.py describes the fault model, and fake_faults.py the
+injectable faults.
 
 A test of crashes runs like this::
 
@@ -14,8 +14,8 @@ A test of crashes runs like this::
         survivor = files.crash(CrashMode.REORDERED, random.Random(seed))
         check(recover(survivor, survivor.base))
 
-Everything depends on the calls and on the generators handed in, on nothing else. One lock makes
-each call atomic: an owner and a flusher thread may use one file system.
+It is deterministic, given the calls and the random generators. One lock makes each call atomic: an
+owner and a flusher thread may use one file system.
 
 Stricter than Linux, on purpose:
 - Descriptors are never used again, not even after a crash: a stale one is EBADF.
@@ -140,7 +140,7 @@ class FakeFileSystem(Faults):
 
     @_locked
     def images(self) -> list[tuple[str, bytes | None]]:
-        """Return what ``paths`` does, as names below ``base``, with the bytes of each file."""
+        """Like ``paths``, with names relative to ``base`` and the contents of each file."""
         return [
             (name, bytes(node.content) if isinstance(node, File) else None)
             for name, node in self._tree.walk(self.base)
@@ -162,7 +162,7 @@ class FakeFileSystem(Faults):
         source_offset: int,
         source: Path | None = None,
     ) -> None:
-        """Let reads of a range return the bytes at another place, of this file or another.
+        """Make reads of a range return bytes from another offset or file.
 
         It follows the file through renames and ends with a crash. Past the source's end are zeros.
         """
@@ -306,7 +306,7 @@ class FakeFileSystem(Faults):
 
     @_locked
     def truncate(self, descriptor: int, length: int) -> None:
-        """Set a file's size. What it grows by takes no space before it is written."""
+        """Set a file's size. The added range is sparse."""
         opened = self._called_on("truncate", descriptor, 0, length, is_operation=True)
         if length < 0 or not opened.can_write():
             raise path_error(errno.EINVAL, opened.path)
@@ -414,7 +414,7 @@ class FakeFileSystem(Faults):
 
     @_locked
     def link(self, source: Path, target: Path) -> None:
-        """Give a file a second name."""
+        """Create a hard link."""
         self._called(Call("link", source, target=target), is_operation=True)
         source_place, node, place = (
             self._tree.place(source),

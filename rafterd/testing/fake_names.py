@@ -21,7 +21,7 @@ def path_error(number: int, path: Path) -> OSError:
 
 
 def _names_on(path: Path) -> tuple[str, ...]:
-    """Return the names on the way from the root to a path."""
+    """Return the path's components, starting at the root."""
     parts = path.parts
     if parts[:1] != ("/",) or ".." in parts:
         raise ValueError(f"the fake wants absolute paths without '..', not {path}")
@@ -175,7 +175,7 @@ class Tree:
         self._pending.append(operation)
 
     def sync(self, home: Directory) -> None:
-        """Make the pending operations of a directory durable, and those they rest on."""
+        """Make the pending operations of a directory durable, and those they depend on."""
         needed: set[tuple[Directory, str | None]] = set()
         durable: list[NameOperation] = []
         pending: list[NameOperation] = []

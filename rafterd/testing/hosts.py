@@ -61,7 +61,7 @@ class _Config(NodeConfig):
 
 
 class Host:
-    """The host of one node. `start` starts its program, and what ends that is a fault."""
+    """The host of one node. `start` runs its program until a fault ends it."""
 
     def __init__(
         self,
@@ -173,7 +173,7 @@ class Host:
     # Its ends ---------------------------------------------------------------------------------
 
     def kill(self) -> None:
-        """End the program at once; what it wrote stays with the kernel."""
+        """Kill the program. Its unsynced writes stay in the page cache."""
         if self.loop is None:
             return
         self.disk.end_jobs([self.loop])

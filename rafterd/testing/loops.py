@@ -46,7 +46,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         """Connections that were written to in this turn."""
         self.transports: dict[int, SimTransport] = {}
         self.jobs: dict[int, Callable[[], object]] = {}
-        """What its other threads have begun and not ended."""
+        """The unfinished jobs of its background threads."""
         self._on_error = on_error
         # Kept to the end of the run: a coroutine that is thrown away runs its `finally` blocks,
         # which a process that is killed does not.
@@ -242,11 +242,11 @@ class SimLoop(asyncio.AbstractEventLoop):
         return self.is_dead
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Report what no callback has caught."""
+        """Report an uncaught exception."""
         self._on_error(context)
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
-        """Report what no callback has caught."""
+        """Report an uncaught exception."""
         self._on_error(context)
 
     # ---- other threads ------------------------------------------------------------------------
@@ -269,7 +269,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         return future
 
     def begin_job(self, job: Callable[[], object], seconds: float) -> None:
-        """Let another thread of this process do something that takes some time."""
+        """Run a job on a simulated background thread, which takes virtual time."""
         self._number += 1
         self.jobs[self._number] = job
         self.world.after(seconds, self._run_job, self._number)

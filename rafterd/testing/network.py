@@ -1,4 +1,4 @@
-"""The simulated network: hosts, listeners and stream connections, and what can happen to them.
+"""The simulated network: hosts, listeners, stream connections and their faults.
 
 Streams behave like TCP: bytes arrive once and in order, or the connection breaks. A partition
 delays traffic in its direction until it heals or the sender times out.
@@ -91,7 +91,7 @@ class Network:
         self.slowness = [1.0]
         """Factors of all delays; the largest counts."""
         self.split_chance = 0.0
-        """How often what arrives is given to its reader in pieces."""
+        """The probability that received data is delivered in several chunks."""
         self._listeners: dict[Address, list[Listener]] = {}
         self._cuts: dict[tuple[str, str], int] = {}
         self._transports: dict[int, SimTransport] = {}
@@ -110,7 +110,7 @@ class Network:
         *,
         reuse_port: bool,
     ) -> Server:
-        """Accept at an address. Raises OSError if it is taken."""
+        """Listen on an address. Raises OSError if it is in use."""
         listeners = self._listeners.setdefault(address, [])
         if listeners and not reuse_port:
             raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
@@ -194,12 +194,12 @@ class Network:
         return first, second
 
     def pair_ends(self, host: str) -> tuple[PairEnd, PairEnd]:
-        """Return what connects two processes of one host."""
+        """Return a socket pair for two processes of one host."""
         first, second = self.make_pair((host, 0), (host, 0))
         return PairEnd(first), PairEnd(second)
 
     def parts(self, data: bytes) -> Iterator[bytes]:
-        """Return what arrived as its reader gets it."""
+        """Split received data into the chunks that the reader gets."""
         if len(data) > 1 and self.world.chance(self.split_chance):
             self.world.tally["reads split"] += 1
             middle = self.world.draw.randrange(1, len(data))
@@ -301,7 +301,7 @@ class Network:
                 self._reset(transport.other)
 
     def process_ended(self, loop: Process) -> None:
-        """Close all that a process had open: its host's kernel tells the peers."""
+        """Close a process's sockets and notify the peers, as the kernel would."""
         for listeners in self._listeners.values():
             listeners[:] = [each for each in listeners if each.loop is not loop]
         for transport in list(loop.transports.values()):
@@ -311,7 +311,7 @@ class Network:
         loop.transports.clear()
 
     def host_down(self, host: str) -> None:
-        """Let a host vanish without a word."""
+        """Take a host down without notifying its peers."""
         self._down.add(host)
 
     def host_up(self, host: str) -> None:

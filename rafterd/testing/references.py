@@ -1,4 +1,4 @@
-"""Name a function so that another process finds it: by module and name, or by its place in a file.
+"""References to functions for another process: by module and name, or by file position.
 
 The closure of a lambda or inner function is included if it is plain data or can be named too.
 """
@@ -95,7 +95,7 @@ def named(name: list[Any]) -> Any:
 
 
 def _load(name: str, file: str) -> ModuleType:
-    """Load a module, or as much of it as comes before it asks for a simulation."""
+    """Load a module, stopping where it starts a simulation."""
     if name == MAIN:
         name = MAIN_ELSEWHERE
     if name in sys.modules:

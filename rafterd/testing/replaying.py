@@ -1,4 +1,4 @@
-"""Execute the commands of a run again, on a machine of its own: what comes out must be the same."""
+"""Replays a run's commands on a fresh machine, which must produce the same results."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Step(NamedTuple):
 
 @contextlib.contextmanager
 def new_machine(make: MachineFactory) -> Iterator[Any]:
-    """Make a machine, and let it close its files in the end."""
+    """Create a machine, and close it afterwards."""
     machine = make()
     try:
         yield machine

@@ -12,7 +12,7 @@ SHOWN_CHARACTERS: Final = 300
 
 
 class Fault(Enum):
-    """What can happen to the nodes of a simulation."""
+    """The faults that a simulation can inject."""
 
     CRASH = "crash"
     """A process ends at any instant, and starts again."""
@@ -58,8 +58,8 @@ class Operation:
     outcome: Outcome = Outcome.UNKNOWN
     result: Any = None
     position: int = 0
-    """For a command that is done, its place in `History.commands`, from 1. For an answer, how many
-    of these commands it has seen."""
+    """For a completed command, its position in `History.commands`, from 1. For a read, how many
+    of those commands it has seen."""
 
 
 @dataclass(slots=True)
@@ -68,7 +68,7 @@ class History:
 
     seed: int
     operations: list[Operation]
-    """In the order in which they were begun."""
+    """In order of their start."""
     commands: list[bytes]
     """All that were executed, in the order of the log."""
     machine: Any
@@ -76,7 +76,7 @@ class History:
 
     @property
     def done(self) -> list[Operation]:
-        """The commands whose results clients got."""
+        """The commands that were acknowledged to clients."""
         return [
             operation
             for operation in self.operations

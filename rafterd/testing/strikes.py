@@ -25,7 +25,7 @@ End = Callable[[], None]
 
 
 class Strikes:
-    """Begins and ends the faults of one run. Every kind comes as often as the others."""
+    """Starts and ends the faults of one run. All kinds are equally frequent."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class Strikes:
         }
 
     def start(self) -> None:
-        """Begin; the first one comes soon."""
+        """Schedule the first fault."""
         if self._kinds:
             self._world.after(self._world.between(*INTERVAL_SECONDS), self._strike)
 

@@ -21,14 +21,14 @@ class Process(Protocol):
     unsent: list[SimTransport]
     """Connections that were written to in this turn."""
     transports: dict[int, SimTransport]
-    """Those that are open, by their numbers."""
+    """The open transports, by number."""
 
     def call_soon(self, callback: Callable[..., object], *args: Any) -> object:
         """Run a callback in the next turn."""
 
 
 class Carrier(Protocol):
-    """What brings bytes from one end to the other: `Network`."""
+    """Carries bytes between two ends; implemented by `Network`."""
 
     def send(self, sender: SimTransport, data: bytes | None) -> None:
         """Bring bytes, or the end of the stream, to the other end."""
@@ -37,11 +37,11 @@ class Carrier(Protocol):
         """Notify one end that the other is gone."""
 
     def parts(self, data: bytes) -> Iterator[bytes]:
-        """Return what arrived as its reader gets it."""
+        """Split received data into the chunks that the reader gets."""
 
 
 class FakeSocket:
-    """What code asks of the socket under a transport."""
+    """The socket methods that callers use through a transport."""
 
     def __init__(self, transport: SimTransport) -> None:
         self._transport = transport
@@ -81,7 +81,7 @@ class SimTransport(asyncio.Transport):
         self.arrives_at = 0.0
         """When the newest thing that was sent to here arrives: nothing overtakes it."""
         self.held: deque[bytes | None] = deque()
-        """What would have arrived here and is held up by a cut; None is the end of the stream."""
+        """Incoming data delayed by a partition. None marks the end of the stream."""
         self.held_since = 0.0
         self._out = bytearray()
         self._on_the_way = 0
@@ -154,7 +154,7 @@ class SimTransport(asyncio.Transport):
         return self._is_reading
 
     def pause_reading(self) -> None:
-        """Keep what arrives from the protocol."""
+        """Buffer incoming data instead of delivering it."""
         self._is_reading = False
 
     def resume_reading(self) -> None:

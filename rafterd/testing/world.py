@@ -1,7 +1,7 @@
 """Virtual time, the order of events, random draws, and the trace of one simulation.
 
-Everything that happens is an event at a time; events of one time happen in the order in which they
-were planned. Nothing else decides, so that a seed determines a whole run.
+Everything is a timed event, and simultaneous events run in the order in which they were scheduled.
+So a seed determines a whole run.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class World:
         self._is_failed: Violation | None = None
 
     def at(self, seconds: float, action: Callable[..., None], *arguments: Any) -> None:
-        """Plan an event; one that lies in the past happens next."""
+        """Schedule an event. One in the past runs next."""
         if self._is_over:
             return
         self._planned += 1
@@ -108,7 +108,7 @@ class World:
             self.run_until(min(self.now + WAIT_STEP_SECONDS, end))
 
     def end(self) -> None:
-        """Release everything that happened and would have; nothing can be planned any more."""
+        """Release all past and pending events. Nothing can be scheduled afterwards."""
         self._is_over = True
         for loop in self.loops:
             loop.end_tasks()

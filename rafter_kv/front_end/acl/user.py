@@ -1,4 +1,4 @@
-"""A user of the server, and what it may do."""
+"""An ACL user and its permissions."""
 
 from __future__ import annotations
 

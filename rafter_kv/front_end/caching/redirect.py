@@ -34,7 +34,7 @@ class Redirect:
         self.client_id = client_id
         self.is_broken = False
         self.sources: dict[Receiver, None] = {}
-        """The connections whose invalidations go this way."""
+        """The connections that redirect their invalidations here."""
 
     def set_broken(self) -> None:
         """Record that the target is gone, and tell the sources that speak RESP3, once."""

@@ -126,7 +126,7 @@ class Topology:
         return [first, *(shard for shard in holders if shard and not self.served[shard])]
 
     def replicas(self) -> dict[ShardAddress, ShardAddress]:
-        """Return the replicas, each with the one shard that it is said to follow."""
+        """Return the replicas, each with the shard that is reported as its primary."""
         followed: dict[ShardAddress, ShardAddress] = {}
         for group in self.view.groups:
             for shard in self.listed(group)[1:]:
@@ -135,7 +135,7 @@ class Topology:
 
 
 def own_groups(view: ClusterView) -> list[int]:
-    """Return the groups that the shard which made this view stands for, in ascending order."""
+    """Return the groups that the local shard represents, in ascending order."""
     topology = Topology(view)
     shard = topology.shards.get((view.node, view.shard))
     return [] if shard is None else sorted({group.group for group in topology.served[shard]})

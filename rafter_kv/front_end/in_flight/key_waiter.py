@@ -11,7 +11,7 @@ from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.results import Result
 
 ANY_KEY: Final = -1
-"""In a call: the leader does not say which key is ready."""
+"""In a wake-up: the leader does not specify which key is ready."""
 
 
 class AwaitedKeys(NamedTuple):

@@ -65,7 +65,7 @@ class CommandSource:
         self.protocol = 2
 
     def slot_completed(self, slot: ReplySlot) -> None:
-        """Take a slot whose replies are all there. Called by `ReplySlot.complete`."""
+        """Handle a slot that has all its replies. Called by `ReplySlot.complete`."""
         raise NotImplementedError
 
     def hold(self) -> None:
@@ -89,7 +89,7 @@ class CommandSource:
         raise NotImplementedError
 
     def can_execute_alone(self) -> bool:
-        """Tell whether `execute_alone` works: not in a transaction, nor at feature level 0."""
+        """Return whether `execute_alone` works: not in a transaction, nor at feature level 0."""
         return False
 
     def execute_alone(self, slot: ReplySlot, position: int, command: list[bytes]) -> None:
@@ -113,11 +113,11 @@ class Replies(Completion):
         self.protocol = connection.protocol
 
     def reads_values(self) -> bool:
-        """Tell whether a long array has to be a list here, and not a `PagedArray`."""
+        """Return whether a long array has to be a list here, and not a `PagedArray`."""
         return False
 
     def needs_outcome(self) -> bool:
-        """Tell whether a write that may have been executed is awaited beyond the usual timeout.
+        """Return whether a write of unknown outcome is awaited beyond the usual timeout.
 
         For results that hold the only copy of popped elements. `replans` must be true as well.
         """
@@ -128,7 +128,7 @@ class Replies(Completion):
         return 0.0
 
     def replans(self) -> bool:
-        """Tell whether it takes MOVED as a result, and then submits again by the new slot table.
+        """Return whether it handles MOVED by resubmitting with the new slot table.
 
         Otherwise its commands are rerouted for it, which is possible only if they name their keys.
         """
@@ -187,14 +187,14 @@ class ReplySlot(Replies):
         self.requests[position] = shortened(self.requests[position])
 
     def sent_up_to(self, end: int) -> None:
-        """Note that some replies are sent, and drop their arrays: all at once would take long."""
+        """Mark replies as sent and free their arrays now, to avoid one long pause later."""
         for position in range(self.replies_sent, end):
             if type(self.replies[position]) is list:
                 self.replies[position] = None
         self.replies_sent = end
 
     def is_half_sent(self) -> bool:
-        """Tell whether a long reply is partly sent, so that no push may be written now."""
+        """Return whether a long reply is partly sent, so that no push may be written now."""
         reply = self.replies[self.replies_sent] if self.replies_sent < len(self.replies) else None
         return isinstance(reply, Encoder) and reply.is_suspended
 

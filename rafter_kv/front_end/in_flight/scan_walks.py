@@ -49,7 +49,7 @@ def slots_of_groups(table: SlotTable, groups: Iterable[int]) -> Slots:
 
 
 class ScanWalks:
-    """The walks that one shard knows, in a cluster founded with `groups_count` groups."""
+    """The scans that one shard knows, in a cluster bootstrapped with `groups_count` groups."""
 
     def __init__(self, groups_count: int) -> None:
         self._count = groups_count

@@ -90,7 +90,7 @@ class TransactionRunner(Protocol):
     """Implemented by `rafter_kv.transactions.coordinator.Coordinator`."""
 
     def is_needed(self, command: Arguments) -> bool:
-        """Tell whether a data command may use the values of several groups, as scripts may."""
+        """Return whether a data command may use the values of several groups, as scripts may."""
 
     def submit(self, transaction: Transaction) -> None:
         """Execute a transaction.

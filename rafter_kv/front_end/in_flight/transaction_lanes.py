@@ -11,7 +11,7 @@ from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.results import Result
 
 TakeResults: TypeAlias = Callable[[int, list[Result]], None]
-"""Takes the group that has executed a step, and the results."""
+"""Receives the group that has executed a step, and the results."""
 
 
 class StepResults(Replies):
@@ -64,7 +64,7 @@ class TransactionLanes:
         raise NotImplementedError
 
     def has_timing(self) -> bool:
-        """Tell whether all groups accept TIMING: from feature level 2 on."""
+        """Return whether all groups accept TIMING: from feature level 2 on."""
         return False
 
     def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
 
 Join: TypeAlias = "Callable[[list[Any]], Result]"
-"""Makes one reply of the answers of all shards."""
+"""Merges the answers of all shards into one reply."""
 
 ALWAYS: Final = -1
 """Fewer microseconds than any command takes."""
@@ -63,7 +63,7 @@ class Later:
 
 
 class WatchSettings(NamedTuple):
-    """What CONFIG SET can change, in the units of Redis.
+    """The settings that CONFIG SET can change, in Redis's units.
 
     Commands go to the slow log from `slow_microseconds` on, -1 for never, and to the latency
     history from `latency_milliseconds` on, 0 for never.
@@ -107,7 +107,7 @@ class CommandWatch:
         self.monitors: dict[Subscriber, None] = {}
         """The connections of this shard that see all commands."""
         self.answers: dict[str, Callable[[list[Any]], Any]] = {}
-        """What answers further queries, by their first word."""
+        """Handlers of additional queries, by their first word."""
         self.use(settings)
 
     @property

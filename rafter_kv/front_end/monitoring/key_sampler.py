@@ -61,7 +61,7 @@ class KeySampler:
         self._samples: list[Sample] = []
 
     def is_due(self) -> bool:
-        """Count an operation, and tell whether the caller should `keep` a sample of it."""
+        """Count an operation, and return whether the caller should `keep` a sample of it."""
         self._left -= 1
         if self._left > 0:
             return False

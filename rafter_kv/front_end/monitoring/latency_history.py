@@ -13,7 +13,7 @@ SAMPLES_MAX: Final = 160
 """Samples of one event, at most one for a second."""
 COMMAND: Final = b"command"
 FAST_COMMAND: Final = b"fast-command"
-"""Commands that take constant or logarithmic time, as COMMAND tells it."""
+"""Commands that COMMAND flags as taking constant or logarithmic time."""
 
 
 class LatencyHistory:

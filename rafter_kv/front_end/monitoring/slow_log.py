@@ -61,7 +61,7 @@ class SlowLog:
         return entries if count < 0 else entries[:count]
 
     def resize(self, entries_max: int) -> None:
-        """Keep another number of entries from now on."""
+        """Change the maximum number of entries."""
         if entries_max != self._entries.maxlen:
             self._entries = deque(self._entries, entries_max)
 

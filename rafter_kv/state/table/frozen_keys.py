@@ -15,7 +15,7 @@ from rafter_kv.values.collection import Value
 
 SNAPSHOT: Final = 0
 REPLICA_CHECK: Final = 1
-"""What keys are frozen for. Each purpose has at most one view at a time."""
+"""The purposes of frozen views. Each has at most one view at a time."""
 _UNAVAILABLE: Final = "these frozen keys were read, closed, or given up for later ones"
 
 
@@ -52,7 +52,7 @@ class FrozenKeys:
         self.collection_count = table.collection_count
 
     def narrow(self, first: int, end: int) -> FrozenKeys:
-        """Give up all buckets outside a range, and return this view."""
+        """Release all buckets outside a range, and return this view."""
         self._originals[:first] = [None] * first
         self._originals[end:] = [None] * (BUCKET_COUNT - end)
         return self

@@ -52,9 +52,9 @@ class NodeConfig:
     `listen` is the listen address, if that is not the address in `peers`. An address beyond
     loopback needs `tls`, or `insecure=True`, which says that the network is trusted.
 
-    Nodes notice after 12 to 24 `tick_seconds` that a leader is gone. A group saves its state, and
-    compacts its log after `snapshot_after_bytes` of commands. Commands that wait take
-    `pending_bytes` at most; further calls wait for space.
+    Nodes detect a failed leader after 12 to 24 `tick_seconds`. A group takes a snapshot and
+    compacts its log after `snapshot_after_bytes` of commands. Pending commands use at most
+    `pending_bytes`; further calls wait for space.
 
     `socket` is where the node listens for `NodeClient` and `rafterd library`. Replicas of machines
     with a `digest` method are compared every `check_seconds`, or never if that is 0.

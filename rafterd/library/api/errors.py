@@ -2,7 +2,7 @@
 
 
 class GroupError(Exception):
-    """A call to a group did not give a result. The text says why."""
+    """A call to a group failed. The message gives the cause."""
 
 
 class NotExecuted(GroupError):
@@ -10,7 +10,7 @@ class NotExecuted(GroupError):
 
 
 class OutcomeUnknown(GroupError):
-    """The command may have been executed, or may be later. Only the state can tell."""
+    """The command may have been executed, or may be later. Read the state to find out."""
 
 
 class GroupFailed(NotExecuted):

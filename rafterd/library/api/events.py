@@ -48,7 +48,7 @@ Event: TypeAlias = GroupEvent | ReplicasDiffer | PeerUp | PeerDown | EventsLost
 
 
 class EventStream(AsyncIterator[Event]):
-    """The events since it was made; `async for` reads them. It ends when the node is closed."""
+    """An async iterator of the events since its creation. It ends when the node is closed."""
 
     def __init__(self, check_loop: Callable[[], None] = lambda: None) -> None:
         self._check_loop = check_loop

@@ -76,7 +76,7 @@ class GroupNode(Protocol):
         """Ask a node to take a group over; False if it cannot be reached."""
 
     def ask_snapshot(self, number: int) -> None:
-        """Have a snapshot of a group taken soon."""
+        """Schedule a snapshot of a group."""
 
     async def export(self, number: int, path: Path) -> None:
         """Copy the newest snapshot of a group to a directory. Raises StorageError."""
@@ -105,7 +105,7 @@ class Group:
 
     @property
     def members(self) -> Membership:
-        """The members, by what this node has applied. Raises GroupFailed."""
+        """The members, according to this node's applied log. Raises GroupFailed."""
         return by_node(self._node.runtime.members_of(self._node.replica_of(self.number)))
 
     def status(self) -> GroupStatus:

@@ -1,8 +1,8 @@
 """The interface of a state machine that a group replicates.
 
-Every node applies the same commands in the same order, so all replicas have the same state as long
-as what `apply` does depends on the state and the commands alone: on no clock, no random number, no
-environment, and on no order of iterating a set.
+Every node applies the same commands in the same order. So all replicas have the same state,
+provided that `apply` is deterministic: it must not depend on clocks, random numbers, the
+environment or set iteration order.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Capture(Protocol):
     """A point-in-time view of the state, for a snapshot that is written while the machine runs."""
 
     def chunks(self) -> Iterable[bytes]:
-        """Return the state in chunks. Called once, on another thread than `apply`."""
+        """Return the state in chunks. Called once, on a different thread from `apply`."""
 
     def close(self) -> None:
         """Free the state. Called once, on that thread, however far `chunks` was read."""
@@ -42,8 +42,8 @@ class Machine(Protocol):
     def apply(self, commands: Sequence[bytes]) -> Sequence[Result]:
         """Execute commands that a majority has stored, and return a result for each.
 
-        A command that cannot be executed has a result that says so. An exception puts this replica
-        out of service: the others would raise it as well.
+        Report a failed command in its result. An exception takes this replica out of service, and
+        the other replicas would raise it too.
         """
 
     def query(self, question: object) -> Result:

@@ -1,4 +1,4 @@
-"""A node: many groups in the event loop of the program that makes it."""
+"""A node that runs many groups in the application's event loop."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ from rafterd.library.host.component_configs import peer_tls
 class Node:
     """A member of the cluster within this program: `async with Node(config) as node: …`.
 
-    It runs on the event loop that starts it, with a few threads for the disk. It makes no other
-    process, handles no signal, and does not end the program. All methods are called on that loop.
+    It runs on the event loop that starts it, with a few threads for the disk. It starts no
+    processes, handles no signals, and never exits the program. All methods are called on that loop.
     """
 
     def __init__(self, config: NodeConfig, *, environment: Environment | None = None) -> None:
-        """Take the configuration; nothing is opened before `start`."""
+        """Nothing is opened before `start`."""
         self.config = config
         self.room = ByteBudget(config.pending_bytes)
         self._environment = environment or Environment()
@@ -59,7 +59,7 @@ class Node:
         await self.close()
 
     async def start(self) -> None:
-        """Take the data directory, listen for other nodes and begin to connect to them.
+        """Lock the data directory, listen for other nodes and start connecting to them.
 
         Raises `rafter_storage.errors.StorageError` if the directory cannot be used, OSError if the
         port or socket cannot be had, `rafter_transport.tls.TlsError` for certificates. After an
@@ -96,7 +96,7 @@ class Node:
             await self._server.start(Path(self.config.socket))
 
     async def close(self) -> None:
-        """Hand over what this node leads, close connections and files. May be called again.
+        """Transfer this node's leaderships, and close connections and files. Idempotent.
 
         Calls that still wait raise OutcomeUnknown or NotExecuted. A cancellation skips only the
         handover.
@@ -126,7 +126,7 @@ class Node:
         members: Collection[int] | None = None,
         threaded: bool = False,
     ) -> Group:
-        """Take part in a group, and return it once the machine has what this node knows of it.
+        """Open a group, and return it once the machine has applied the locally committed log.
 
         `make` returns a new machine; if `threaded`, that runs on a thread of its own. If no
         reachable node has the group, a majority of `members` bootstraps it, by default of
@@ -319,7 +319,7 @@ class Node:
     # Monitoring -------------------------------------------------------------------------------
 
     def events(self) -> EventStream:
-        """Return what happens from now on, until the node is closed: `async for event in …`."""
+        """Return the events from now until the node is closed: `async for event in …`."""
         return self._notices.stream()
 
     def status(self) -> list[GroupStatus]:
@@ -327,7 +327,7 @@ class Node:
         return [*map(self.runtime.status, sorted(self.runtime.replicas.openings))]
 
     def metrics(self) -> Mapping[str, float]:
-        """Return what this node has counted; names that end in `_total` only grow."""
+        """Return this node's metrics. Names that end in `_total` are counters."""
         runtime = self._runtime or self.runtime
         words = runtime.shared.counter_words(0)
         found: dict[str, float] = {name: words[counter] for name, counter in METRICS.items()}

@@ -251,7 +251,7 @@ class SessionMachine(ServedMachine):
             self.on_digest(self._index, xxh3_64_intdigest(packed))
 
     def _manage(self, command: tuple[bytes, ...]) -> None:
-        """Take in a command that is not for the machine of the user."""
+        """Apply an internal command, which the user's machine does not see."""
         if command[0] == WANT:
             self._want(int(command[1]), Wanted(command[2].decode(), command[3].decode()))
         elif not command[1]:
@@ -328,7 +328,7 @@ class SessionMachine(ServedMachine):
         return len(self._sessions)
 
     def forgets(self, session: int, now_ms: int) -> bool:
-        """Return whether a session was forgotten lately; see `Sessions.forgets`."""
+        """Return whether a session was evicted recently; see `Sessions.forgets`."""
         return self._sessions.forgets(session, now_ms)
 
     # Snapshots --------------------------------------------------------------------------------

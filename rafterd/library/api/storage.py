@@ -54,7 +54,7 @@ def load_catalog(directory: DataDirectory, node: int, log: SegmentManager) -> Ca
 def open_storage(config: HostConfig, files: FileSystem) -> OpenedStorage:
     """Create and lock the data directory, and recover the log. Raises StorageError.
 
-    Takes as long as reading the log; may run on another thread than the one that uses the result.
+    Reads the whole log. It may run on a different thread from the one that uses the result.
     """
     directory = DataDirectory.acquire(Path(os.path.realpath(config.node.data_dir)), files=files)
     with contextlib.ExitStack() as on_error:

@@ -62,7 +62,7 @@ class _LoopThread:
         return self._process not in (0, os.getpid())
 
     def check_caller(self) -> None:
-        """Raise RuntimeError where waiting for the loop would never end."""
+        """Raise RuntimeError if waiting for the loop would block forever."""
         if self.is_inherited:
             raise RuntimeError(
                 "this SyncNode was started before a fork: start it in the worker process"
@@ -132,7 +132,7 @@ class SyncNode(BlockingNode):
     """A `Node` in its own thread: `with SyncNode(config) as node: …`. Any thread may call it."""
 
     def __init__(self, config: NodeConfig) -> None:
-        """Take the configuration; nothing is opened before `start`."""
+        """Nothing is opened before `start`."""
         self.config = config
         self._node = Node(config)
         self._thread = _LoopThread()

@@ -32,5 +32,5 @@ def pack_value(value: object) -> bytes:
 
 
 def unpack_value(packed: bytes) -> Any:  # noqa: ANN401 - a value of any kind
-    """Return what `pack_value` was given; tuples have become lists."""
+    """Decode the result of `pack_value`. Tuples become lists."""
     return msgpack.unpackb(packed, strict_map_key=False)

@@ -9,9 +9,8 @@ peers, the end of a sync, a tick) only marks groups as dirty. One `call_soon` la
    (`log_writer.py`);
 4. one frame leaves for each destination shard, then the replies, one write per connection.
 
-There are no timers for batching: under load rounds grow by themselves, idle they are immediate.
-The entries that a round has no time to apply go on incrementally, and the next round waits a little
-for them.
+Batching uses no timers: rounds grow under load, and are immediate when idle. Entries that a round
+has no time to apply continue incrementally, and the next round briefly waits for them.
 
 A leader's appends leave in step 4, while its own sync runs; the leader counts itself as having
 them when that sync returns (`RawNode.storage_done`; Raft thesis, 10.2.1). Messages that promise
@@ -72,7 +71,7 @@ leave at different times, each with frames and syncs of its own: see
 `rafterd.library.routing.waves`.
 """
 REST_SECONDS_MAX: Final = 0.02
-"""It waits no longer, whatever the loop iterations take: heartbeats leave with rounds, too."""
+"""A time limit for that wait, since rounds also send heartbeats."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -206,7 +205,7 @@ class Engine(RoundScheduler):
             self.step(replica, message, shard)
 
     def step(self, replica: Replica, message: Message, shard: int) -> None:
-        """Give a replica one message of a node's shard. A snapshot must be durable here already."""
+        """Deliver a message to a replica. A snapshot must already be durable locally."""
         if not replica.admits(message.sender):
             return
         try:
@@ -267,7 +266,7 @@ class Engine(RoundScheduler):
             self._condemn(replica, damage)
 
     def release_sleeping(self, late: Container[int] = ()) -> list[Replica]:
-        """Take sleeping replicas out of `active`, until something happens to them; return these.
+        """Remove sleeping replicas from `active` until they wake, and return them.
 
         `late` are groups that stay active, since their owner has not finished its work with them.
         """
@@ -362,7 +361,7 @@ class Engine(RoundScheduler):
         self.schedule()
 
     def condemn(self, replica: Replica, error: CorruptionError) -> None:
-        """Give up a group whose snapshot or log proved damaged outside of the engine."""
+        """Stop a group whose snapshot or log was found damaged outside the engine."""
         if not replica.is_condemned:
             self._condemn(replica, error)
 
@@ -487,7 +486,7 @@ class Engine(RoundScheduler):
             self.slices.begin_soon(self._continue_work(replica))
 
     def _continue_work(self, replica: Replica) -> Work:
-        """Let a replica do what takes long, incrementally; see `Replica.is_busy`."""
+        """Run a replica's long work incrementally; see `Replica.is_busy`."""
         try:
             yield from replica.continue_work()
         except CorruptionError as error:
@@ -529,7 +528,7 @@ class Engine(RoundScheduler):
 
     @property
     def is_disk_full(self) -> bool:
-        """Whether the log may soon have no space for another write: refuse what can be refused."""
+        """Whether the disk is nearly full, so that avoidable writes should be refused."""
         return self._store.is_disk_full
 
     def _write_ended(self, job: Job, error: Exception | None) -> None:

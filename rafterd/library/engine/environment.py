@@ -21,7 +21,7 @@ class MakeFlusher(Protocol):
     """Makes a flusher for `storage.sync`, as `rafterd.library.engine.flusher.make_flusher` does."""
 
     def __call__(self, mode: str, loop: asyncio.AbstractEventLoop, on_done: OnDone, /) -> Flusher:
-        """Return a flusher that announces what it has done on `loop`."""
+        """Return a flusher that reports completions on `loop`."""
 
 
 elapsed_seconds: Callable[[], float] = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)

@@ -2,9 +2,9 @@
 
 A sync takes from 0.1 ms to tens of milliseconds. On a thread of its own it leaves the loop free for
 reads, heartbeats and elections; inline it saves the hand-over, which may take longer than the sync,
-and blocks the loop meanwhile. `storage.sync` chooses, or leaves the choice to what syncs were
-measured to take. All run one job at a time: meanwhile other writes gather and become the next job,
-which makes group commits large.
+and blocks the loop meanwhile. `storage.sync` chooses, or decides by measured sync times. All run
+one job at a time: meanwhile other writes gather and become the next job, which makes group commits
+large.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ class Flusher(Protocol):
 
     @property
     def is_busy(self) -> bool:
-        """Whether a job was submitted whose end has not been announced."""
+        """Whether a submitted job has not been reported complete yet."""
 
     def submit(self, job: Job) -> None:
         """Run `job`; the flusher must not be busy."""
@@ -96,7 +96,7 @@ class InlineFlusher:
 
 
 class ThreadFlusher:
-    """Runs jobs on one thread of its own.
+    """Runs jobs on a dedicated thread.
 
     A thread with a queue costs half the CPU of `run_in_executor`.
     """

@@ -23,7 +23,7 @@ class RoundScheduler:
         raise NotImplementedError
 
     def schedule_flush(self) -> None:
-        """Have frames and replies sent soon: at the end of the round that runs, or of another."""
+        """Schedule sending frames and replies, at the end of this round or the next."""
         self.schedule()
 
     def mark(self, replica: Replica) -> None:
@@ -31,12 +31,12 @@ class RoundScheduler:
         raise NotImplementedError
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
-        """Call `callback` on the loop when that time has passed; return what cancels that."""
+        """Call `callback` on the loop after a delay; return a handle that cancels it."""
         raise NotImplementedError
 
     @property
     def is_disk_full(self) -> bool:
-        """Whether the log may soon have no space for another write: refuse what can be refused."""
+        """Whether the disk is nearly full, so that avoidable writes should be refused."""
         raise NotImplementedError
 
 
@@ -78,8 +78,8 @@ class SnapshotHandler(Protocol):
 
 
 Buggify = Callable[[str], bool]
-"""Tells, at a named point of the code, whether to take a path that is correct but rare: a small
-batch, a late write, a refusal. A simulation draws it (after FoundationDB's macro of that name)."""
+"""Decides, at a named point in the code, whether to take a correct but rare path: a small batch,
+a late write, a refusal. Simulations decide at random, as with FoundationDB's macro of this name."""
 
 
 def never(_point: str) -> bool:

@@ -66,7 +66,7 @@ class LeaseGuard:
         self._ticked_seconds = min(self._ticked_seconds + self._tick_seconds, self._now_seconds())
 
     def has_missed_ticks(self) -> bool:
-        """Return whether leases have to be void now; time counts again from here if they have."""
+        """Return whether leases must be voided; if so, restart the measurement."""
         now_seconds = self._now_seconds()
         if now_seconds - self._ticked_seconds <= self._unticked_seconds_max:
             return False

@@ -66,7 +66,7 @@ class LogWriter:
         on_done: OnDone,
         buggify: Buggify,
     ) -> None:
-        """Begin with nothing to write. `on_done` has to hand each job that ended to `complete`."""
+        """`on_done` must pass each finished job to `complete`."""
         self._loop = loop
         self._store = store
         self._scheduler = scheduler
@@ -125,7 +125,7 @@ class LogWriter:
         self._changes.append(_PendingChange(change, on_end))
 
     def drop_changes(self, group: int) -> None:
-        """Give up the changes that no job has begun: their log does not count any more."""
+        """Discard the changes that no job has started, since their log is obsolete."""
         dropped = [each for each in self._changes if each.change.group == group]
         if dropped:
             self._changes = [each for each in self._changes if each.change.group != group]
@@ -141,7 +141,7 @@ class LogWriter:
     def begin(self) -> list[PendingReady]:
         """Start one write for everything that waits, unless one is running.
 
-        Returns the Readys that need no write: they may go on at once.
+        Returns the Readys that need no write, and can proceed at once.
         """
         if self._flusher.is_busy:
             return []

@@ -16,7 +16,7 @@ from rafterd.library.placement import node_of
 logger = logging.getLogger(f"rafter.{__name__}")
 
 LAG_ENTRIES_MAX = 64
-"""A learner becomes a voter when it lacks at most this many entries: the rest is on the way."""
+"""A learner is promoted once it lags by at most this many entries."""
 
 
 class Replicas(Protocol):
@@ -41,7 +41,7 @@ class ProposedChanges:
         return replica.is_leader and not is_changing
 
     def propose(self, replica: Replica, change: ConfChange) -> None:
-        """Propose a change, if the group takes one at present."""
+        """Propose a change, if the group currently accepts one."""
         index = propose_change(replica, change)
         if index is not None:
             self._last[replica.group] = (replica.node.term, index)
@@ -55,7 +55,7 @@ def propose_member_change(
 
 
 def propose_change(replica: Replica, change: ConfChange) -> int | None:
-    """Propose a change, and return its index; None if the group takes none at present."""
+    """Propose a change, and return its index; None if the group currently accepts none."""
     group = replica.group
     text = ", ".join(f"{kind.name} {node_of(member)}" for kind, member in change.changes)
     try:

@@ -16,7 +16,7 @@ from rafterd.library.placement import node_of, shard_of_group
 GroupMessage = tuple[int, Message]
 """A message, and the group that it belongs to."""
 JoinMessages = Callable[[Sequence[GroupMessage]], object]
-"""Makes one item for a link out of several messages: `rafter_core.messages_to_wire`."""
+"""Encodes several messages as one item: `rafter_core.messages_to_wire`."""
 
 
 class PeerLinks(Protocol):
@@ -50,7 +50,7 @@ class ShardCounts(Protocol):
     """How many shards each node has; `rafter_transport.registry.Registry` knows it."""
 
     def shard_count(self, node: int) -> int | None:
-        """Return how many shards `node` has, or None while it was never heard."""
+        """Return the shard count of `node`, or None if it is not known yet."""
 
 
 class RaftSender:

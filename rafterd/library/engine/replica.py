@@ -31,7 +31,7 @@ logger = logging.getLogger(f"rafter.{__name__}")
 
 
 class LeaderListener(Protocol):
-    """Told when the leader or the term of a group has changed; a method of `Groups`."""
+    """Called when the leader or the term of a group has changed; a method of `Groups`."""
 
     def __call__(self, group: int, leader: int, term: int, /) -> None:
         """Record the leader, 0 while there is none, and the term."""
@@ -79,7 +79,7 @@ class ReplicaListener:
     __slots__ = ()
 
     def advance(self) -> None:
-        """Propose what waits; called in each round in which the replica was marked."""
+        """Propose pending requests; called in each round in which the replica was marked."""
         raise NotImplementedError
 
     def read_confirmed(self, context: bytes) -> None:
@@ -233,7 +233,7 @@ class Replica:
         return self.admitted is None or member in self.admitted
 
     def id_on(self, node: int) -> int:
-        """Return the id in raft of the group's replica on a node, or what its first one would have.
+        """Return the Raft ID of the group's replica on a node, or else the node's initial ID.
 
         See `rafterd.library.placement`.
         """
@@ -304,7 +304,7 @@ class Replica:
             self.listener.leadership_lost()
 
     def release(self) -> None:
-        """Go out of service; the log is valid, and another replica may be made on it."""
+        """Stop serving. The log stays valid, and a new replica may open it."""
         self.condemn()
         self.words[GroupCounter.STATE] = GroupState.ABSENT
         self.listener = None  # it knows this replica: both would wait for the garbage collector
@@ -368,8 +368,8 @@ class Replica:
     def _apply(self, committed: list[Entry], first: int = 0) -> int:
         """Apply in log order; entries proposed here one by one: reads stand between them.
 
-        Returns how many of `committed` are applied: not all if that would take long, if a read that
-        takes long has to go before the next, or if the machine has stopped within the next.
+        Returns how many of `committed` were applied. It stops early if the work is long, if a long
+        read must precede the next entry, or if the machine paused within that entry.
         """
         updates: list[Update] = []
         proposals = self._proposals
@@ -455,7 +455,7 @@ class Replica:
         self.is_busy = True
 
     def call_between_entries(self, action: Callable[[], None]) -> None:
-        """Call `action` when no entry is half applied: now, if nothing takes long."""
+        """Call `action` as soon as no entry is partly applied."""
         if self.is_busy:
             self._settled.append(action)
         else:

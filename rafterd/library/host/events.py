@@ -10,7 +10,7 @@ from rafter_core import Membership
 
 @dataclass(frozen=True, slots=True)
 class LeaderChanged:
-    """A group has another leader, None while there is none."""
+    """A group's leader has changed; None if it has no leader."""
 
     group: int
     leader: int | None

@@ -50,7 +50,7 @@ Service = TypeVar("Service", bound=GroupService)
 
 
 class GroupHost(EngineOwner):
-    """Runs the groups of one shard. Made and used on its loop.
+    """Runs the groups of one shard. Created and used on its loop.
 
     `members` has, for each group that commands may be sent to, the nodes that it was bootstrapped
     on, preferred leader first. `neighbours` has the members of each group that has a replica here.
@@ -306,7 +306,7 @@ class GroupHost(EngineOwner):
             service.time.compare()
 
     def housekeep(self) -> None:
-        """Look after the log, the clocks and the leaders. Once a second."""
+        """Maintain the log, the clocks and leader placement. Call it once a second."""
         self.engine.publish_storage()
         self.engine.housekeep()
         self._times.send_time()
@@ -348,7 +348,7 @@ class GroupHost(EngineOwner):
             self.engine.for_each_active(_void_lease)
 
     def end_round(self) -> None:
-        """Send replies to clients, and what waited to be sent to other shards."""
+        """Send client replies, and pending items for other shards."""
         self._owner.round_ended()
         self._waves.end_round()
         if self._reply_sender.send_waiting():

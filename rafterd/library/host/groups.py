@@ -103,7 +103,7 @@ class Groups:
         make_listener: MakeListener[Machine] | None = None,
         own_id: int = 0,
     ) -> RecoveredReplica[Machine]:
-        """Recover the state machine of a group, and take part in the group from now on.
+        """Recover a group's state machine, and start its replica.
 
         This blocks the loop, so use it only at startup. `initial` is the configuration until the
         log knows another. Without `make_listener` the routers of all nodes may send commands to the
@@ -126,12 +126,12 @@ class Groups:
         own_id: int = 0,
         prepare: Callable[[Machine], None] | None = None,
     ) -> RecoveredReplica[Machine]:
-        """Do as `open`, for a group that comes when others are served already.
+        """Like `open`, but while other groups are already serving.
 
-        The state machine is made and recovers on another thread. Then `prepare` gets it, before it
-        has its first entry. Returns when it has applied what
-        this node knows to be committed. Raises ValueError if the group is open or about to be, and
-        Unservable as `open` does, also if the host is closed meanwhile.
+        The state machine is created and recovered on another thread, then passed to `prepare`
+        before its first entry. Returns once it has applied the locally committed log. Raises
+        ValueError if the group is open or opening. Raises Unservable as `open` does, or if the host
+        closes meanwhile.
         """
         if group in self._engine.replicas or group in self._opening or group in self._closing:
             raise ValueError(f"group {group} is open already, or about to be")
@@ -240,12 +240,12 @@ class Groups:
         return replica
 
     def is_group_replayed(self, group: int) -> bool:
-        """Return whether a group has applied what its log said at the start to be committed."""
+        """Return whether a group has applied the entries that were committed at startup."""
         target = self._replay_targets.get(group)
         return target is None or self._engine.replicas[group].node.applied >= target
 
     def is_replayed(self) -> bool:
-        """Return whether every group has applied what its log said at the start to be committed."""
+        """Return whether every group has applied the entries that were committed at startup."""
         replicas = self._engine.replicas
         targets = self._replay_targets
         for group in [g for g in targets if replicas[g].node.applied >= targets[g]]:
@@ -368,7 +368,7 @@ class Groups:
             self._end_poll()
 
     async def close_machines(self) -> None:
-        """Let all state machines release what they have, once the engine has stopped."""
+        """Close all state machines, after the engine has stopped."""
         pending = [*self._opening.values(), *self._closing.values()]
         if pending:
             await asyncio.wait(pending)

@@ -26,7 +26,7 @@ class Surroundings(NamedTuple):
     loop: asyncio.AbstractEventLoop
     environment: Environment
     on_fatal: Callable[[BaseException], None]
-    """Told of an error after which the state of this process cannot be trusted."""
+    """Report an error after which the state of this process cannot be trusted."""
 
 
 class HostOwner(Protocol):
@@ -45,10 +45,10 @@ class HostOwner(Protocol):
         """Return a group's preferred leader, or 0 if it has none."""
 
     def receive_admin(self, node: int, shard: int, items: list[Any]) -> None:
-        """Take items of the channel ADMIN which are not the host's own. Raises PayloadError."""
+        """Handle ADMIN items that are not for the host itself. Raises PayloadError."""
 
     def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
-        """Take items of the channel CLUSTER_MAP. Raises DecodeError or PayloadError."""
+        """Handle CLUSTER_MAP items. Raises DecodeError or PayloadError."""
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Record a link to another shard that has come up or gone down."""

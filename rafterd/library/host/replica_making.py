@@ -21,7 +21,7 @@ class Unservable(Exception):
 
 
 class RecoveredReplica(NamedTuple, Generic[Machine]):
-    """A replica that is ready for the engine, and what it stands on."""
+    """A replica that is ready for the engine, with its state machine and log."""
 
     replica: Replica
     machine: Machine

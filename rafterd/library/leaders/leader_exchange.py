@@ -1,6 +1,6 @@
 """Exchanges the leaders of groups between nodes, for groups without a replica on this node.
 
-Shard 0 of each node tells the leaders that its own replicas know
+Shard 0 of each node announces the leaders that its own replicas know
 (`rafterd/library/engine/group_news.py`), each with its term. The receiver stores them in the shared
 memory of its node, where every shard reads them.
 
@@ -53,7 +53,7 @@ class LeaderExchange:
         self._news.send()
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        """Tell a node that has connected all leaders; delete the reports of a lost node."""
+        """Send all leaders to a newly connected node, or delete the reports of a lost one."""
         if shard:
             return
         if is_up:

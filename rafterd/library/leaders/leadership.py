@@ -27,7 +27,7 @@ from rafterd.library.engine.replica import Replica
 from rafterd.library.placement import shard_of_group
 
 UNWILLING_SECONDS: Final = 3.0
-"""How long a shard counts as unwilling after it has said so."""
+"""How long a shard's refusal to lead remains in effect."""
 SETTLED_SECONDS: Final = 10.0
 """How long a preferred leader must have been connected before it gets its groups back."""
 PAUSE_SECONDS: Final = 10.0

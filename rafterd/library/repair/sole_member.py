@@ -22,7 +22,7 @@ from rafter_storage.salvage import PAGE_BYTES, Salvaged
 from rafter_storage.shard_count import remove_other_layouts
 
 TERMS_AHEAD = 1000
-"""How far the term rises: above those that the lost nodes may have reached without this one."""
+"""The term increase, large enough to exceed any term that the lost nodes reached."""
 
 Proposal = tuple[EntryKind, bytes]
 
@@ -30,7 +30,7 @@ Proposal = tuple[EntryKind, bytes]
 def membership_at_end(group: Salvaged, founding: Membership) -> Membership:
     """Return the configuration after the last entry of a group, whether that is committed or not.
 
-    `founding` is the one that the group began with.
+    `founding` is the initial membership.
     """
     if group.snapshot is not None:
         membership = group.snapshot.membership

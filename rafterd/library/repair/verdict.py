@@ -1,4 +1,4 @@
-"""Decides what follows from the digests of a group's replicas. Replicas are named by node."""
+"""Judges the digests of a group's replicas, which are identified by node."""
 
 from collections.abc import Collection, Hashable, Mapping
 from typing import Final, NamedTuple

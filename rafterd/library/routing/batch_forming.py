@@ -46,7 +46,7 @@ def pack_unit(route: Route) -> bool:
 def form_batch(
     route: Route, ticket: int, count_max: int, timeout_seconds: float, boundary: Boundary
 ) -> OutboundBatch:
-    """Make one batch of the oldest commands of a group, and take them from those that wait.
+    """Dequeue a group's oldest commands as one batch.
 
     There must be one at least. The batch has `count_max` commands at most, and gets the next
     sequence of the route's session if it writes.

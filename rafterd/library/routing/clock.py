@@ -1,8 +1,8 @@
 """The clocks of a node: a monotonic clock, and the wall-clock time, which may leap or be wrong.
 
 Time is measured with the monotonic clock. The wall-clock time is kept as the difference between the
-two, the *epoch*. Nodes tell each other their wall-clock time (`time_exchange.py`), and a clock that
-differs from those of most nodes does not count. A clock that leaps does not count for a minute
+two, the *epoch*. Nodes exchange their wall-clock time (`time_exchange.py`), and a clock that
+differs from those of most nodes does not count. A clock that jumps does not count for a minute
 either: an operator may be setting it, and it may be right again in a moment.
 """
 
@@ -13,7 +13,7 @@ MILLISECONDS_PER_SECOND: Final = 1000
 LEAP_MILLISECONDS_MIN: Final = 1000
 """Smaller differences and corrections of the wall-clock time are ignored."""
 BELIEVED_MILLISECONDS: Final = 60_000
-"""How long after a leap the new wall-clock time is taken for the right one."""
+"""How long after a clock jump the new wall-clock time is trusted."""
 
 
 class Clock:
@@ -42,7 +42,7 @@ class Clock:
         self._leapt_ms = 0
 
     def elapsed_ms(self) -> int:
-        """Return the time that has passed since some moment."""
+        """Return the monotonic time."""
         return int(self._elapsed_seconds() * MILLISECONDS_PER_SECOND)
 
     def wall_ms(self) -> int:
@@ -50,7 +50,7 @@ class Clock:
         return int(self._wall_seconds() * MILLISECONDS_PER_SECOND)
 
     def hear(self, node: int, wall_ms: int) -> bool:
-        """Take in the wall-clock time of another node; return whether that node was silent before.
+        """Record the wall-clock time of another node; return whether that node was silent before.
 
         Such a time counts at once: a node that has just started may lead soon.
         """

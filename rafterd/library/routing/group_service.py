@@ -132,7 +132,7 @@ class ProposedEntry(Proposal):
             self.service.read(before)
 
     def accompany(self, work: Generator[int, None, Any]) -> Generator[int, None, Any]:
-        """Let the routers know that their writes are being executed."""
+        """Notify the routers that their writes are being executed."""
         return self.service.with_keepalives(work, self.writes)
 
     def applied(self, result: Any) -> None:  # noqa: ANN401 - the state machine's own type
@@ -207,7 +207,7 @@ class GroupService(ReplicaListener):
     # Input ------------------------------------------------------------------------------------
 
     def submit(self, request: Request) -> None:
-        """Take one request; exactly one reply follows, unless this process ends.
+        """Accept one request. It gets exactly one reply, unless this process exits.
 
         If an attempt of the same batch still waits here, one reply answers both, with the number of
         the newer. So the queue is bounded: each router has only few batches of a group in flight.
@@ -300,7 +300,7 @@ class GroupService(ReplicaListener):
             self.answer(request, ReplyStatus.NOT_LEADER)
 
     def entry_applied(self, writes: list[Request]) -> None:
-        """Propose in the coming round what waited for an entry to be applied."""
+        """Schedule the requests that waited for an entry to be applied."""
         self._writes_ended(writes)
         if self._queue or not writes:
             self._scheduler.mark(self.replica)

@@ -52,14 +52,14 @@ class GroupTime:
         return self._latest_ms
 
     def follow(self, timestamp_ms: int) -> None:
-        """Take in the latest timestamp that the replica has applied, while another node leads."""
+        """As a follower, record the latest applied timestamp."""
         self._is_led = False
         if timestamp_ms != self._timestamp_ms:
             self._timestamp_ms = self._latest_ms = timestamp_ms
             self._epoch_ms = timestamp_ms - self._clock.elapsed_ms()
 
     def approach(self, timestamp_ms: int) -> None:
-        """Take a step towards the wall-clock time while leading; several times a second."""
+        """As the leader, slew toward wall-clock time. Called several times a second."""
         self._timestamp_ms = timestamp_ms
         elapsed_ms = self._clock.elapsed_ms()
         step_ms = min(elapsed_ms - self._looked_ms, STEP_MILLISECONDS_MAX) // SLOWNESS

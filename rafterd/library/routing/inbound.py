@@ -47,7 +47,7 @@ class InboundRequests:
         self._waiting: dict[tuple[int, int, int], deque[Any]] = {}
 
     def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Take the items of a frame. Raises PayloadError if one is malformed or has no space.
+        """Handle a frame's items. Raises PayloadError if one is malformed or exceeds the buffer.
 
         An item that waits, and proves malformed only then, is logged and dropped.
         """

@@ -95,7 +95,7 @@ class OutboundBatch:
     def has_target(self) -> bool:
         """Return whether the batch has been sent.
 
-        A method, since mypyc takes `target` for unchanged where it has just compared it.
+        A method, since mypyc assumes that `target` is unchanged after a comparison.
         """
         return self.target is not None
 
@@ -197,7 +197,7 @@ class Route:
         self.detours: dict[int, Route] = {}
         self.diverted: dict[object, Route] = {}
         self.connections: list[object] = []
-        """Those that are diverted to this route."""
+        """The connections diverted to this route."""
         self.needs_recall = False
         self.recalled_count = 0
         """The first commands were recalled. No others join their batch, or they might starve."""
@@ -243,7 +243,7 @@ class Route:
         self.others = tuple(node for node in members if node != own_node)
 
     def learn(self, leader: int, term: int) -> None:
-        """Take in a leader, unless one of a newer term is known."""
+        """Record a leader, unless one of a newer term is known."""
         if leader and term >= self.term and (leader != self.leader or term != self.term):
             self.leader = leader
             self.term = term
@@ -283,7 +283,7 @@ class Route:
         self.arrivals.append((count, now_seconds))
 
     def restart_wait(self, now_seconds: float) -> None:
-        """Let the commands that wait to be sent count as if they had come now."""
+        """Reset the waiting time of unsent commands."""
         self.waiting_since_seconds = now_seconds
         self.arrivals.clear()
 

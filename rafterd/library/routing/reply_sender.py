@@ -60,7 +60,7 @@ class ReplySender(ReplyWriter):
             waiting.append(reply)
 
     def send_waiting(self) -> bool:
-        """Send what waited for space; return whether the next flush has any of it.
+        """Send replies that waited for space; return whether any were posted.
 
         Called in each tick, and in each round of the engine.
         """

@@ -117,7 +117,7 @@ class Request:
         self.keys_batch: Batch | None = None
 
     def replace(self, batch: Batch) -> None:
-        """Have another batch proposed in its place, and clear `has_scripts`."""
+        """Replace the batch to propose, and clear `has_scripts`."""
         self.batch = batch
         self.size_bytes = len(batch.blob)
         self.has_scripts = False
@@ -196,7 +196,7 @@ def decode_request(
 ) -> Request:
     """Return the request in a REQUEST item that came from the shard `origin`.
 
-    Raises PayloadError for what `encode_request` would not have written.
+    Raises PayloadError for a malformed item.
     """
     try:
         return _request(item, Batch.from_wire(_batch_fields(item), rules), origin)
@@ -209,7 +209,7 @@ def decode_incrementally(
     origin: tuple[int, int],
     rules: CommandRules,
 ) -> Generator[int, None, Request]:
-    """Do as `decode_request`, incrementally."""
+    """Like `decode_request`, but incremental."""
     try:
         batch = yield from read_batch_incrementally(_batch_fields(item), rules)
     except BatchError as error:

@@ -17,9 +17,8 @@ Order. All batches of a group go to the same leader, in order: a later batch nev
 earlier one. When an earlier batch was refused, all are taken back and sent again. Answers to the
 attempts before then count only where sessions keep the order: for batches without reads.
 
-Replies are taken in at once, but batches are not sent again from there: that waits for the next
-round, or for the next tick while no leader is known. So refusals are exchanged no faster than the
-ticks.
+Replies are handled at once, but resending waits for the next round, or for the next tick while no
+leader is known. So refusals are exchanged no faster than the ticks.
 
 The parts of this module decide about the same few fields of `Route` and `OutboundBatch`, and the
 order of those decisions is the point. Which commands go together is decided in `batch_forming.py`,
@@ -59,7 +58,7 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 BATCHES_OUTSTANDING_MAX: Final = 2
 UNITS_OUTSTANDING_MAX: Final = 32
-"""Batches of a group that may be in flight while some wait that have to be batches of their own."""
+"""A group's in-flight limit while transactions, which cannot share a batch, are queued."""
 ATTEMPTS_BY_TIME: Final = 4
 """How often an unanswered request is sent within its timeout."""
 LONG_REPLY_SHARE: Final = 0.1
@@ -173,7 +172,7 @@ class Router:
         slot: Completion,
         position: int,
     ) -> None:
-        """Take one command; its result goes to `slot.replies[position]` later."""
+        """Submit one command; its result goes to `slot.replies[position]` later."""
         route = self._routes[group]
         if route.diverted:
             route = route.diverted.get(slot.source, route)
@@ -189,9 +188,9 @@ class Router:
     def submit_together(
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Completion, first: int
     ) -> None:
-        """Take commands that are executed atomically; their results go from `first` on.
+        """Submit commands to execute atomically. Their results are stored from `first` on.
 
-        They are a batch of their own, for which the leader may take several iterations of its loop.
+        They form one batch, which may take the leader several loop iterations.
         """
         route = self._routes[group]
         self._take_unit(route.diverted.get(slot.source, route), commands, is_write, slot, first)
@@ -260,7 +259,7 @@ class Router:
         self.scheduler.schedule()
 
     def _watch(self, route: Route) -> None:
-        """Have each tick look at a route until it is idle."""
+        """Check a route on each tick until it is idle."""
         if not route.is_busy:
             route.is_busy = True
             self._busy.append(route)
@@ -288,7 +287,7 @@ class Router:
         counters[Counter.READS_TOTAL] += count - write_count
 
     def _follow_leader(self, route: Route) -> None:
-        """Send the batches that wait; first take back all if the leader has changed."""
+        """Send the waiting batches. If the leader has changed, resend those in flight first."""
         leader = self._leaders.find(route)
         target = route.outstanding[0].target
         if leader and target is not None and target[0] != leader:
@@ -369,7 +368,7 @@ class Router:
             self._leaders.pass_over(route, node)
 
     def _confirmation(self, outbound: OutboundBatch, leader: int) -> tuple[int, int] | None:
-        """Return what may spare reads their round, unless they would overtake an earlier batch."""
+        """Return a confirmation that saves reads a round, unless they would overtake a batch."""
         route = outbound.route
         if self._shared.feature_level < CONFIRMATION_LEVEL or route.outstanding[0] is not outbound:
             return None
@@ -385,7 +384,7 @@ class Router:
     # Replies ----------------------------------------------------------------------------------
 
     def receive_reply(self, reply: Reply) -> None:
-        """Take the reply to a request of this router, or a page of it. Called by `ReplySender`."""
+        """Handle a reply, or one page of it. Called by `ReplySender`."""
         outbound = self._tickets.get(reply.ticket)
         if outbound is None or not reply.attempt:  # attempt 0 is a RECALL that found no group
             return
@@ -485,7 +484,7 @@ class Router:
             self._arriving[target] = min(ticket, self._arriving.get(target, ticket))
 
     def _prolong_behind_pages(self, now_seconds: float) -> None:
-        """Wait again for the replies that may stand behind a long reply on its link.
+        """Extend the timeouts of replies that may be queued behind a long reply on its link.
 
         A lost reply must be asked for in the end. So a batch waits only for the long replies to
         batches that were formed when it first had to.
@@ -568,7 +567,7 @@ class Router:
                 self._link_lost(route, target)
 
     def leader_changed(self, group: int) -> None:
-        """Send in the coming round what waits for the next leader of a group, which is known now.
+        """Schedule the batches that were waiting for the group's new leader.
 
         Without this call it would wait for the next tick, as it does where no replica runs.
         """
@@ -657,7 +656,7 @@ class Router:
     # Extension points -------------------------------------------------------------------------
 
     def _revisit(self, route: Route) -> None:
-        """Look after the batches in flight, before further ones are formed."""
+        """Handle the batches in flight before forming new ones."""
         self._follow_leader(route)
 
     def _request_in_place(self, outbound: OutboundBatch) -> Batch:
@@ -684,7 +683,7 @@ class Router:
         """Handle BLOCKED or RECALLED."""
 
     def _take_page(self, outbound: OutboundBatch, reply: Reply) -> bool:  # noqa: ARG002
-        """Take a partial reply if it is a page of a single result; return whether it is."""
+        """Consume a partial reply if it is a page of one result; return whether it was."""
         return False
 
     def _joined_results(self, outbound: OutboundBatch) -> list[Any]:
@@ -716,7 +715,7 @@ def _before(route: Route, outbound: OutboundBatch) -> list[OutboundBatch]:
 
 
 def _renumbered(batch: Batch, session: int, sequence: int) -> Batch:
-    """Return `batch` under another session; the old object may stand in an entry."""
+    """Return a copy of `batch` with a new session. An entry may still use the original."""
     return Batch(
         batch.group, session, sequence, 1, batch.commands, batch.write_positions, batch.blob
     )

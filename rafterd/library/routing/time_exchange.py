@@ -1,4 +1,4 @@
-"""Nodes tell each other what time it is, so that a single wrong clock does no harm.
+"""Nodes exchange their wall-clock times, so that one wrong clock does no harm.
 
 The item `["time", milliseconds since the epoch]` goes on the channel ADMIN to every connected shard
 of other nodes: when the link comes up, and then every second. Older versions ignore it.
@@ -46,7 +46,7 @@ class TimeExchange:
         self._links.post(node, shard, Channel.ADMIN, [_NAME, self._clock.wall_ms()])
 
     def receive(self, node: int, items: list[Any]) -> list[Any]:
-        """Take in the times among the items of a node; return the other items."""
+        """Consume the time items from a node; return the other items."""
         others = []
         for item in items:
             if type(item) is not list or not item or item[0] != _NAME:

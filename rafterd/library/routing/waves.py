@@ -6,8 +6,8 @@ answered, so without waves the groups would drift apart, and each would need rou
 next wave begins when the first answer to the last wave arrives: the answers of the other groups
 come with it. By then the clients have their replies, and their next commands are part of the wave.
 
-Batches that finish a transaction are no wave: the client mostly has its reply by then, and its next
-command would wait for them.
+Batches that finish a transaction do not count as a wave: the client usually has its reply by then,
+and its next command would wait for them.
 
 A group that is slower than the others, or does not answer at all, delays them by at most
 WAIT_SECONDS_MAX.

@@ -2,7 +2,7 @@
 
 Express numbers the chunks through all files of a snapshot, in the order of the manifest; files
 without bytes have none. Names of files come from the manifest alone, which is decoded by the
-store's own strict decoder: nothing else of what a peer sends becomes a path.
+store's own strict decoder: no other peer input becomes a path.
 """
 
 import logging
@@ -39,7 +39,7 @@ RECOVER_BYTES = 1 << 20
 
 
 class ChunkMap:
-    """Where each chunk of a snapshot lies, and how many there are."""
+    """The number and the positions of a snapshot's chunks."""
 
     __slots__ = ("_names", "_starts", "chunk_bytes", "chunk_count")
 
@@ -139,11 +139,11 @@ class ExpressFiles:
         return FileSource(self._store, info)
 
     def sink(self, group: int, manifest: bytes) -> "FileSink":
-        """Return where an offered snapshot goes; the `open_sink` of Express."""
+        """Return the sink for an offered snapshot; the `open_sink` of Express."""
         return FileSink(self, self._store, group, manifest)
 
     def outdated(self) -> list[Callable[[], None]]:
-        """Take out the parked snapshots whose senders did not return in time.
+        """Remove and return the parked snapshots whose senders did not return in time.
 
         Returns calls that remove them from disk, for a worker thread; they may raise StorageError.
         """
@@ -171,11 +171,11 @@ class ExpressFiles:
     # For the sinks ----------------------------------------------------------------------------
 
     def take(self, group: int) -> _Parked | None:
-        """Take out the parked snapshot of a group."""
+        """Remove and return the parked snapshot of a group."""
         return self._parked.pop(group, None)
 
     def overflow(self) -> list[SnapshotReceiver]:
-        """Take out the parked snapshots beyond the limit, the longest parked first."""
+        """Remove and return the parked snapshots beyond the limit, oldest first."""
         count = max(0, len(self._parked) - PARKED_MAX)
         return [self._parked.popitem(last=False)[1].receiver for _ in range(count)]
 
@@ -255,7 +255,7 @@ class FileSink:
             raise _sink_error(error) from error
 
     async def finish(self, run: Run) -> None:
-        """Publish the snapshot, durable on return, and take it into use. Raises SinkError."""
+        """Durably publish the snapshot, and start using it. Raises SinkError."""
         receiver = self._receiver
         if receiver is None:
             # The store had the snapshot already.

@@ -2,7 +2,7 @@
 
 The raft message that announces a snapshot travels with it, over express, and is stepped only once
 the snapshot is verified and durable here. If raft accepts it, the state machine recovers from the
-snapshot on another thread, while the engine holds the messages that rest on it.
+snapshot on another thread, while the engine holds the messages that depend on it.
 """
 
 import asyncio
@@ -90,7 +90,7 @@ class SnapshotSender(SnapshotHandler):
     ) -> None:
         """Begin with nothing to do. `express` must be set before the first call.
 
-        `take_snapshot` has one taken of a group soon.
+        `take_snapshot` schedules a snapshot of a group.
         """
         self.express: TransferService
         self._engine = engine
@@ -211,7 +211,7 @@ class SnapshotSender(SnapshotHandler):
         return self._files.sink(group, manifest)
 
     def received(self, group: int, node: int, packed: bytes) -> None:
-        """Give the core the message of a snapshot that is durable here."""
+        """Pass a snapshot's message to the core, once the snapshot is durable."""
         replica = self._engine.replicas.get(group)
         if replica is None:
             return
@@ -337,7 +337,7 @@ class SnapshotSender(SnapshotHandler):
             yield chunk
 
     async def close(self) -> None:
-        """Give up the installations in progress: the next start recovers from their snapshots."""
+        """Abort the installations in progress: the next start recovers from their snapshots."""
         self._is_closed = True
         tasks = [*self._installs.values()]
         if tasks:
@@ -348,7 +348,7 @@ class SnapshotSender(SnapshotHandler):
 
 
 def set_aside(store: SnapshotStore, info: SnapshotInfo) -> None:
-    """Take a snapshot out of use that was received and never installed.
+    """Stop using a snapshot that was received but never installed.
 
     It stays on disk until the log has passed it.
     """
@@ -356,7 +356,7 @@ def set_aside(store: SnapshotStore, info: SnapshotInfo) -> None:
 
 
 def paced_snapshot(reader: SnapshotReader) -> Iterator[bytes]:
-    """Return a snapshot in short chunks, so that a thread beside the event loop rests often."""
+    """Return a snapshot in short chunks, so that a background thread yields often."""
     return paced(
         chunk[begin : begin + PIECE_BYTES]
         for chunk in reader.chunks(IMAGE_NAME)

@@ -1,4 +1,4 @@
-"""The snapshots of one shard: they are kept, taken, sent, received and installed."""
+"""Stores, takes, sends, receives and installs one shard's snapshots."""
 
 import asyncio
 import logging
@@ -218,7 +218,7 @@ class SnapshotService:
             self._run(remove).add_done_callback(_log_failure)
 
     def request(self, group: int) -> None:
-        """Take a snapshot of a group soon."""
+        """Schedule a snapshot of a group."""
         self._taker.request(group)
 
     def lend(self, group: int) -> None:
@@ -226,7 +226,7 @@ class SnapshotService:
         self._taker.lend(group)
 
     def take_back(self, group: int) -> None:
-        """Take snapshots of a group again."""
+        """Resume snapshots of a group."""
         self._taker.take_back(group)
 
     def publish(self) -> None:

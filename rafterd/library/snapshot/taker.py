@@ -5,9 +5,9 @@ the last have `snapshot.log_bytes`, or the size of the last snapshot, if that is
 never write more than the log does. They are taken one after the other, by another thread that works
 half of the time at most, since it shares the interpreter with the event loop.
 
-The order is: the snapshot is durable -> the log's metadata names it and the log is cut, durably ->
-older snapshots are removed. The store retains some of them. The log is kept back to the oldest of
-these, and to those that are being sent: their receivers continue from there.
+The order is: the snapshot is durable -> the log's metadata names it and the log is compacted,
+durably -> older snapshots are removed. The store retains some of them. The log is kept back to the
+oldest of these, and to those that are being sent: their receivers continue from there.
 """
 
 import asyncio
@@ -89,7 +89,7 @@ class _StartedSnapshot(NamedTuple):
 
 
 class SnapshotTaker:
-    """Takes the snapshots of one shard's groups. On its loop, but for the writing itself."""
+    """Takes the snapshots of one shard's groups. All but the writing runs on its loop."""
 
     def __init__(
         self,
@@ -143,14 +143,14 @@ class SnapshotTaker:
                 self.request(group)
 
     def request(self, group: int) -> bool:
-        """Take a snapshot of a group when its turn comes; False if one is requested already."""
+        """Queue a snapshot of a group; return False if one is already queued."""
         if self._is_closed or group in self._requested or not self._worker.push(group):
             return False
         self._requested.add(group)
         return True
 
     def lend(self, group: int) -> None:
-        """Take no snapshot of a group until `take_back`, and give up the one in progress.
+        """Suspend snapshots of a group until `take_back`, and abort the one in progress.
 
         State machines make one snapshot at a time.
         """
@@ -158,11 +158,11 @@ class SnapshotTaker:
         self._disturbed.add(group)
 
     def take_back(self, group: int) -> None:
-        """Take snapshots of a group again."""
+        """Resume snapshots of a group."""
         self._lent.discard(group)
 
     def close(self) -> None:
-        """Take no further snapshot, and give up the one in progress; `work` returns soon."""
+        """Stop taking snapshots, and abort the one in progress; `work` returns soon."""
         self._is_closed = True
         self._worker.close()
 
@@ -330,7 +330,7 @@ async def record_snapshot(
 def _write(
     writer: SnapshotWriter, image: Generator[bytes, None, None], is_given_up: Callable[[], bool]
 ) -> SnapshotInfo:
-    """Write a snapshot and publish it. On another thread than the loop's."""
+    """Write and publish a snapshot, on a background thread."""
     # The state machine keeps its state frozen until the snapshot is closed.
     with closing(image):
         for chunk in paced(image):
@@ -346,8 +346,8 @@ def _write(
 def paced(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Yield chunks, and after WORK_SECONDS sleep as long as it took to make and use them.
 
-    For threads beside the event loop. While they are busy, the loop waits for the interpreter after
-    each system call, for as long as its switch interval: a dozen times in a turn.
+    For background threads. While one is busy, the loop waits a switch interval for the GIL after
+    each system call, which happens about a dozen times per iteration.
     """
     _thread.busy_since = time.perf_counter()
     for chunk in chunks:
@@ -356,7 +356,7 @@ def paced(chunks: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def rest_beside_loop() -> None:
-    """Do as `paced` within long work that yields no chunk. The main thread never sleeps."""
+    """Like `paced`, for long work that yields no chunks. The main thread never sleeps."""
     if threading.current_thread() is not threading.main_thread():
         _rest(WORK_SECONDS)
 
