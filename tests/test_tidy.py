@@ -388,7 +388,7 @@ def test_links_between_documents_lead_somewhere() -> None:
     assert broken == {}
 
 
-def test_tests_that_documents_name_are_there() -> None:
+def test_tests_named_in_documents_exist() -> None:
     missing = {}
     for path in text_files():
         if path.suffix == ".md":
@@ -398,7 +398,7 @@ def test_tests_that_documents_name_are_there() -> None:
     assert missing == {}
 
 
-def test_functions_that_documents_name_are_there() -> None:
+def test_functions_named_in_documents_exist() -> None:
     missing = {}
     for path in text_files():
         if path.suffix == ".md":
@@ -452,7 +452,7 @@ def test_every_package_is_typed() -> None:
         (home_paths, "'/" + "root/x'"),
     ],
 )
-def test_a_rule_finds_what_breaks_it(rule: Callable[[str], list[str]], source: str) -> None:
+def test_a_rule_finds_violations(rule: Callable[[str], list[str]], source: str) -> None:
     assert len(rule(source)) == 1
 
 
@@ -472,7 +472,7 @@ def test_a_rule_finds_what_breaks_it(rule: Callable[[str], list[str]], source: s
         (home_paths, "https://example.org/home/page ./home/x /homes/x"),
     ],
 )
-def test_a_rule_lets_pass_what_keeps_it(rule: Callable[[str], list[str]], source: str) -> None:
+def test_a_rule_accepts_conforming_input(rule: Callable[[str], list[str]], source: str) -> None:
     assert rule(source) == []
 
 

@@ -9,7 +9,7 @@ import pytest
 from bench.children import Child, Stream
 
 
-def test_a_child_and_its_parent_tell_each_other_values() -> None:
+def test_a_child_and_its_parent_exchange_values() -> None:
     def main(stream: Stream) -> None:
         stream.send([os.getpid(), stream.receive()])
 

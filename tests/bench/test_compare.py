@@ -24,7 +24,7 @@ def test_quantiles_are_those_of_the_counted_latencies() -> None:
     ]  # fmt: skip
 
 
-def test_a_load_says_what_was_changed_in_it() -> None:
+def test_a_load_reports_its_changed_parameters() -> None:
     row = ROWS[0].with_other(2000, 50)
     assert (row.title, row.clients, row.keys) == ("SET, 2,000 clients, 50 keys", 2000, 50)
     assert ROWS[0].with_other(None, None) == ROWS[0]
@@ -57,7 +57,7 @@ def test_a_line_shows_the_median_and_the_ratio_to_rafter() -> None:
     assert etcd[1:] == ("etcd", "150", "1.00", "9.00", "50.0", "", "2.00")
 
 
-def test_another_write_is_compared_with_the_set_of_its_round_server_and_clients() -> None:
+def test_other_writes_are_compared_with_set_under_the_same_conditions() -> None:
     rows = {row.name: row for row in ROWS}
     measured = [
         Measured(rows[name], server, tuple(RUN._replace(cpu_us=cpu_us) for cpu_us in found))

@@ -10,7 +10,7 @@ import pytest
 from bench import idle
 
 
-def test_the_time_of_a_process_is_that_of_all_its_threads() -> None:
+def test_process_cpu_time_includes_all_threads() -> None:
     began_seconds, before = time.process_time(), idle.usage_of(os.getpid())
     while time.process_time() < began_seconds + 0.05:
         pass

@@ -11,7 +11,7 @@ from bench.compare.rafter_members import SEVERAL_GROUPS, running_rafter
 
 
 @pytest.mark.long
-def test_the_ratio_is_the_cpu_of_the_second_version_by_that_of_the_first(
+def test_the_ratio_divides_the_cpu_of_the_second_version_by_the_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with (

@@ -20,7 +20,7 @@ def _ports(cluster: Cluster) -> list[int]:
     return [node.client_port for node in cluster]
 
 
-def test_writes_go_on_after_the_leaders_death(tmp_path: Path) -> None:
+def test_writes_continue_after_the_leader_dies(tmp_path: Path) -> None:
     """tests/sim/test_sleep.py bounds the failover time."""
     with running_cluster(tmp_path, 3, shards=1, groups=3, extra=PATIENT) as cluster:
         leader = wait_for(lambda: cluster.leader_of(1), "group 1 has a leader")

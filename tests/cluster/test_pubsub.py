@@ -82,7 +82,7 @@ def test_messages_after_the_confirmation_are_delivered(cluster: Cluster) -> None
             assert take(subscriber)["data"] == b"x"
 
 
-def test_asyncio_subscribers_hear_in_order_what_one_client_publishes(cluster: Cluster) -> None:
+def test_asyncio_subscribers_receive_one_clients_messages_in_order(cluster: Cluster) -> None:
     nodes = list(cluster)
 
     async def listen() -> list[bytes]:

@@ -24,7 +24,7 @@ def _cli(
     )
 
 
-def test_values_go_in_and_come_out_unchanged(cluster: Cluster) -> None:
+def test_values_round_trip_unchanged(cluster: Cluster) -> None:
     value = bytes(range(256)) * 40
     assert _cli(cluster.endpoints, "put", "cli:bytes", "-", data=value).returncode == 0
     done = _cli(cluster.endpoints, "get", "cli:bytes")

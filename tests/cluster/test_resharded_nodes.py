@@ -74,7 +74,7 @@ def test_a_cluster_of_level_1_keeps_its_eight_groups_until_it_is_resharded(tmp_p
 
 
 @pytest.mark.long
-def test_created_groups_survive_restarts_and_follow_nodes_that_come_and_go(tmp_path: Path) -> None:
+def test_created_groups_survive_restarts_and_membership_changes(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, groups=0, extra={"snapshot": "log_entries = 4"}) as cluster:
         fill(cluster[1])
         cli(cluster, "reshard", "4")

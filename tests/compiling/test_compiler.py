@@ -22,7 +22,7 @@ def test_a_missing_compiler_is_a_reason(tmp_path: Path, monkeypatch: pytest.Monk
         Project(tmp_path).compile()
 
 
-def test_what_mypyc_refuses_is_shown(tmp_path: Path) -> None:
+def test_mypyc_errors_are_shown(tmp_path: Path) -> None:
     if reason := compiler.missing_tool():
         pytest.skip(reason)
     project = Project(tmp_path)
@@ -32,7 +32,7 @@ def test_what_mypyc_refuses_is_shown(tmp_path: Path) -> None:
             see()
 
 
-def test_all_that_is_to_be_compiled_exists() -> None:
+def test_all_modules_listed_for_compilation_exist() -> None:
     for package, modules in compiler.chosen_modules(ROOT).items():
         for module in modules:
             assert (ROOT / compiler.module_path(package, module)).is_file(), f"{package}.{module}"

@@ -22,7 +22,7 @@ CLASSES = {
 
 
 @pytest.mark.parametrize("name", CLASSES)
-def test_an_exported_class_tells_its_parameters(name: str) -> None:
+def test_an_exported_class_exposes_its_signature(name: str) -> None:
     assert inspect.signature(CLASSES[name])
 
 

@@ -47,12 +47,12 @@ def installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Installed:
     return installed
 
 
-def test_modules_come_compiled_while_the_sources_are_what_they_were(installed: Installed) -> None:
+def test_compiled_modules_load_only_while_the_sources_are_unchanged(installed: Installed) -> None:
     library = installed.site / f"rafter_core{EXTENSION_SUFFIXES[0]}"
     assert installed.find("rafter_core.raft") == (str(library), "")
 
 
-def test_what_was_not_compiled_is_left_to_others(installed: Installed) -> None:
+def test_uncompiled_modules_are_left_to_other_finders(installed: Installed) -> None:
     assert installed.find("rafter_core.trace") == (None, "")
     assert installed.find("rafter_core.newer") == (None, "")
     assert installed.find("other.raft") == (None, "")

@@ -24,5 +24,5 @@ def test_the_linker_is_told_where_each_literal_is() -> None:
     assert named.text.index("#include") < named.text.index("PyObject *m_literal_0;")
 
 
-def test_a_header_does_not_tell_how_many_there_are() -> None:
+def test_a_header_does_not_depend_on_the_number_of_literals() -> None:
     assert without_size("extern PyObject *CPyStatics[12];") == "extern PyObject *CPyStatics[];"

@@ -197,7 +197,7 @@ def test_a_proposal_uses_the_transition_that_it_requests(
         (WITNESS, "r2", Membership((1, 3), witnesses=(3,)), set()),
     ],
 )
-def test_witnesses_are_voters_that_stay_what_they_are(
+def test_witnesses_are_voters_that_cannot_change_role(
     before: Membership, text: str, after: Membership, fresh: set[int]
 ) -> None:
     assert simple(before, parse_changes(text)) == ChangeResult(after, frozenset(fresh))
@@ -300,7 +300,7 @@ def test_a_joint_change_leads_where_the_same_simple_changes_lead(
 
 
 @given(st.lists(st.tuples(st.sampled_from("sejl"), any_changes), max_size=12))
-def test_every_reachable_configuration_is_sound(steps: list[tuple[str, list[Change]]]) -> None:
+def test_every_reachable_configuration_is_valid(steps: list[tuple[str, list[Change]]]) -> None:
     membership = ONE
     for way, items in steps:
         try:

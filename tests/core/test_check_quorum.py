@@ -210,9 +210,7 @@ def test_the_others_elect_after_the_death_of_the_leader(settings: dict[str, Any]
 
 @pytest.mark.parametrize("check_quorum", [True, False])
 @pytest.mark.parametrize("pre_votes", list(product((True, False), repeat=2)), ids=str)
-def test_a_node_that_was_cut_off_is_taken_back(
-    check_quorum: bool, pre_votes: tuple[bool, bool]
-) -> None:
+def test_a_partitioned_node_rejoins(check_quorum: bool, pre_votes: tuple[bool, bool]) -> None:
     """Whether it asks for pre-votes or not, and the others too (etcd#8501)."""
     own, others = pre_votes
     network = Network(
@@ -237,7 +235,7 @@ def test_a_node_that_was_cut_off_is_taken_back(
 
 
 @pytest.mark.parametrize(("pre_vote", "check_quorum"), [(True, True), (True, False), (False, True)])
-def test_a_removed_node_that_does_not_know_costs_no_leader(
+def test_a_node_unaware_of_its_removal_does_not_depose_the_leader(
     pre_vote: bool, check_quorum: bool
 ) -> None:
     """Elsewhere its high term unseated one leader after the other (logcabin#56).

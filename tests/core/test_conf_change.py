@@ -164,7 +164,7 @@ def test_a_malformed_payload_says_what_is_wrong(items: object, text: str) -> Non
         ConfChange((ADD_2,), Transition.JOINT_IMPLICIT, is_v1=True),
     ],
 )
-def test_the_first_version_holds_one_change_that_goes_the_simple_way(change: ConfChange) -> None:
+def test_the_first_version_holds_one_simple_change(change: ConfChange) -> None:
     with pytest.raises(ConfChangeError, match="V1 change has one operation and no transition"):
         encode(change)
     items = [1, int(change.transition), b""]

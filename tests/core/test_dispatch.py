@@ -107,7 +107,7 @@ def test_every_message_of_the_own_term_has_one_outcome(role: Role, kind: Message
 
 @pytest.mark.parametrize("kind", sorted(REMOTE_KINDS - TERMLESS_KINDS))
 @pytest.mark.parametrize("role", Role)
-def test_a_higher_term_makes_a_follower_unless_it_only_asks(role: Role, kind: MessageKind) -> None:
+def test_a_higher_term_makes_a_follower_except_in_a_pre_vote(role: Role, kind: MessageKind) -> None:
     driven = in_role(role)
     before = driven.node.status()
     driven.node.step(message_of(kind, before.term + 3))
@@ -156,7 +156,7 @@ def test_responses_of_unknown_nodes_are_refused(kind: MessageKind) -> None:
 
 
 @pytest.mark.parametrize("kind", sorted(REMOTE_KINDS - RESPONSE_KINDS))
-def test_requests_of_unknown_nodes_are_taken(kind: MessageKind) -> None:
+def test_requests_from_unknown_nodes_are_accepted(kind: MessageKind) -> None:
     """A node may be member already without this one knowing it yet."""
     driven = in_role(FOLLOWER)
     driven.step(MessageKind.HEARTBEAT, 8 if kind in FROM_LEADER else 2)

@@ -34,7 +34,7 @@ def test_bad_values_are_value_errors_too() -> None:
         (errors.LogContradicted, errors.InvariantError),
     ],
 )
-def test_each_error_is_in_the_family_that_says_whose_fault_it_is(
+def test_each_error_belongs_to_the_family_of_its_cause(
     error: type[Exception], family: type[Exception]
 ) -> None:
     assert issubclass(error, family)

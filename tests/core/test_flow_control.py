@@ -67,7 +67,7 @@ def test_messages_are_limited_and_the_rest_follows() -> None:
     assert [[e.index for e in m.entries] for m in appends if m.entries] == [[2], [3], [4], [5]]
 
 
-def test_a_refusal_in_replicate_goes_back_to_probing_behind_match() -> None:
+def test_a_rejection_in_replicate_resumes_probing_after_match() -> None:
     driven = Driven()
     driven.lead_replicating()
     driven.propose()

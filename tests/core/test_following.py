@@ -27,7 +27,7 @@ def test_an_append_is_acknowledged_after_it_is_durable() -> None:
 
 
 @pytest.mark.parametrize(("commit", "expected"), [(3, 3), (2, 2), (1, 2)])
-def test_a_heartbeat_never_takes_the_commit_index_back(commit: int, expected: int) -> None:
+def test_a_heartbeat_never_lowers_the_commit_index(commit: int, expected: int) -> None:
     driven = Driven(terms=[1, 2, 3], hard_state=HardState(3, 0, 2))
     (answer,) = driven.step(HEARTBEAT, 2, commit=commit)
     assert (answer.kind, answer.to, answer.term) == (HEARTBEAT_RESPONSE, 2, 3)

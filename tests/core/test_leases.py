@@ -115,7 +115,7 @@ def test_a_lease_starts_when_its_heartbeat_was_sent_not_when_it_was_echoed() -> 
     assert not answers_at_once(driven)
 
 
-def test_a_late_echo_does_not_shorten_what_a_newer_one_gave() -> None:
+def test_a_late_echo_does_not_shorten_a_newer_lease() -> None:
     driven = leader()
     older = beat(driven)
     driven.tick(3)
@@ -229,7 +229,7 @@ def test_one_voter_needs_no_lease() -> None:
 # ---- what ends it ------------------------------------------------------------------------------
 
 
-def test_an_order_to_take_over_voids_the_lease_until_the_term_ends() -> None:
+def test_timeout_now_voids_the_lease_until_the_term_ends() -> None:
     """The order may arrive late, and ends the patience of the others (raft-rs#234)."""
     driven = leased()
     driven.node.transfer_leadership(2)

@@ -67,7 +67,7 @@ def test_after_a_restart_a_node_votes_for_nobody_for_an_election_timeout(
         assert (driven.node.term, driven.event_names()[-1]) == (4, "vote_ignored")
 
 
-def test_after_a_restart_the_order_to_take_over_is_still_obeyed() -> None:
+def test_timeout_now_is_obeyed_after_a_restart() -> None:
     driven = Driven(
         hard_state=HardState(4, 3, 0), election_timeout_ticks=T, read_mode=ReadMode.LEASE
     )
@@ -125,7 +125,7 @@ def test_a_driver_cannot_make_a_follower_break_a_lease(
     assert (driven.event_names()[-1] == "campaign_refused") is is_refused
 
 
-def test_the_order_to_take_over_is_obeyed_under_a_lease() -> None:
+def test_timeout_now_is_obeyed_under_a_lease() -> None:
     driven = Driven(election_timeout_ticks=T, read_mode=ReadMode.LEASE)
     driven.step(HEARTBEAT, 3, term=4)
     driven.step(MessageKind.TIMEOUT_NOW, 3)

@@ -66,7 +66,7 @@ def test_the_ends_of_an_empty_log() -> None:
     assert not log.matches(0, 1)
 
 
-def test_terms_behind_a_compacted_part() -> None:
+def test_terms_after_a_compacted_prefix() -> None:
     log = raft_log(5, 6, unstable=(7,), first=101)
     assert (log.first_index, log.last_index, log.last_term) == (101, 103, 7)
     with pytest.raises(Compacted, match="index 99 is before the first index 101"):
@@ -165,7 +165,7 @@ def test_a_slice_out_of_bounds_is_refused(low: int, high: int) -> None:
         raft_log(1, 1, unstable=(1, 1)).slice(low, high, LIMIT)
 
 
-def test_a_slice_of_the_compacted_part_says_so() -> None:
+def test_slicing_the_compacted_prefix_raises() -> None:
     log = raft_log(1, first=3)
     with pytest.raises(Compacted, match="index 2 is before the first index 3"):
         log.slice(2, 4, LIMIT)
@@ -242,7 +242,7 @@ def test_missing_stored_entries_stop_the_shard() -> None:
         (LIMIT, [[2, 3, 4, 5]]),
     ],
 )
-def test_a_scan_goes_by_pages(page_bytes: int, expected: list[list[int]]) -> None:
+def test_a_scan_is_paged(page_bytes: int, expected: list[list[int]]) -> None:
     log = raft_log(1, 1, 1, unstable=(1, 1, 1))
     assert [indexes(page) for page in log.scan(2, 6, page_bytes)] == expected
 
@@ -263,7 +263,7 @@ def test_a_scan_reads_no_further_than_it_is_followed() -> None:
     assert storage.calls == 2
 
 
-def test_a_scan_of_the_compacted_part_says_so() -> None:
+def test_scanning_the_compacted_prefix_raises() -> None:
     with pytest.raises(Compacted):
         list(raft_log(1, 1, first=3).scan(1, 5, LIMIT))
 
@@ -392,7 +392,7 @@ def test_a_conflict_with_a_committed_entry_stops_the_shard(commit: int) -> None:
     assert terms(log) == [1, 1, 1]
 
 
-def test_a_conflict_just_behind_the_commit_index_is_replaced() -> None:
+def test_a_conflict_just_after_the_commit_index_is_replaced() -> None:
     log = raft_log(1, 1, 1, commit=2)
     assert log.maybe_append(1, 1, [entry(1, 2), entry(2, 3)], 3) == 3
     assert (terms(log), log.committed) == ([1, 1, 2], 3)
@@ -452,14 +452,14 @@ def test_the_durable_part_grows_by_completions_that_fit(term: int, index: int, s
     ("term", "index", "stable"),
     [(2, 6, 6), (3, 6, 5), (2, 5, 5), (2, 4, 5), (3, 5, 5), (2, 7, 5)],
 )
-def test_completions_behind_a_snapshot(term: int, index: int, stable: int) -> None:
+def test_completions_after_a_snapshot(term: int, index: int, stable: int) -> None:
     log = raft_log(first=6, unstable=(2,))
     log.unstable.take()
     log.unstable.stable_to(term, index)
     assert log.stable_index == stable
 
 
-def test_compaction_changes_nothing_behind_it() -> None:
+def test_compaction_leaves_later_entries_unchanged() -> None:
     storage = MemoryStorage(THREE)
     storage.append([entry(i, i) for i in range(1, 76)])
     log = RaftLog(storage, 75, 0, LIMIT)
@@ -495,7 +495,7 @@ def test_what_compaction_leaves(indexes_compacted: tuple[int, ...]) -> None:
 # ---- opening and restoring ---------------------------------------------------------------------
 
 
-def test_restoring_starts_behind_the_snapshot() -> None:
+def test_a_restored_log_starts_after_the_snapshot() -> None:
     log = raft_log(1, 1, unstable=(1,))
     snapshot = Snapshot(1000, 7, THREE)
     log.restore(snapshot)
@@ -506,7 +506,7 @@ def test_restoring_starts_behind_the_snapshot() -> None:
     assert (log.applied, log.applying) == (0, 0)
 
 
-def test_a_log_behind_a_stored_snapshot_opens_there() -> None:
+def test_a_log_opens_after_its_stored_snapshot() -> None:
     log = raft_log(first=1001)
     assert (log.first_index, log.last_index, log.last_term) == (1001, 1000, 1)
     assert (log.committed, log.applied, log.applying, log.unstable.offset) == (

@@ -205,7 +205,7 @@ def test_applying_several_batches_at_once_frees_them_all() -> None:
     assert log.applied == 8
 
 
-def test_payload_bytes_are_counted_without_what_is_around_them() -> None:
+def test_payload_bytes_exclude_entry_overhead() -> None:
     storage = MemoryStorage(THREE)
     storage.append([Entry(1, 1, EntryKind.CONFIG_CHANGE, b"abcd"), entry(1, 2), entry(1, 3, b"x")])
     log = RaftLog(storage, 3, 0, LIMIT)

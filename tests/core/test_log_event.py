@@ -8,7 +8,7 @@ import pytest
 from rafter_core.log_event import LogEvent
 
 
-def test_plain_logging_shows_the_facts_behind_the_name(caplog: pytest.LogCaptureFixture) -> None:
+def test_plain_logging_shows_the_facts_after_the_name(caplog: pytest.LogCaptureFixture) -> None:
     logging.getLogger("rafter.x").warning(LogEvent("leader changed", group=3, leader=2, term=5))
     assert caplog.messages == ["leader changed group=3 leader=2 term=5"]
 
@@ -51,6 +51,6 @@ def test_no_text_is_made_below_the_level_of_the_logger() -> None:
         logger.setLevel(logging.NOTSET)
 
 
-def test_an_event_goes_to_another_process() -> None:
+def test_an_event_can_be_sent_to_another_process() -> None:
     event = pickle.loads(pickle.dumps(LogEvent("event", x=1)))
     assert (event.name, event.facts) == ("event", {"x": 1})

@@ -21,7 +21,9 @@ values = st.recursive(
 
 
 @given(values, st.integers(100, 100_000), st.booleans())
-def test_any_value_in_any_pieces_is_that_of_msgpack(value: Any, size: int, use_list: bool) -> None:
+def test_any_value_in_any_chunks_decodes_as_in_msgpack(
+    value: Any, size: int, use_list: bool
+) -> None:
     data = msgpack.packb(value)
     pieces = [data[begin : begin + size] for begin in range(0, len(data), size)]
     found = finish(unpacking(pieces, use_list=use_list))

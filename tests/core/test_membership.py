@@ -44,7 +44,7 @@ def test_a_node_that_leaves_the_voters_is_listed_without_learners_too() -> None:
     assert Membership((2,), (1, 2)).nodes == (1, 2)
 
 
-def test_no_configuration_at_all_is_no_fault() -> None:
+def test_an_empty_configuration_is_valid() -> None:
     """A node that waits for its first snapshot has none."""
     empty = Membership(())
     assert (empty.nodes, empty.halves, empty.fault()) == ((), ((),), None)
@@ -112,5 +112,5 @@ def test_an_impossible_configuration_says_what_is_wrong(item: Membership, text: 
         Membership((1,), (1,), auto_leave=True),
     ],
 )
-def test_edges_of_what_is_possible(item: Membership) -> None:
+def test_boundary_configurations(item: Membership) -> None:
     assert item.fault() is None

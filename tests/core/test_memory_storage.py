@@ -243,7 +243,7 @@ def test_store_takes_hard_state_and_entries_of_a_ready() -> None:
     assert log_in(item) == log_of(3)
 
 
-def test_store_takes_a_snapshot_before_the_entries_behind_it() -> None:
+def test_store_saves_a_snapshot_before_the_entries_that_follow_it() -> None:
     item = storage(1, 1)
     item.store(ready(None, Snapshot(7, 3, FOUR), [entry(3, 8)]))
     assert item.initial_state() == (HardState(), FOUR)

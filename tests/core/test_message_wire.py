@@ -95,7 +95,7 @@ def test_one_altered_header_byte_decodes_or_is_refused(
         fuzz.check_messages_item(item)
 
 
-def test_messages_of_many_groups_keep_their_order_and_what_is_theirs() -> None:
+def test_messages_of_many_groups_keep_their_order_and_fields() -> None:
     common: dict[str, Any] = {"to": 2, "sender": 1, "term": 5}
     kinds = MessageKind
     snapshot = Snapshot(7, 2, Membership((1, 2, 3)), b"image")
@@ -261,7 +261,7 @@ def test_only_appends_and_proposals_carry_entries(kind: MessageKind) -> None:
 
 
 @pytest.mark.parametrize("kind", VOTE_KINDS)
-def test_a_priority_is_no_number_of_entries(kind: MessageKind) -> None:
+def test_a_priority_is_not_read_as_an_entry_count(kind: MessageKind) -> None:
     refused(item_of(head(kind=+kind, body=1), [], [1, 0, b""]), "more in an item")
 
 

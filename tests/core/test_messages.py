@@ -119,7 +119,7 @@ def test_messages_are_not_hashable() -> None:
         hash(Message(kind=MessageKind.APPEND))
 
 
-def test_repr_tells_what_matters() -> None:
+def test_repr_shows_the_relevant_fields() -> None:
     message = Message(
         kind=MessageKind.APPEND_RESPONSE,
         to=1,

@@ -65,7 +65,7 @@ def test_a_worse_log_is_refused_whatever_the_priority(
     assert not ask(driven, kind, 9, log_term=log_term, index=index)
 
 
-def test_what_the_leader_wants_beats_every_priority() -> None:
+def test_a_leadership_transfer_overrides_priorities() -> None:
     driven = Driven(terms=[1, 1], priority=9)
     assert ask(driven, VOTE, 0, log_term=1, index=2, context=CAMPAIGN_TRANSFER)
 
@@ -122,7 +122,7 @@ def test_the_preferred_node_wins_where_another_one_is_refused(
 @pytest.mark.parametrize("down", [None, 1, 2, 3])
 @pytest.mark.parametrize("priorities", [*permutations((0, 1, 2)), (0, 0, 5), (3, 3, 0)])
 @with_and_without_pre_vote
-def test_a_group_elects_whoever_is_down(
+def test_a_group_elects_a_leader_whichever_node_is_down(
     priorities: tuple[int, ...], down: int | None, pre_vote: bool
 ) -> None:
     network = ranked(*priorities, pre_vote=pre_vote)

@@ -103,7 +103,7 @@ def test_a_snapshot_or_a_full_flow_pauses(
         (SNAPSHOT, 2, 1, 2),
     ],
 )
-def test_a_probe_starts_just_behind_what_is_known(
+def test_a_probe_starts_just_after_the_known_index(
     mode: ProgressMode, next_index: int, pending: int, expected_next: int
 ) -> None:
     item = progress(1, next_index, mode)
@@ -123,7 +123,7 @@ def test_a_probe_forgets_the_commit_index_that_may_be_lost(sent_commit: int, exp
     assert (item.next, item.sent_commit) == (4, expected)
 
 
-def test_replicating_starts_just_behind_match() -> None:
+def test_replication_starts_just_after_match() -> None:
     item = progress(3, 9)
     item.flow_paused = True
     item.pending_snapshot = 8

@@ -96,7 +96,7 @@ def test_a_follower_forwards_without_term_and_index() -> None:
     assert driven.node.last_index == 0
 
 
-def test_who_proposed_is_kept_when_it_is_forwarded_again() -> None:
+def test_a_proposal_keeps_its_sender_when_forwarded_again() -> None:
     driven = follower()
     driven.node.step(forwarded(b"a"))
     (message,) = driven.pump()
@@ -104,7 +104,7 @@ def test_who_proposed_is_kept_when_it_is_forwarded_again() -> None:
     assert [e.payload for e in message.entries] == [b"a"]
 
 
-def test_a_leader_takes_what_is_forwarded_at_its_own_end() -> None:
+def test_a_leader_appends_forwarded_proposals_to_its_log() -> None:
     driven = leader()
     driven.node.step(forwarded(b"a", b"b"))
     sent = driven.pump()
@@ -214,7 +214,7 @@ def test_one_proposal_may_exceed_the_limit() -> None:
 
 
 @pytest.mark.parametrize(("size", "is_taken"), [(5, True), (6, False)])
-def test_the_limit_itself_is_within(size: int, is_taken: bool) -> None:
+def test_the_limit_is_inclusive(size: int, is_taken: bool) -> None:
     driven = leader(uncommitted_bytes_max=10)
     driven.propose(b"x" * 5)
     if is_taken:
@@ -258,7 +258,7 @@ def test_changes_of_the_membership_count_with_their_payload() -> None:
     assert driven.node.status().pending_change_index == 3
 
 
-def test_many_proposals_are_taken_all_or_none() -> None:
+def test_a_batch_of_proposals_is_accepted_all_or_nothing() -> None:
     driven = leader(uncommitted_bytes_max=10)
     driven.propose(b"x")
     with pytest.raises(ProposalDropped):

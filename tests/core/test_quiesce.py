@@ -51,7 +51,7 @@ def test_an_idle_group_falls_asleep_and_stays_so(
     assert {host.node.term for host in network.hosts.values()} == {1}
 
 
-def test_without_the_option_nobody_sleeps() -> None:
+def test_quiescence_is_off_without_the_option() -> None:
     network = led(quiesce_after_ticks=0)
     network.tick_all(20 * AFTER)
     assert sleepers(network) == []
@@ -271,7 +271,7 @@ def test_a_candidate_that_is_told_to_sleep_concedes() -> None:
     assert (node.role, node.leader, node.is_quiesced) == (Role.FOLLOWER, 2, True)
 
 
-def test_the_order_to_sleep_tells_who_leads() -> None:
+def test_a_quiesce_message_identifies_the_leader() -> None:
     driven = Driven(terms=[1], quiesce_after_ticks=AFTER)
     driven.tick(4)
     driven.step(QUIESCE, 3, index=1, log_term=1, commit=1)

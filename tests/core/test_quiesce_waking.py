@@ -60,7 +60,7 @@ def test_any_request_wakes(
     assert "awake" in driven.event_names()
 
 
-def test_looking_wakes_nobody() -> None:
+def test_inspecting_a_node_does_not_wake_it() -> None:
     for driven in (sleeping_leader(), sleeping_follower()):
         driven.node.status()
         driven.node.set_priority(3)
@@ -210,7 +210,7 @@ def test_a_woken_follower_has_a_whole_election_timeout_to_hear_its_leader() -> N
     assert len(of_kind(driven.tick(), MessageKind.PRE_VOTE)) == 2
 
 
-def test_a_woken_leader_counts_everything_anew() -> None:
+def test_a_woken_leader_resets_its_counters() -> None:
     driven = sleeping_leader(heartbeat_ticks=2)
     raft = driven.node._raft
     assert (raft.election_elapsed, raft.heartbeat_elapsed) == (AFTER % TIMEOUT, AFTER % 2)
@@ -262,7 +262,7 @@ def test_a_sleeping_leader_that_comes_back_follows_the_new_one() -> None:
     assert sleepers(network) == [1, 2, 3]
 
 
-def test_a_follower_that_restarts_while_the_group_sleeps_is_taken_back() -> None:
+def test_a_follower_that_restarts_while_the_group_sleeps_rejoins() -> None:
     network = asleep()
     network[3].restart()
     assert sleepers(network) == [1, 2]

@@ -115,7 +115,7 @@ def test_joint_index_is_the_minimum_of_the_halves(left: list[int], right: list[i
 
 
 @given(indexes.filter(bool))
-def test_what_lies_below_the_index_may_as_well_be_missing(acknowledged: list[int]) -> None:
+def test_acknowledgements_below_the_quorum_index_do_not_matter(acknowledged: list[int]) -> None:
     """Only whether a node reached the index counts, not by how much it missed it."""
     index = majority_index(acknowledged)
     assert majority_index([seen if seen >= index else 0 for seen in acknowledged]) == index

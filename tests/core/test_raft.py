@@ -78,7 +78,7 @@ def test_a_new_term_forgets_what_belonged_to_the_old_one() -> None:
     assert driven.node._raft.election_elapsed == 0
 
 
-def test_the_timeout_is_drawn_anew_in_each_term() -> None:
+def test_the_timeout_is_randomized_again_in_each_term() -> None:
     driven = Driven(pre_vote=False, election_timeout_ticks=50)
     drawn = set()
     for _ in range(10):

@@ -334,7 +334,7 @@ def test_the_synchronous_mode_hands_out_answers_to_send_after_storing() -> None:
     assert (driven.node.applied, driven.node.status().stable_index) == (1, 1)
 
 
-def test_the_own_vote_is_no_message_to_send() -> None:
+def test_a_nodes_own_vote_is_not_sent() -> None:
     for mode in (True, False):
         driven = Driven(pre_vote=False, async_storage_writes=mode)
         driven.node.campaign()

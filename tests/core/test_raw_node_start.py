@@ -52,7 +52,7 @@ def test_a_page_of_committed_entries_after_a_restart_skips_nothing() -> None:
 # Where a node starts from.
 
 
-def test_a_founding_node_hands_out_its_members_and_then_elects_itself() -> None:
+def test_a_bootstrapped_node_emits_its_members_and_then_elects_itself() -> None:
     storage = MemoryStorage()
     node = RawNode(Config(node_id=1, async_storage_writes=False), storage, random.Random(1))
     node.bootstrap([1])
@@ -82,7 +82,7 @@ def test_a_founding_node_hands_out_its_members_and_then_elects_itself() -> None:
 
 
 @both_modes
-def test_a_founded_group_elects_and_replicates(async_storage_writes: bool) -> None:
+def test_a_bootstrapped_group_elects_and_replicates(async_storage_writes: bool) -> None:
     nobody = Membership(())
     network = Network(
         *(

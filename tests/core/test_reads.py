@@ -212,7 +212,7 @@ def test_a_follower_passes_a_read_on() -> None:
     assert driven.reads == [ReadState(7, b"a")]
 
 
-def test_a_follower_passes_on_what_was_passed_to_it_keeping_who_asked() -> None:
+def test_a_follower_forwards_a_forwarded_read_with_its_original_sender() -> None:
     driven = Driven()
     driven.step(HEARTBEAT, 3, term=4)
     (message,) = driven.step(READ_INDEX, 2, term=0, context=b"a")
@@ -230,7 +230,7 @@ def test_the_leader_answers_the_node_that_asked() -> None:
     assert driven.reads == []
 
 
-def test_an_answer_of_an_older_term_is_no_answer() -> None:
+def test_a_response_from_an_older_term_is_ignored() -> None:
     driven = Driven()
     driven.step(HEARTBEAT, 3, term=4)
     driven.step(READ_INDEX_RESPONSE, 3, term=3, index=7, context=b"a")
@@ -245,7 +245,7 @@ def test_an_answer_of_a_stranger_is_refused() -> None:
     assert driven.reads == []
 
 
-def test_a_leader_takes_no_answers() -> None:
+def test_a_leader_ignores_read_responses() -> None:
     driven = leader()
     driven.step(READ_INDEX_RESPONSE, 2, index=7, context=b"a")
     assert driven.reads == []

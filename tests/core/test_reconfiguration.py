@@ -143,7 +143,7 @@ def test_the_reasons_are_looked_at_in_order() -> None:
     assert refusal.detail == "one may be unapplied at 2, applied is 1"
 
 
-def test_without_validation_only_what_nobody_could_apply_is_refused() -> None:
+def test_without_validation_only_unappliable_changes_are_refused() -> None:
     driven = leader(validate_conf_changes=False)
     for text in ("v4", "v5", "", "r1 r2 r3"):
         index = driven.node.propose_conf_change(change(text))
@@ -160,7 +160,7 @@ def test_without_validation_only_what_nobody_could_apply_is_refused() -> None:
 
 
 @pytest.mark.parametrize("kind", [EntryKind.CONFIG_CHANGE, EntryKind.CONFIG_CHANGE_V2])
-def test_bytes_that_are_no_change_become_an_empty_entry(kind: EntryKind) -> None:
+def test_an_undecodable_change_becomes_an_empty_entry(kind: EntryKind) -> None:
     driven = leader()
     driven.step(MessageKind.PROPOSE, 2, term=0, entries=[Entry(0, 0, kind, b"\xc1")])
     assert entry_at(driven, 2) == Entry(1, 2, *NO_OP)
@@ -231,7 +231,7 @@ def test_losing_the_leadership_forgets_the_pending_change() -> None:
         (Membership((1,)), "v3 v2", Membership((1, 2, 3), (1,), auto_leave=True)),
     ],
 )
-def test_applying_a_change_returns_what_is_in_force(
+def test_applying_a_change_returns_the_new_membership(
     before: Membership, text: str, after: Membership
 ) -> None:
     driven = Driven(membership=before)

@@ -108,7 +108,7 @@ def test_a_leader_that_steps_down_has_told_the_others_why(eager_commit: bool) ->
     assert {(m.to, m.commit) for m in appends} == {(2, 2), (3, 2)}
 
 
-def test_a_removed_leader_leads_on_if_so_configured_but_takes_nothing_more() -> None:
+def test_a_removed_leader_may_keep_leading_but_refuses_proposals() -> None:
     driven = leader(step_down_on_removal=False)
     driven.change(change("r1"))
     driven.propose(b"before")
@@ -217,7 +217,7 @@ def test_leaving_waits_for_the_end_of_a_transfer() -> None:
     assert driven.node.membership == Membership((1, 2, 4))
 
 
-def test_leaving_is_never_refused_for_want_of_room() -> None:
+def test_leaving_a_joint_configuration_is_never_refused_for_space() -> None:
     size = len(encode(change("v4 r3")))
     driven = leader(uncommitted_bytes_max=size + 100)
     driven.change(change("v4 r3"))

@@ -77,7 +77,7 @@ def test_an_idle_acknowledgement_brings_a_probed_follower_back() -> None:
     assert driven.node.status().progress[2].mode is ProgressMode.REPLICATE
 
 
-def test_unreachable_resends_from_behind_match() -> None:
+def test_unreachable_resends_from_the_entry_after_match() -> None:
     driven = Driven()
     driven.lead_replicating()
     driven.propose()

@@ -55,7 +55,7 @@ def behind() -> Driven:
     return driven
 
 
-def test_a_snapshot_goes_to_a_node_that_was_heard_from_lately() -> None:
+def test_a_snapshot_is_sent_to_a_recently_active_node() -> None:
     raft = behind().node._raft
     progress = raft.tracker.progress[2]
     progress.next = 2
@@ -92,7 +92,7 @@ def test_a_snapshot_that_is_not_there_yet_is_asked_for_again() -> None:
     assert send_append(raft, progress, is_empty_allowed=True)
 
 
-def test_an_append_tells_the_commit_index_and_the_entry_before() -> None:
+def test_an_append_carries_the_commit_index_and_the_previous_entry() -> None:
     driven = Driven(terms=[1, 2, 2], hard_state=HardState(2, 0, 2))
     driven.lead()
     raft = driven.node._raft
@@ -106,7 +106,7 @@ def test_an_append_tells_the_commit_index_and_the_entry_before() -> None:
     assert progress.sent_commit == 2
 
 
-def test_heartbeats_tell_the_commit_index_as_far_as_it_is_acknowledged() -> None:
+def test_heartbeats_carry_the_commit_index_capped_at_match() -> None:
     driven = Driven(terms=[1, 1], hard_state=HardState(1, 0, 2))
     driven.lead()
     raft = driven.node._raft

@@ -62,7 +62,7 @@ def test_a_turn_does_a_bounded_number_of_steps_of_all_works_together() -> None:
     assert not loop.turn(), "without work nothing is scheduled"
 
 
-def test_works_take_turns() -> None:
+def test_jobs_take_turns() -> None:
     loop, done = Loop(), list[str]()
     loop.begin("a", 50, done)
     loop.begin("b", 2, done)
@@ -87,7 +87,7 @@ def test_an_error_is_reported_and_ends_that_work() -> None:
     assert [str(error) for error in loop.errors] == ["broken"]
 
 
-def test_nothing_goes_on_once_it_is_closed() -> None:
+def test_no_job_runs_after_close() -> None:
     loop, done = Loop(), list[str]()
     loop.begin("a", 50, done)
     count = len(done)
@@ -145,7 +145,7 @@ def test_the_collector_never_has_very_many_new_objects_to_look_through() -> None
     assert max(counts) < 5 * STEPS_PER_TURN
 
 
-def test_work_that_is_to_begin_soon_does_nothing_before_the_next_turn() -> None:
+def test_begin_soon_defers_work_to_the_next_iteration() -> None:
     loop, done = Loop(), list[int]()
 
     def work() -> Work:
@@ -158,7 +158,7 @@ def test_work_that_is_to_begin_soon_does_nothing_before_the_next_turn() -> None:
     assert done
 
 
-def test_a_slice_ends_behind_the_command_that_fills_it() -> None:
+def test_a_slice_ends_after_the_command_that_fills_it() -> None:
     commands = [[b"GET", b"k"]] * STEPS_PER_SLICE
     assert slice_end(commands, 0) == (STEPS_PER_SLICE // 2, STEPS_PER_SLICE)
     assert slice_end(commands, STEPS_PER_SLICE - 1) == (STEPS_PER_SLICE, 2)
@@ -176,7 +176,7 @@ def test_a_turn_ends_when_its_time_is_over_but_does_a_slice_in_any_case() -> Non
     assert counts[:3] == [1, 2, 3]
 
 
-def test_the_collector_takes_its_time_from_that_of_a_turn() -> None:
+def test_garbage_collection_counts_against_the_iteration_budget() -> None:
     loop, done, collections = Loop(), list[str](), list[str]()
     loop.slices = Slices(
         loop._call_soon, loop.errors.append, lambda: TURN_SECONDS * len(collections)

@@ -12,7 +12,7 @@ def test_a_snapshot_is_a_value() -> None:
     assert Snapshot(7, 2, THREE) != Snapshot(7, 2, Membership((1, 2)))
 
 
-def test_repr_shows_the_place_and_the_size_but_no_data() -> None:
+def test_repr_shows_the_position_and_size_but_no_data() -> None:
     text = repr(Snapshot(7, 2, Membership((1,)), b"secret"))
     assert text == (
         "<Snapshot 2/7 Membership(voters=(1,), voters_outgoing=(), learners=(), "

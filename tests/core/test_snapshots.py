@@ -157,7 +157,7 @@ def test_a_failed_snapshot_is_probed_from_match_after_a_sign_of_life() -> None:
     assert [m.kind for m in driven.step(HEARTBEAT_RESPONSE, 2)] == [SNAPSHOT]
 
 
-def test_a_sent_snapshot_is_probed_behind_it_after_a_sign_of_life() -> None:
+def test_probing_resumes_after_the_snapshot_once_the_follower_responds() -> None:
     driven = waiting_for_snapshot()
     driven.node.report_snapshot(2, True)
     item = progress(driven)
@@ -368,7 +368,7 @@ def test_a_candidate_follows_the_sender_of_a_snapshot(pre_vote: bool) -> None:
     assert (driven.node.role, driven.node.leader) == (Role.FOLLOWER, 2)
 
 
-def test_a_leader_takes_no_snapshot() -> None:
+def test_a_leader_ignores_an_incoming_snapshot() -> None:
     driven = Driven()
     driven.lead_replicating()
     assert restored(driven, Snapshot(11, 1, THREE), term=1) == []

@@ -64,7 +64,7 @@ def test_a_ready_hands_out_the_snapshot_once_with_its_acknowledgement() -> None:
     assert not driven.node.has_ready()
 
 
-def test_entries_behind_a_snapshot_wait_for_it_to_be_installed() -> None:
+def test_entries_after_a_snapshot_wait_for_its_installation() -> None:
     driven = Driven()
     step(driven.node, SNAPSHOT, snapshot=Snapshot(11, 2, THREE))
     first = driven.node.ready()
@@ -113,7 +113,7 @@ def test_a_snapshot_that_is_ignored_leaves_what_is_being_applied(snapshot: Snaps
     assert driven.node.applied == 2
 
 
-def test_a_snapshot_that_is_in_the_log_goes_on_with_what_is_being_applied() -> None:
+def test_a_snapshot_within_the_log_does_not_interrupt_applying() -> None:
     driven = follower()
     applying = driven.node.ready()
     step(driven.node, SNAPSHOT, snapshot=Snapshot(4, 1, THREE))

@@ -49,7 +49,9 @@ FOLLOWER, CANDIDATE, LEADER, PRE_CANDIDATE = Role
         ),
     ],
 )
-def test_what_no_peer_sends_is_refused_without_effect(fields: dict[str, Any], text: str) -> None:
+def test_invalid_peer_messages_are_refused_without_effect(
+    fields: dict[str, Any], text: str
+) -> None:
     driven = Driven()
     before = driven.node.status()
     message: dict[str, Any] = {"kind": APPEND, "to": 1, "sender": 2, "term": 1}

@@ -237,7 +237,7 @@ def test_only_the_threads_may_answer(kind: MessageKind, sender: int) -> None:
         threads.step(kind, sender, term=1)
 
 
-def test_an_empty_response_of_what_applies_changes_nothing() -> None:
+def test_an_empty_apply_response_changes_nothing() -> None:
     threads = Threads(THREE, 1)
     threads.step(STORAGE_APPLY_RESPONSE, APPLY_THREAD, term=0)
     assert threads.node.applied == 0

@@ -72,20 +72,20 @@ def test_nodes_that_stay_keep_their_progress() -> None:
     assert [peer.node for peer in item.peers] == [2, 4]
 
 
-def test_a_node_that_was_removed_and_added_again_starts_anew() -> None:
+def test_a_readded_node_starts_with_fresh_progress() -> None:
     item = tracker(1, 2, 3)
     hold(item, n2=4)
     item.switch(ChangeResult(Membership((1, 2, 3)), frozenset((2,))), 7)
     assert (item.progress[2].match, item.progress[2].next) == (0, 7)
 
 
-def test_a_node_that_was_never_known_starts_anew_even_if_not_named_fresh() -> None:
+def test_an_unknown_node_always_starts_with_fresh_progress() -> None:
     item = tracker(1, 2)
     item.switch(ChangeResult(Membership((1, 2, 3)), frozenset()), 7)
     assert (item.progress[3].match, item.progress[3].next) == (0, 7)
 
 
-def test_restoring_starts_everything_anew() -> None:
+def test_restoring_resets_all_progress() -> None:
     item = tracker(1, 2, 3)
     hold(item, n1=5, n2=4, n3=3)
     item.restore(Membership((1, 2, 3)), 9)

@@ -161,7 +161,7 @@ def test_a_voter_of_the_outgoing_half_can_still_lead() -> None:
     assert [m.to for m in of_kind(driven.pump(), TIMEOUT_NOW)] == [3]
 
 
-def test_the_own_id_is_no_transfer() -> None:
+def test_a_transfer_to_the_leader_itself_is_ignored() -> None:
     driven = leader()
     driven.node.transfer_leadership(1)
     assert driven.pump() == []
@@ -325,7 +325,7 @@ def test_a_transferee_that_votes_no_more_ends_the_transfer(kind: ChangeKind, abo
     assert ("transfer_aborted" in driven.event_names()) is aborted
 
 
-def test_a_transferee_of_the_outgoing_half_alone_goes_on() -> None:
+def test_a_transfer_to_a_voter_of_only_the_outgoing_half_continues() -> None:
     driven = leader()
     change = ConfChange((Change(ChangeKind.REMOVE_NODE, 3), Change(ChangeKind.ADD_LEARNER, 4)))
     driven.node.propose_conf_change(change)

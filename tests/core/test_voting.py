@@ -115,7 +115,7 @@ def test_a_pre_vote_that_is_refused_in_term_zero_is_not_answered() -> None:
     [THREE, Membership((2, 3), learners=(1,)), Membership((2, 3))],
     ids=["voter", "learner", "removed"],
 )
-def test_whoever_votes_asks_for_the_whole_of_its_log(membership: Membership) -> None:
+def test_a_voter_compares_against_its_whole_log(membership: Membership) -> None:
     """A removed node too: what lies behind its removal may be committed with its own answer."""
     driven = Driven(membership=membership, terms=[1, 2, 2], hard_state=HardState(3, 0, 2))
     driven.restart(applied=2)

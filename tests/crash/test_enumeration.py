@@ -266,7 +266,7 @@ def snapshots_and_cuts(watched: WatchedFileSystem, say: Callable[[int], None]) -
     manager.close()
 
 
-def test_a_crash_while_a_snapshot_is_taken_leaves_a_sound_one() -> None:
+def test_a_crash_during_a_snapshot_leaves_a_valid_one() -> None:
     """A snapshot was truncated in place, and a crash lost the old one and the new one."""
     newest = 0
 
@@ -334,7 +334,7 @@ TAIL_SIZES = (300, 1200, 2500)
 
 
 @pytest.mark.parametrize("filling", [b"\0", b"\xff", b"old"])
-def test_a_tail_torn_at_any_piece_is_cut(filling: bytes) -> None:
+def test_a_tail_torn_at_any_sector_is_truncated(filling: bytes) -> None:
     """A torn page, a run of zeros or leftovers at the tail, and the node did not start."""
     files = FakeFileSystem()
     files.make_directory(files.base / "shard")
@@ -382,7 +382,7 @@ def test_a_tail_with_a_length_that_looks_valid_is_cut() -> None:
         assert recovered(state)[1].last_index == 1
 
 
-def test_a_cut_record_does_not_come_back_behind_one_that_is_written_again() -> None:
+def test_a_truncated_record_does_not_reappear_after_a_rewritten_one() -> None:
     """A leader asks again for what was torn: the record that followed it then must stay cut."""
     files = FakeFileSystem()
     files.make_directory(files.base / "shard")
@@ -430,7 +430,7 @@ def digests(count: int) -> list[int]:
     return found
 
 
-def test_after_any_crash_the_machine_is_what_its_log_makes_of_it() -> None:
+def test_after_any_crash_the_machine_matches_its_log() -> None:
     """The applied index was kept apart from the state, and a crash applied twice or skipped.
 
     Here an image and the index it is of are published by one rename, and the log is applied from

@@ -240,7 +240,7 @@ def test_bytes_follow_all_files_of_a_directory_through_a_rename() -> None:
     assert trace.durable == {}
 
 
-def test_what_was_durable_of_a_file_that_is_gone_says_nothing_of_the_next_one() -> None:
+def test_durability_of_a_removed_file_does_not_carry_over_to_its_successor() -> None:
     trace = _trace(_write(0, 10), f"7 fdatasync(5<{LOG}>) = 0", f'7 unlink("{LOG}") = 0')
     trace.feed(_write(0, 10))
     assert _unsynced(trace) == {LOG: [(0, 10)]}

@@ -11,7 +11,9 @@ from rafterd import installed
 
 
 @pytest.mark.parametrize("command", ["rafterd", "rafter_cli"])
-def test_a_command_says_what_to_install(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_command_names_the_packages_to_install(
+    command: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setitem(sys.modules, "click", None)
     for name in [
         name for name in sys.modules if name.startswith(("rafterd.main", "rafter_kv.cli"))

@@ -58,7 +58,7 @@ def test_a_line_of_json_holds_the_same(written: Written) -> None:
     }  # fmt: skip
 
 
-def test_a_text_of_another_library_is_the_event(written: Written) -> None:
+def test_a_message_from_another_library_becomes_the_event(written: Written) -> None:
     logs.configure("info", "logfmt", {}, written.descriptor)
     logging.getLogger("asyncio").warning("took %.1f seconds", 2.5)
     assert written().endswith(' level=warning event="took 2.5 seconds" logger=asyncio\n')

@@ -241,7 +241,7 @@ def test_a_receiver_that_stalls_for_too_long_loses_its_link() -> None:
     ("there", "back"),
     [(CUT, NO_FAULTS), (NO_FAULTS, CUT), (CUT, CUT), (STALLED, NO_FAULTS), (NO_FAULTS, STALLED)],
 )
-def test_a_link_on_which_nothing_comes_is_given_up_and_comes_back(
+def test_a_silent_link_is_closed_and_reconnects(
     loop_kind: str, there: Faults, back: Faults
 ) -> None:
     async def main() -> None:
@@ -307,7 +307,7 @@ def test_under_heavy_load_with_resets_the_counts_add_up(loop_kind: str) -> None:
 
 
 @pytest.mark.parametrize("loop_kind", ["uvloop"])
-def test_doubled_and_swapped_frames_are_taken_as_they_come_and_break_no_link(
+def test_duplicated_and_reordered_frames_do_not_break_a_link(
     loop_kind: str,
 ) -> None:
     async def main() -> None:

@@ -116,7 +116,7 @@ async def half_way(sender: Station, receiver: Station, proxy: Proxy, chunks: lis
 
 @every_loop
 @pytest.mark.parametrize("end", [Proxy.reset, Proxy.hang_up])
-def test_a_transfer_goes_on_where_it_was_when_its_connection_ends(
+def test_a_transfer_resumes_after_its_connection_ends(
     loop_kind: str, end: Callable[[Proxy], int]
 ) -> None:
     async def main() -> None:

@@ -239,7 +239,7 @@ def test_a_connection_is_reset_after_the_given_number_of_bytes(is_framed: bool) 
         assert read_frames(target, 1) == [b"123"]
 
 
-def test_frames_are_doubled_behind_the_first() -> None:
+def test_frames_after_the_first_are_duplicated() -> None:
     with ends(is_framed=True) as both:
         both.proxy.set(there=Faults(doubled=1.0))
         dialler, target = both.dial()
@@ -249,7 +249,7 @@ def test_frames_are_doubled_behind_the_first() -> None:
         assert both.proxy.counts["frames_doubled"] == 3
 
 
-def test_frames_are_swapped_behind_the_first_where_there_are_two() -> None:
+def test_pairs_of_frames_after_the_first_are_swapped() -> None:
     with ends(is_framed=True) as both:
         both.proxy.set(there=Faults(swapped=1.0))
         dialler, target = both.dial()

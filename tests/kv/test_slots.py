@@ -38,7 +38,7 @@ def test_only_the_first_tag_is_hashed(key: bytes, hashed: bytes) -> None:
     assert slot_of(key) == slot_of(hashed)
 
 
-def test_an_empty_or_open_tag_is_no_tag() -> None:
+def test_an_empty_or_unclosed_hash_tag_is_ignored() -> None:
     assert slot_of(b"{}a") != slot_of(b"{}b")
     assert slot_of(b"{}{a}x") != slot_of(b"a")
     assert slot_of(b"{a") != slot_of(b"a")

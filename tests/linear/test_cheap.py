@@ -287,7 +287,7 @@ def test_replicas_are_equal_wherever_they_have_applied_the_same() -> None:
 
 
 @pytest.mark.parametrize("sort", MODELS)
-def test_no_check_refuses_a_sound_history(sort: str) -> None:
+def test_no_check_refuses_a_valid_history(sort: str) -> None:
     random = Random(sort)
     for _ in range(50):
         history = sound_history(sort, random, unknown_share=0.1)

@@ -75,7 +75,7 @@ def test_the_operations_of_one_connection_keep_their_order() -> None:
     assert verdict(*on_one_connection(first, second, read), model=Counter()) is Verdict.OK
 
 
-def test_what_was_asked_at_one_moment_has_no_order() -> None:
+def test_simultaneous_operations_are_unordered() -> None:
     operations = [known(1, 9, "add", 1, result=result) for result in (2, 1)]
     assert verdict(*on_one_connection(*operations), model=Counter()) is Verdict.OK
     third = known(2, 9, "add", 1, result=1)

@@ -196,7 +196,7 @@ def test_a_bad_operation_is_refused_with_its_line(
         (json.dumps(HEADER).encode(), "line 1: the line is cut short"),
     ],
 )
-def test_a_file_that_is_no_history_is_refused_with_its_line(
+def test_a_malformed_history_is_refused_with_its_line(
     tmp_path: Path, text: bytes, complaint: str
 ) -> None:
     path = tmp_path / "h"

@@ -36,7 +36,7 @@ def sound_files(tmp_path: Path) -> list[Path]:
     ]
 
 
-def test_sound_histories_pass(sound_files: list[Path]) -> None:
+def test_valid_histories_pass(sound_files: list[Path]) -> None:
     code, lines = run(*sound_files)
     assert code == 0
     assert lines[0] == str(sound_files[0])
@@ -56,7 +56,7 @@ def test_planted_anomalies_fail_from_a_file_as_well(name: str, tmp_path: Path) -
     assert not lines[-1].endswith(" 0 violations, 0 undecided")
 
 
-def test_a_budget_used_up_is_no_pass(tmp_path: Path) -> None:
+def test_an_exhausted_budget_is_not_a_pass(tmp_path: Path) -> None:
     path = saved(tmp_path / "h", sound_history("register", Random(1), operations=50))
     code, lines = run(path, "--steps", 10)
     assert code == 1
@@ -75,7 +75,7 @@ def test_a_bad_file_outweighs_and_the_others_are_checked(
     assert lines[-1].endswith(" 1 violations, 0 undecided")
 
 
-def test_operations_of_no_one_model_make_a_bad_file(tmp_path: Path) -> None:
+def test_a_file_that_mixes_models_is_invalid(tmp_path: Path) -> None:
     operations = [
         Operation(1, "k", "add", (1,), 1, 1, 2, Outcome.OK),
         Operation(1, "k", "delete", (), None, 3, 4, Outcome.OK),

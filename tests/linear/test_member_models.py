@@ -42,7 +42,7 @@ def test_a_set_answers_as_one_copy_would() -> None:
     assert answers(MemberSet(), *steps) == [True, True, False, (b"a", b"b"), True, False, b"a", ()]
 
 
-def test_any_member_may_be_drawn_that_is_there() -> None:
+def test_any_existing_member_may_be_chosen() -> None:
     add_both = [step("add_member", each, result=True, at=at) for at, each in ((1, b"a"), (2, b"b"))]
     for member in (b"a", b"b"):
         assert is_explained(MemberSet(), *add_both, step("draw_member", result=member, at=3))

@@ -28,7 +28,7 @@ def test_every_planted_anomaly_is_a_violation(name: str) -> None:
 
 
 @pytest.mark.parametrize("sort", MODELS)
-def test_no_sound_history_is_refused(sort: str) -> None:
+def test_no_valid_history_is_refused(sort: str) -> None:
     random = Random(sort)
     outcomes = set()
     for _ in range(SOUND_HISTORIES_OF_A_SORT):

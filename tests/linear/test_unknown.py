@@ -44,7 +44,7 @@ def test_what_failed_and_unknown_reads_are_left_out() -> None:
     assert narrow([failed, unknown(1, "read"), unknown(1, "read_many", (b"x",))], ()) == []
 
 
-def test_values_that_nobody_saw_or_expects_are_one_value() -> None:
+def test_unobserved_values_are_treated_as_equal() -> None:
     operations = [
         known(1, 2, "write", b"a"),
         known(1, 2, "write", b"b"),

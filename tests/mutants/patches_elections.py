@@ -111,7 +111,7 @@ MUTANTS = (
                 "term=message.term",
             ),
         ),
-        Script((THESIS + "test_a_pre_vote_is_granted_to_whom_a_vote_would_be",)),
+        Script((THESIS + "test_a_pre_vote_is_granted_exactly_when_a_vote_would_be",)),
     ),
     Mutant(
         "removed-node-unseats",
@@ -123,7 +123,7 @@ MUTANTS = (
                 "False",
             ),
         ),
-        Script((CHECK + "test_a_removed_node_that_does_not_know_costs_no_leader",)),
+        Script((CHECK + "test_a_node_unaware_of_its_removal_does_not_depose_the_leader",)),
     ),
     Mutant(
         "learner-campaigns",

@@ -80,7 +80,7 @@ MUTANTS = (
                 "False",
             ),
         ),
-        Script((KEEPING + "test_a_group_that_comes_back_is_another_replica_without_the_old_data",)),
+        Script((KEEPING + "test_a_returning_group_gets_a_new_replica_without_the_old_data",)),
     ),
     Mutant(
         "votes-before-the-snapshot-is-there",

@@ -62,7 +62,7 @@ def test_seeds_are_those_whose_plan_has_the_faults_and_fits() -> None:
         ("Traceback (most recent call last):\n  File\nKeyError: 1\n", "KeyError: 1"),
     ],
 )
-def test_what_was_seen_is_told_in_one_line(violation: str, seen: str) -> None:
+def test_a_finding_is_reported_in_one_line(violation: str, seen: str) -> None:
     assert judging._summary(violation) == seen
 
 

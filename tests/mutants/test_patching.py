@@ -55,7 +55,7 @@ def test_a_change_is_undone_after_an_exception() -> None:
     assert answer() == 42
 
 
-def test_whoever_holds_the_function_runs_the_changed_one() -> None:
+def test_existing_references_run_the_patched_function() -> None:
     with changed([Change(f"{HERE}:answer", "+", "-")]):
         assert HANDLERS["answer"]() == 38
 

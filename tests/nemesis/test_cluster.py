@@ -33,7 +33,7 @@ def test_a_cut_affects_one_direction_of_one_pair() -> None:
         assert cuts.pairs == {(1, 2)}
 
 
-def test_cuts_that_overlap_last_until_each_is_taken_back() -> None:
+def test_overlapping_partitions_last_until_each_is_healed() -> None:
     with Proxy(("127.0.0.1", 1)) as proxy:
         cuts = Cuts(Network({1: [], 2: [proxy]}))
         cuts.cut([(1, 2)])

@@ -71,7 +71,7 @@ def test_a_killed_node_is_started_again_and_the_fault_has_begun_and_ended() -> N
     assert not record.error
 
 
-def test_a_fault_that_fails_is_told_and_the_next_one_is_done() -> None:
+def test_a_failed_fault_is_reported_and_the_next_one_runs() -> None:
     class Stubborn(FakeNode):
         def kill(self) -> None:
             raise OSError("no such process")
@@ -106,7 +106,7 @@ def test_a_node_that_has_ended_by_itself_is_started_in_the_end() -> None:
     assert record.notes == ["node 2 had ended and is started again"]
 
 
-def test_faults_that_are_given_up_are_taken_back_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_abandoned_faults_are_undone_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     begun, over = threading.Event(), threading.Event()
 
     @contextlib.contextmanager

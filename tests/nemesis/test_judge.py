@@ -59,7 +59,7 @@ def test_waiting_ends_with_an_answer_or_with_a_reason() -> None:
     assert reason == "not within 0 s: an answer (nobody there)"
 
 
-def test_a_sound_history_passes_and_the_figures_are_told() -> None:
+def test_a_valid_history_passes_and_its_figures_are_reported() -> None:
     history = History([operation("write", (b"1",), None, 1), operation("read", (), b"1", 5)])
     cheaply, linear = check_history(history, {"k": b"1"})
     assert cheaply.is_passed

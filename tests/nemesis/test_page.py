@@ -102,7 +102,7 @@ def test_a_fault_stands_in_the_rows_of_its_nodes(done: Round) -> None:
     assert "it hurt" in span.text
 
 
-def test_a_rolling_restart_stands_where_each_node_was_away() -> None:
+def test_a_rolling_restart_is_drawn_where_each_node_was_down() -> None:
     record = FaultRecord("roll", (1, 2), at(0), at(9), spans={1: (at(1), at(2))})
     one, two = fault_rows([record], 2, BEGUN, at(10))
     assert (one.spans[0].begun, one.spans[0].ended) == (NANOSECONDS, 2 * NANOSECONDS)

@@ -21,7 +21,7 @@ def test_the_same_seed_and_number_make_the_same_plan() -> None:
     assert len({plan_round(seed, 2).events for seed in range(20)}) == 20
 
 
-def test_every_fault_is_met_alone_and_in_a_mix_within_so_many_rounds() -> None:
+def test_every_fault_occurs_alone_and_combined_within_a_bounded_number_of_rounds() -> None:
     plans = [plan_round(1, number) for number in range(2 * len(FAULTS))]
     alone = [plan.faults for plan in plans if len(plan.faults) == 1]
     assert {name for (name,) in alone} == set(FAULTS)

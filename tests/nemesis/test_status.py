@@ -22,7 +22,7 @@ def test_a_leader_is_remembered_once() -> None:
     assert watch(status(1, 1, 2), status(1, 1, 2)) == [Led(1, 1, 2, 1)]
 
 
-def test_a_node_that_was_left_behind_brings_no_news() -> None:
+def test_a_lagging_node_reports_no_change() -> None:
     seen = watch(status(1, 1, 2), status(1, 2, 3), status(1, 1, 2), status(1, 2, 3))
     assert [led.node for led in seen] == [2, 3]
 

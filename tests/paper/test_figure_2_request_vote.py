@@ -119,7 +119,7 @@ def test_a_candidate_has_spent_its_vote_on_itself() -> None:
     assert (driven.node.vote, driven.node.role) == (1, Role.CANDIDATE)
 
 
-def test_an_append_does_not_give_the_vote_back() -> None:
+def test_an_append_does_not_reset_the_vote() -> None:
     """Figure 2, RequestVote RPC, receiver 2: becoming a follower in the same term keeps the vote.
 
     A candidate that meets the leader of its term has voted in that term all the same.

@@ -101,7 +101,7 @@ def test_the_log_survives_a_restart() -> None:
 # ---- "updated on stable storage before responding"
 
 
-def test_a_vote_is_told_only_once_it_is_durable() -> None:
+def test_a_vote_is_sent_only_once_it_is_durable() -> None:
     """Figure 2, state, persistent part: the answer waits until term and vote are on the disk."""
     node = node_over(MemoryStorage(THREE))
     node.step(from_peer(MessageKind.VOTE, 2, 1))

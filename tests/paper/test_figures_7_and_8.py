@@ -156,7 +156,7 @@ def test_an_old_entry_on_a_majority_can_still_be_overwritten() -> None:
         assert [entry.term for entry in cluster[node].applied] == [1, 3, 5]
 
 
-def test_an_entry_of_the_own_term_commits_the_old_one_for_good() -> None:
+def test_an_entry_of_the_current_term_commits_the_older_one() -> None:
     """Figure 8 (e): with its term-4 entry on a majority S1 has committed all, and S5 cannot win."""
     cluster = cluster_until_c(is_third_entry_lost=False)
     assert [terms_of(cluster[node]) for node in (1, 2, 3)] == [[1, 2, 4]] * 3

@@ -146,7 +146,7 @@ def test_a_minority_elects_nobody() -> None:
     assert cluster.leaders() == [3]
 
 
-def test_a_candidate_behind_a_split_vote_concedes_to_the_next_winner() -> None:
+def test_after_a_split_vote_a_candidate_concedes_to_the_next_winner() -> None:
     """Thesis 3.4: of three candidates of one term nobody wins; the next term decides."""
     cluster = Cluster(count=3, **PLAIN)
     cluster.lose(MessageKind.VOTE)

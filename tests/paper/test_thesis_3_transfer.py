@@ -60,7 +60,7 @@ def test_a_target_that_lags_gets_what_it_lacks() -> None:
     assert cluster[3].payloads == [b"a", b"b"]
 
 
-def test_the_order_to_take_over_acts_like_a_timeout() -> None:
+def test_timeout_now_acts_like_an_election_timeout() -> None:
     """Thesis 3.10, step 3: a new term and requests for votes, at once and without a pre-vote."""
     driven = Driven(node_id=2)
     driven.step(MessageKind.HEARTBEAT, 1, term=1)
@@ -179,7 +179,7 @@ def test_a_server_about_to_be_shut_down_hands_over_first() -> None:
     assert cluster[3].payloads == [b"x"]
 
 
-def test_a_learner_told_to_take_over_does_not() -> None:
+def test_a_learner_ignores_timeout_now() -> None:
     """Thesis 3.10 and 4.2.1: whoever cannot lead ignores the order."""
     driven = Driven(node_id=3, membership=Membership((1, 2), learners=(3,)))
     assert driven.step(TIMEOUT_NOW, 1, term=1) == []

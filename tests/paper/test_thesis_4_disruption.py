@@ -153,7 +153,7 @@ def test_a_pre_vote_asks_about_the_next_term_and_raises_none() -> None:
 @pytest.mark.parametrize(
     ("log_term", "index", "reject"), [(3, 2, False), (4, 1, False), (3, 1, True), (2, 9, True)]
 )
-def test_a_pre_vote_is_granted_to_whom_a_vote_would_be(
+def test_a_pre_vote_is_granted_exactly_when_a_vote_would_be(
     log_term: int, index: int, reject: bool
 ) -> None:
     """Thesis 9.6: if no leader is heard and the candidate's log is good enough.

@@ -135,7 +135,7 @@ def test_a_leader_must_hear_a_quorum_of_both() -> None:
 # ---- the transition
 
 
-def test_an_arbitrary_change_goes_over_in_two_steps() -> None:
+def test_an_arbitrary_change_takes_two_steps() -> None:
     """Thesis 4.3, figure 4.8: into the joint configuration, and out of it to the new one."""
     cluster = cluster_of_five()
     cluster.propose(1, b"before")
@@ -282,7 +282,7 @@ def test_a_voter_to_be_demoted_votes_until_the_transition_ends() -> None:
     assert driven.node.membership == Membership((1,), learners=(2, 3))
 
 
-def test_one_change_may_take_the_joint_way_too() -> None:
+def test_a_single_change_may_also_use_joint_consensus() -> None:
     """Thesis 4.3: it is the general way; the simple one of 4.1 is a short cut."""
     driven = Driven()
     driven.lead_replicating()

@@ -16,7 +16,7 @@ def test_without_faults_every_message_arrives_once_and_at_once() -> None:
     assert faults.fates(1, HEARTBEAT) == (0.0,)
 
 
-def test_messages_are_lost_doubled_and_late_as_often_as_is_said() -> None:
+def test_messages_are_lost_duplicated_and_delayed_at_the_configured_rates() -> None:
     world = World(1)
     faults = MessageFaults(world)
     faults.drop_chance, faults.double_chance, faults.delay_chance = 0.25, 0.25, 0.25

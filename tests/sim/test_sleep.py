@@ -126,7 +126,7 @@ def test_a_key_expires_in_its_time_while_its_group_sleeps() -> None:
         assert [replica.words[GroupCounter.KEYS] for replica in found] == [0] * 3
 
 
-def test_a_leader_that_is_cut_off_in_its_sleep_does_not_go_on_to_think_that_it_leads() -> None:
+def test_a_sleeping_leader_that_is_partitioned_steps_down() -> None:
     with running(2, sleeps=True) as cluster:
         victim = cluster.nodes[2]
         unplug(cluster, victim)
@@ -134,7 +134,7 @@ def test_a_leader_that_is_cut_off_in_its_sleep_does_not_go_on_to_think_that_it_l
         assert victim.node not in leaders(cluster).values()
 
 
-def test_a_node_that_comes_back_is_taken_back_and_all_sleep_again() -> None:
+def test_a_returning_node_rejoins_and_all_sleep_again() -> None:
     with running(3, sleeps=True) as cluster:
         victim = cluster.nodes[3]
         kill(cluster, victim)

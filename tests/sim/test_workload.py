@@ -72,7 +72,7 @@ def test_every_key_is_read_back_and_every_group_probed() -> None:
     assert {workload.group_of(probe) for probe in workload.probes()} == set(range(1, GROUPS + 1))
 
 
-def test_an_echo_that_answers_another_is_a_problem() -> None:
+def test_a_mismatched_echo_is_reported() -> None:
     workload = Workload(random.Random(1), GROUPS, 16)
     echo = next(each for each in iter(lambda: workload.next(1), None) if each.kind is None)
     assert not echo.problem(echo.command[1])

@@ -36,7 +36,7 @@ def names(files: FakeFileSystem) -> list[str]:
     return files.names(files.base)
 
 
-def test_dump_is_written_beside_its_segment() -> None:
+def test_a_dump_is_written_next_to_its_segment() -> None:
     files = FakeFileSystem()
     DumpIndex(files, files.base, sealed_index()).run()
     loaded = load_dump(files, files.base, HEADER, 4296)
@@ -47,7 +47,7 @@ def test_dump_is_written_beside_its_segment() -> None:
 
 
 @pytest.mark.parametrize("method", ["open", "pwritev", "sync_data", "rename"])
-def test_dump_that_fails_leaves_nothing_and_can_be_written_anew(method: str) -> None:
+def test_a_failed_dump_leaves_nothing_and_can_be_retried(method: str) -> None:
     files = FakeFileSystem()
     chore = DumpIndex(files, files.base, sealed_index())
     files.fail(method, 1, EIO)
@@ -147,7 +147,7 @@ def test_name_of_a_spare_is_never_durable_before_its_zeros() -> None:
         ("rename", 2),
     ],
 )
-def test_spare_that_fails_leaves_nothing_and_begins_anew(
+def test_a_failed_spare_leaves_nothing_and_starts_again(
     method: str, step: int, number: int
 ) -> None:
     files = FakeFileSystem()

@@ -165,7 +165,7 @@ def test_idle_log_asks_for_the_job_that_carries_the_mark() -> None:
     manager.close()
 
 
-def test_segment_that_left_the_log_and_not_the_disk_is_taken_away_at_the_next_start() -> None:
+def test_a_retired_segment_left_on_disk_is_removed_at_the_next_start() -> None:
     files, manager = on_fake_disk(spares_max=0)
     busy = Busy(manager)
     busy.append(150)
@@ -287,7 +287,7 @@ def test_nothing_is_rewritten_while_a_job_is_in_flight() -> None:
     manager.close()
 
 
-def test_cleaner_hands_out_nothing_of_a_segment_that_nobody_needs() -> None:
+def test_the_cleaner_copies_nothing_from_an_obsolete_segment() -> None:
     cleaner = Cleaner(RecordReader(FakeFileSystem()))
     assert cleaner.is_cleanable(1)
     assert cleaner.drafts(1, [GroupLogState(1, 0), GroupLogState(2, 0)]) == []
@@ -347,7 +347,7 @@ def test_one_idle_group_never_pins_the_log(
 
 
 @pytest.mark.parametrize(("count", "entries_each"), [(700, 0), (300, 1), (1000, 3)])
-def test_rewriting_an_idle_log_comes_to_an_end(count: int, entries_each: int) -> None:
+def test_rewriting_an_idle_log_terminates(count: int, entries_each: int) -> None:
     _, manager = on_fake_disk()
     for group in range(10, 10 + count):
         append(manager, group, entries(1, entries_each), HardState(1, 1, entries_each))
@@ -359,7 +359,7 @@ def test_rewriting_an_idle_log_comes_to_an_end(count: int, entries_each: int) ->
 
 
 @pytest.mark.parametrize("payload_bytes", [30_000, 30_800, 31_500, 40_000, 130_000])
-def test_rewriting_records_of_any_size_comes_to_an_end(payload_bytes: int) -> None:
+def test_rewriting_records_of_any_size_terminates(payload_bytes: int) -> None:
     files, manager = on_fake_disk()
     for index in range(1, 41):
         append(manager, IDLE, [entry(index, payload=b"i" * payload_bytes)])
@@ -385,7 +385,7 @@ def test_removed_group_pins_nothing() -> None:
     manager.close()
 
 
-def test_statistics_name_who_pins_the_log() -> None:
+def test_statistics_name_the_group_that_pins_the_log() -> None:
     _, manager = on_fake_disk()
     append(manager, 7, entries(1, 1))
     append(manager, 8, entries(1, 1))

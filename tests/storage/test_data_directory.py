@@ -51,7 +51,7 @@ def spawn(script: str, path: Path) -> subprocess.Popen[str]:
     return process
 
 
-def test_directory_is_made_private_with_what_is_missing_above(tmp_path: Path) -> None:
+def test_a_directory_and_its_missing_parents_are_created_private(tmp_path: Path) -> None:
     path = tmp_path / "data" / "n1"
     directory = DataDirectory.acquire(path)
     assert stat.S_IMODE(path.stat().st_mode) == 0o700

@@ -97,7 +97,7 @@ class ReadOnlyFiles(RealFileSystem):
 # ---- sound -----------------------------------------------------------------------------------
 
 
-def test_sound_node_has_no_damage_and_all_its_groups(node: Path) -> None:
+def test_a_healthy_node_has_no_damage_and_all_its_groups(node: Path) -> None:
     report = verify(node)
     assert (report.damages, report.notes) == ([], [])
     assert [log.shard for log, _ in report.logs] == [0, 1]
@@ -120,7 +120,7 @@ def test_node_whose_first_start_was_broken_off_has_no_logs_and_no_damage(tmp_pat
     assert report.notes == [f"{tmp_path / 'node'} has no logs yet; the next start creates them"]
 
 
-def test_shard_that_was_never_written_to_is_sound(tmp_path: Path) -> None:
+def test_an_unwritten_shard_is_valid(tmp_path: Path) -> None:
     make_node(tmp_path / "node", shards=8)
     assert verify(tmp_path / "node").damages == []
 
@@ -242,7 +242,7 @@ def test_snapshot_of_another_term_than_the_log_says_is_damage(node: Path) -> Non
     assert damage[:] == (place, 0, "the snapshot has term 1, the log says 2")
 
 
-def test_what_waits_to_be_removed_is_a_note(node: Path) -> None:
+def test_files_pending_removal_are_reported_as_a_note(node: Path) -> None:
     (node / "shards-00009").mkdir(0o700)
     (snapshot(node).parent / f"{9:016x}-3.taking").mkdir(0o700)
     (node / "other").write_bytes(b"")
@@ -251,7 +251,7 @@ def test_what_waits_to_be_removed_is_a_note(node: Path) -> None:
     assert len(report.notes) == 2
 
 
-def test_what_has_been_received_in_part_is_a_note(node: Path) -> None:
+def test_a_partial_snapshot_is_reported_as_a_note(node: Path) -> None:
     store = SnapshotStore(node / "snapshots")
     store.open()
     receiver = store.receive(manifest_of(20, group=1))

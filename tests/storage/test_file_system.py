@@ -120,7 +120,7 @@ def test_invalid_opens_fail(volume: Volume, name: str, flags: int, expected: str
     assert volume.read("file") == b"abc"
 
 
-def test_an_exclusive_open_creates_what_is_not_there(volume: Volume) -> None:
+def test_an_exclusive_open_creates_a_missing_file(volume: Volume) -> None:
     volume.files.close(volume.files.open(volume.base / "file", NEW | os.O_EXCL))
     assert volume.names() == ["file"]
 
@@ -458,7 +458,7 @@ def test_a_lock_excludes_every_other_descriptor_until_it_is_closed(volume: Volum
     files.close(second)
 
 
-def test_free_bytes_are_told_of_what_exists(volume: Volume) -> None:
+def test_free_bytes_are_reported_for_existing_paths(volume: Volume) -> None:
     assert volume.files.free_bytes(volume.base) > 0
     assert volume.files.free_bytes(volume.write("file")) > 0
     assert error_of(lambda: volume.files.free_bytes(volume.base / "gone")) == "ENOENT"

@@ -182,7 +182,7 @@ def test_every_flipped_byte_of_a_proved_log_is_harmless_or_reported(
     assert reported > (1500 if has_dump else 800)
 
 
-def test_bytes_that_fill_the_header_block_are_read_by_nobody(tmp_path: Path) -> None:
+def test_header_padding_is_never_read(tmp_path: Path) -> None:
     # Each alone leaves the header as it is, which is all that is read of the block; and all of
     # them at once leave the log as it is.
     log = FlippedLog(tmp_path, is_proved=True, has_dump=True)

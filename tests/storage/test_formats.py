@@ -73,7 +73,7 @@ def test_segment_of_format_2_is_read_and_continued(tmp_path: Path) -> None:
     manager.close()
 
 
-def test_dump_of_format_1_says_what_a_scan_of_its_segment_says(tmp_path: Path) -> None:
+def test_a_format_1_dump_matches_a_scan_of_its_segment(tmp_path: Path) -> None:
     path = segment_path(tmp_path, SEQUENCE)
     shutil.copyfile(FIXTURES / "format_2.segment", path)
     shutil.copyfile(FIXTURES / "format_1.index", dump_path(tmp_path, SEQUENCE))

@@ -83,7 +83,7 @@ def test_gap_is_seen_where_it_opens_and_at_the_end() -> None:
     assert [damage[:2] for damage in told.history.damages()] == [(PATH, 16)]
 
 
-def test_entries_of_segments_that_have_gone_must_come_as_copies() -> None:
+def test_entries_of_removed_segments_must_have_copies() -> None:
     told = Told().tell(ENTRIES, (5, 6, 2), (2, 0, 4))
     assert told.ends() == ["group 1: the entries 1 to 4 before it are in no segment"]
     told.tell(COPY, (1, 2, 1), (2, 0, 4)).tell(COPY, (3, 4, 1), (2, 0, 4))
@@ -163,7 +163,7 @@ def test_removed_group_has_no_past() -> None:
     assert told.history.last_index == 1
 
 
-def test_after_lost_metadata_nothing_is_held_against_a_group_until_it_begins_anew() -> None:
+def test_after_lost_metadata_a_group_is_not_checked_until_it_is_reset() -> None:
     told = Told().tell(ENTRIES, (1, 4, 9), (9, 2, 4))
     told.history.add_unreadable((PATH, 100))
     told.tell(ENTRIES, (40, 41, 3), (3, 0, 40))

@@ -106,7 +106,7 @@ def test_recent_entries_are_read_without_the_disk(tmp_path: Path) -> None:
     manager.close()
 
 
-def test_old_entries_come_from_disk_and_go_on_in_memory(tmp_path: Path) -> None:
+def test_a_read_spans_old_entries_on_disk_and_new_ones_in_memory(tmp_path: Path) -> None:
     files = FaultyFiles()
     manager = open_manager(tmp_path, files, tail_bytes_max=3000)
     for index in range(1, 101):
@@ -220,7 +220,7 @@ def test_metadata_is_that_of_the_index_asked_for_over_any_restart(
     manager.close()
 
 
-def test_founding_members_hold_until_a_configuration_is_recorded() -> None:
+def test_initial_members_apply_until_a_configuration_is_recorded() -> None:
     files = FakeFileSystem()
     manager = open_manager(files.base, files)
     append(manager, 1, entries(1, 5), HardState(1, 1, 5))
@@ -478,7 +478,7 @@ TestLogStore = LogStore.TestCase
 TestLogStore.settings = settings(max_examples=100, stateful_step_count=25, deadline=None)
 
 
-def test_log_spreads_over_files_without_a_trace_in_what_is_read(tmp_path: Path) -> None:
+def test_segment_boundaries_are_invisible_to_readers(tmp_path: Path) -> None:
     manager = open_manager(tmp_path, tail_bytes_max=0)
     stored = [entry(index, payload=b"%04d" % index * 2000) for index in range(1, 41)]
     for one in stored:

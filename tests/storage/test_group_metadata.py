@@ -29,7 +29,7 @@ def test_metadata_round_trips(
     assert unpack_metadata(memoryview(pack_metadata(metadata))) == metadata
 
 
-def test_metadata_of_a_new_group_says_nothing() -> None:
+def test_metadata_of_a_new_group_is_empty() -> None:
     assert unpack_metadata(pack_metadata(GroupMetadata())) == (0, 0, (), 0, 0)
     assert GroupMetadata().membership_at(99) is None
 
@@ -39,7 +39,7 @@ def test_membership_in_force_is_the_newest_at_or_before_the_index() -> None:
     assert found == [None, FIRST, FIRST, SECOND, SECOND]
 
 
-def test_membership_recorded_anew_takes_the_place_of_those_at_and_above_it() -> None:
+def test_a_new_membership_replaces_those_at_or_above_its_index() -> None:
     assert METADATA.with_membership(15, THIRD).memberships == (
         (7, FIRST), (12, SECOND), (15, THIRD),
     )  # fmt: skip
@@ -51,9 +51,7 @@ def test_membership_recorded_anew_takes_the_place_of_those_at_and_above_it() -> 
 @pytest.mark.parametrize(
     ("index", "kept"), [(8, [7, 12]), (11, [7, 12]), (12, [12]), (13, [12]), (99, [12])]
 )
-def test_new_base_keeps_the_membership_in_force_there_and_those_behind(
-    index: int, kept: list[int]
-) -> None:
+def test_a_new_base_keeps_the_current_and_later_memberships(index: int, kept: list[int]) -> None:
     metadata = METADATA.with_base(index, 4)
     assert (metadata.base_index, metadata.base_term) == (index, 4)
     assert [begin for begin, _ in metadata.memberships] == kept

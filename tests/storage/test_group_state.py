@@ -150,7 +150,7 @@ def test_no_record_commits_what_a_later_record_of_the_same_write_brings() -> Non
     assert (last_index, state.begun_hard_state.commit) == (3, 3)
 
 
-def test_reset_does_not_commit_what_the_entries_behind_it_bring() -> None:
+def test_a_reset_does_not_commit_the_entries_that_follow_it() -> None:
     state = GroupLogState(1, 1 << 20)
     drafts = begin(state, entries(11, 12, 3), HardState(3, 0, 12), Snapshot(10, 2, MEMBERSHIP))
     assert [draft.kind for draft in drafts] == [RecordKind.RESET, RecordKind.ENTRIES]
@@ -192,7 +192,7 @@ def test_write_that_breaks_a_rule_of_the_log_is_refused(
         begin(state, added, hard_state)
 
 
-def test_rules_hold_for_what_is_begun_and_not_complete_yet() -> None:
+def test_rules_also_apply_to_pending_writes() -> None:
     state, places = GroupLogState(1, 1 << 20), Places()
     first = begin(state, entries(1, 5), HardState(1, 1, 3))
     with pytest.raises(InvalidWrite, match="is committed up to 3"):
@@ -313,7 +313,7 @@ def test_entries_must_follow_the_snapshot_that_they_come_with(first_index: int) 
         begin(state, entries(first_index, 12, 5), None, Snapshot(10, 4, OTHER))
 
 
-def test_removed_group_takes_nothing_more() -> None:
+def test_a_removed_group_accepts_no_more_writes() -> None:
     state, places = written()
     draft = state.begin_change(GroupChange(1, is_removed=True))
     assert draft is not None
@@ -329,7 +329,7 @@ def test_removed_group_takes_nothing_more() -> None:
             refused()
 
 
-def test_group_is_founded_with_the_state_it_had_elsewhere() -> None:
+def test_a_moved_group_is_created_with_its_previous_state() -> None:
     state, places = GroupLogState(1, 1 << 20), Places()
     metadata = GroupMetadata(20, 3, ((15, OTHER),), 22, 4)
     places.apply([state.begin_founding(FoundedGroup(1, metadata, HardState(7, 2, 24)))])
@@ -342,7 +342,7 @@ def test_group_is_founded_with_the_state_it_had_elsewhere() -> None:
     assert facts(places.recovered()) == facts(state)
 
 
-def test_founding_a_known_group_is_refused() -> None:
+def test_creating_an_existing_group_is_refused() -> None:
     founded = FoundedGroup(1, GroupMetadata(), HardState(9, 0, 0))
     known, _ = written()
     only_begun = GroupLogState(1, 0)
@@ -382,7 +382,7 @@ def test_group_without_entries_and_metadata_pins_its_newest_record() -> None:
     assert state.oldest_sequence == 2
 
 
-def test_copy_changes_the_place_of_entries_and_nothing_else() -> None:
+def test_a_copy_changes_only_the_position_of_entries() -> None:
     state, places = written()
     before = state.hard_state, state.metadata, state.index.live_bytes, state.begun_last_index
     places.roll()

@@ -320,7 +320,7 @@ def test_stalled_job_gets_the_room_of_the_spare_that_is_being_made() -> None:
     assert keeper.take_spare() is not None
 
 
-def test_room_of_a_spare_that_was_never_begun_need_not_be_given_up() -> None:
+def test_an_unstarted_spare_has_no_space_to_release() -> None:
     files = FakeFileSystem()
     keeper = keeper_of(files)
     assert keeper.chore() is not None

@@ -58,7 +58,7 @@ def test_another_directory_is_another_incarnation(tmp_path: Path) -> None:
     assert len({draw_incarnation() for _ in range(100)} - {0}) == 100
 
 
-def test_incarnation_is_drawn_by_who_makes_the_directory_and_only_then(tmp_path: Path) -> None:
+def test_an_incarnation_is_chosen_only_when_the_directory_is_created(tmp_path: Path) -> None:
     assert load(tmp_path / "n1", draw=lambda: 42).incarnation == 42
     assert load(tmp_path / "n1", draw=lambda: 43).incarnation == 42
 
@@ -87,7 +87,7 @@ def test_directory_of_another_node_is_refused(
     load(tmp_path / "n1")
 
 
-def test_stored_identity_takes_the_place_of_the_one_before(tmp_path: Path) -> None:
+def test_a_stored_identity_replaces_the_previous_one(tmp_path: Path) -> None:
     created = load(tmp_path / "n1")
     directory = DataDirectory.acquire(tmp_path / "n1")
     make_logs(directory, 2, 3)
@@ -167,7 +167,7 @@ def test_words_of_64_bits_are_kept_where_no_reader_rounds_them(tmp_path: Path) -
     assert fields["cluster_id"] == f"{created.cluster_id:016x}"
 
 
-def test_place_of_the_snapshots_is_durable_before_the_identity_is() -> None:
+def test_the_snapshot_directory_is_durable_before_the_identity() -> None:
     files = FakeFileSystem()
     path = files.base / "n1"
     created = load(path, files)
@@ -269,7 +269,7 @@ def test_missing_snapshots_are_a_loss_and_not_a_first_start(tmp_path: Path) -> N
         "snapshots/00000000000000000001",
     ],
 )
-def test_missing_identity_over_logs_is_not_drawn_anew(tmp_path: Path, place: str) -> None:
+def test_a_missing_identity_is_not_regenerated_if_logs_exist(tmp_path: Path, place: str) -> None:
     load(tmp_path / "n1")
     path = tmp_path / "n1" / place
     for parent in reversed(path.parents):

@@ -62,7 +62,7 @@ def test_overlap_from_the_start_replaces_everything() -> None:
     assert (len(index), index.last_index, index.term(1)) == (1, 1, 3)
 
 
-def test_move_of_a_whole_slot_changes_its_place_alone() -> None:
+def test_moving_a_whole_slot_changes_only_its_position() -> None:
     index = GroupIndex()
     for first, offset in ((1, 100), (4, 200), (7, 300)):
         add(index, first, first + 2, offset)
@@ -100,7 +100,7 @@ def test_move_into_a_hole_fills_it() -> None:
     assert slots(index) == [(1, 3, 800), (4, 6, 850), (7, 9, 900)]
 
 
-def test_compaction_within_a_slot_keeps_what_is_behind() -> None:
+def test_compaction_within_a_slot_keeps_the_later_entries() -> None:
     index = GroupIndex()
     add(index, 1, 3, 100)
     add(index, 4, 9, 200)

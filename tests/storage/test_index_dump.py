@@ -117,7 +117,7 @@ def test_every_cut_is_detected() -> None:
 
 
 @pytest.mark.parametrize("tail", [b"\0", b"\0" * 4096, b"x" * 7])
-def test_dump_with_something_behind_it_is_not_whole(tail: bytes) -> None:
+def test_a_dump_with_trailing_bytes_is_invalid(tail: bytes) -> None:
     assert decode_dump(encode_dump(sample(), HEADER, END) + tail, HEADER, END) is None
 
 
@@ -132,7 +132,7 @@ def test_dump_of_another_segment_is_refused() -> None:
         assert decode_dump(data, header, end) is None
 
 
-def test_dump_of_another_version_is_not_believed() -> None:
+def test_a_dump_of_another_version_is_rejected() -> None:
     body = encode_dump(sample(), HEADER, END)[HEADER_BYTES:]
     assert decode_dump(forged(body), HEADER, END) is not None
     assert decode_dump(forged(body, version=DUMP_FORMAT_VERSION + 1), HEADER, END) is None
@@ -157,7 +157,7 @@ def altered(**changes: Any) -> bytes:
     return forged(msgpack.packb([list((item | changes).values())]))
 
 
-def test_section_that_is_not_altered_is_taken() -> None:
+def test_an_unaltered_section_is_accepted() -> None:
     assert decode_dump(altered(), HEADER, END) is not None
     assert decode_dump(altered(fault="reason", metadata=None), HEADER, END) is not None
 
@@ -185,7 +185,7 @@ def test_section_that_is_not_altered_is_taken() -> None:
         {"copies": [b"\0" * 8] * 5},
     ],
 )
-def test_whole_dump_that_this_version_would_not_write_is_not_believed(
+def test_a_dump_that_this_version_would_not_write_is_rejected(
     changes: dict[str, Any],
 ) -> None:
     assert decode_dump(altered(**changes), HEADER, END) is None

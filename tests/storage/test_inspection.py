@@ -108,7 +108,7 @@ def test_walk_holds_one_record_and_not_the_segment(wal: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [0, 1])
-def test_behind_a_bad_prefix_the_walk_of_a_sealed_segment_goes_on_at_the_next_record(
+def test_a_sealed_segment_walk_resumes_at_the_record_after_a_bad_prefix(
     wal: Path, number: int
 ) -> None:
     path = sorted(wal.glob("*.log"))[number]
@@ -171,7 +171,7 @@ def test_tail_ends_at_the_first_bad_record_that_nothing_proves(
         assert walk.end == last + align(prefix.length)
 
 
-def test_any_record_behind_is_proof_not_the_last_alone(wal: Path) -> None:
+def test_any_later_record_is_proof_and_not_only_the_last(wal: Path) -> None:
     path = max(wal.glob("*.log"))
     (bad, _), (last, prefix) = records_of(path)[-2:]
     end = last + align(prefix.length)
@@ -198,7 +198,7 @@ def test_file_that_cannot_be_opened_is_an_error(wal: Path) -> None:
 # ---- listing ---------------------------------------------------------------------------------
 
 
-def test_listing_tells_segments_dumps_and_the_rest(wal: Path) -> None:
+def test_a_listing_separates_segments_dumps_and_other_files(wal: Path) -> None:
     (wal / "other").write_bytes(b"")
     (wal / "00000000000000000004.log").mkdir()
     (wal / "00000000000000000005.log").write_bytes(b"short")

@@ -317,7 +317,7 @@ def test_first_start_without_room_for_its_logs_is_refused_with_their_size() -> N
     assert start(path, files=files).shards == 2
 
 
-def test_disk_that_fills_up_at_the_first_start_is_told_how_much_it_takes() -> None:
+def test_a_disk_that_fills_at_the_first_start_reports_the_space_needed() -> None:
     files = FakeFileSystem(is_journaled=False)
     files.fail("allocate", 2, errno.ENOSPC)
     with pytest.raises(DataDirectoryError, match=f"; they take {2 * SEGMENT_BYTES} bytes"):

@@ -33,7 +33,7 @@ def state_in(*sequences: int) -> GroupLogState:
     return state
 
 
-def test_log_without_segments_takes_nothing() -> None:
+def test_a_log_without_segments_uses_no_space() -> None:
     space = space_of()
     assert (len(space), space.oldest_on_disk, space.allocated_bytes) == (0, 0, 0)
 

@@ -49,7 +49,7 @@ def end_of(files: FakeFileSystem) -> tuple[int, bool]:
     return found.end, found.is_marked
 
 
-def test_mark_is_written_behind_a_sync_and_synced_itself() -> None:
+def test_a_mark_is_written_after_a_sync_and_then_synced() -> None:
     files, position, writer = make()
     write_mark(writer, position, 1)
     assert writes(files) == ["sync_data", "write_synced"]

@@ -80,7 +80,7 @@ def small(tmp_path: Path) -> Path:
 
 @given(STEPS)
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-def test_any_valid_history_is_sound_and_means_what_recovery_makes_of_it(steps: list[Step]) -> None:
+def test_any_valid_history_verifies_and_agrees_with_recovery(steps: list[Step]) -> None:
     with tempfile.TemporaryDirectory() as base:
         directory = Path(base)
         (directory / "wal").mkdir()
@@ -97,9 +97,7 @@ def test_any_valid_history_is_sound_and_means_what_recovery_makes_of_it(steps: l
 
 @pytest.mark.parametrize("is_direct", [False, True])
 @pytest.mark.parametrize("seed", range(scaled(3, 12)))
-def test_what_a_manager_writes_is_sound_whenever_it_is_looked_at(
-    tmp_path: Path, seed: int, *, is_direct: bool
-) -> None:
+def test_a_managers_log_verifies_at_any_time(tmp_path: Path, seed: int, *, is_direct: bool) -> None:
     workload = Workload(tmp_path, seed, is_direct=is_direct)
     for _ in range(12):
         workload.run(10)
@@ -127,7 +125,7 @@ def test_the_generated_histories_hold_records_of_every_kind(tmp_path: Path) -> N
     assert kinds == set(RecordKind)
 
 
-def test_log_of_a_node_that_was_never_written_to_is_sound_and_empty(tmp_path: Path) -> None:
+def test_an_unwritten_log_is_valid_and_empty(tmp_path: Path) -> None:
     open_manager(tmp_path).close()
     report = verify(tmp_path)
     assert (report.damages, report.groups, report.segments) == ([], {}, 1)
@@ -203,7 +201,7 @@ def test_every_flipped_byte_is_found_at_its_record_or_means_nothing(small: Path)
     assert verify(small).damages == []
 
 
-def test_damage_does_not_hide_what_is_bad_behind_it(small: Path) -> None:
+def test_damage_does_not_hide_later_damage(small: Path) -> None:
     first, second, third = segment_files(small)
     at_first, at_third = records_of(first)[1][0], records_of(third)[0][0]
     with flipped(first, at_first + 20), flipped(second, 17), flipped(third, at_third + 100):
@@ -428,7 +426,7 @@ def _rewrite(path: Path, kept: list[tuple[int, RecordPrefix]]) -> None:
 # ---- records that are whole and wrong --------------------------------------------------------
 
 
-def test_mark_that_takes_back_where_the_log_begins_is_damage(small: Path) -> None:
+def test_a_mark_that_moves_the_log_start_backwards_is_damage(small: Path) -> None:
     path = segment_files(small)[-1]
     add_record(path, RecordKind.MARK, 0, HardState(), (0, 0, 0))
     assert "the log is said to begin at segment 0" in verify(small).damages[0].reason

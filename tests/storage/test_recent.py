@@ -48,7 +48,7 @@ def test_bytes_are_bounded_and_the_newest_stay() -> None:
     assert len(recent) >= 7
 
 
-def test_what_is_held_is_told_with_its_overhead() -> None:
+def test_the_reported_size_includes_overhead() -> None:
     recent = RecentEntries(1 << 20)
     added = entries(1, 3)
     add(recent, added)

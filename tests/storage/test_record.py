@@ -143,11 +143,11 @@ def test_bytes_of_another_segment_never_pass() -> None:
     assert decode_prefix(SEED + 1, record(), 0, OFFSET, END) is None
 
 
-def test_bytes_from_another_place_never_pass() -> None:
+def test_bytes_from_another_offset_never_pass() -> None:
     assert decode_prefix(SEED, record(), 0, OFFSET + 8, END) is None
 
 
-def test_body_of_another_place_never_passes() -> None:
+def test_a_body_from_another_offset_never_passes() -> None:
     data = record()
     prefix = decode_prefix(SEED, data, 0, OFFSET, END)
     assert prefix is not None

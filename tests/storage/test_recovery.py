@@ -71,7 +71,7 @@ def small(tmp_path: Path) -> Iterator[SmallLog]:
 
 
 @given(STEPS, st.integers(0, 7))
-def test_any_history_comes_back_scanned_dumped_or_both(steps: list[Step], dropped: int) -> None:
+def test_any_history_is_recovered_from_scans_dumps_or_both(steps: list[Step], dropped: int) -> None:
     history = History(steps)
     expected = history.contents()
     with tempfile.TemporaryDirectory() as name:
@@ -102,7 +102,7 @@ def test_any_history_comes_back_scanned_dumped_or_both(steps: list[Step], droppe
         assert contents_found(recovered(directory)) == expected
 
 
-def test_group_that_was_created_anew_has_nothing_of_the_one_before(tmp_path: Path) -> None:
+def test_a_recreated_group_inherits_nothing(tmp_path: Path) -> None:
     history = History()
     history.reset(1, 4)
     history.roll()
@@ -190,7 +190,7 @@ def test_any_512_byte_pieces_of_the_last_job_may_be_missing(tmp_path: Path) -> N
     abandon(small.manager)
 
 
-def test_what_was_cut_does_not_come_back_when_the_same_is_written_again(tmp_path: Path) -> None:
+def test_truncated_records_do_not_reappear_when_the_same_data_is_rewritten(tmp_path: Path) -> None:
     open_manager(tmp_path, NO_SYNC).close()
     open_manager(tmp_path, NO_SYNC).close()
     manager = open_manager(tmp_path, NO_SYNC)

@@ -213,7 +213,7 @@ def test_dump_under_another_name_is_not_taken_for_it(tmp_path: Path) -> None:
     assert [sealed.header.sequence for sealed in recovery.undumped] == [2]
 
 
-def test_recycled_segment_shows_nothing_of_what_it_was(tmp_path: Path) -> None:
+def test_a_recycled_segment_exposes_no_old_records(tmp_path: Path) -> None:
     paths = three_segments(tmp_path)
     spare_path(tmp_path / "wal", 1).write_bytes(paths[0].read_bytes())
     manager = open_manager(tmp_path, NO_SYNC)
@@ -229,7 +229,7 @@ def test_recycled_segment_shows_nothing_of_what_it_was(tmp_path: Path) -> None:
     manager.close()
 
 
-def test_mark_of_a_job_in_flight_is_in_the_header_of_the_segment_behind_it(tmp_path: Path) -> None:
+def test_the_mark_of_a_job_in_flight_is_in_the_next_segments_header(tmp_path: Path) -> None:
     manager = open_manager(tmp_path, NO_SYNC)
     fill(manager, 2, 1, 6)
     change(manager, GroupChange(2, snapshot=(5, 1), compact_to=5))
@@ -258,7 +258,7 @@ def test_leftovers_of_an_unfinished_roll_are_removed(tmp_path: Path) -> None:
     assert segment_files(tmp_path) == paths
 
 
-def test_segment_without_records_behind_a_roll_is_the_tail(tmp_path: Path) -> None:
+def test_an_empty_segment_after_a_roll_is_the_tail(tmp_path: Path) -> None:
     paths = three_segments(tmp_path)
     header = decode_header(paths[2], paths[2].read_bytes()[:HEADER_BYTES])
     assert header is not None
@@ -367,7 +367,7 @@ def test_installed_snapshot_voids_what_older_segments_say(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("rolls", [False, True])
-def test_a_damaged_group_that_is_removed_begins_anew_for_good(tmp_path: Path, rolls: bool) -> None:
+def test_a_damaged_group_stays_reset_after_its_removal(tmp_path: Path, rolls: bool) -> None:
     tail = three_segments(tmp_path)[-1]
     flip(tail, tail.read_bytes().index(b"x" * 100))
     manager = open_manager(tmp_path, NO_SYNC)

@@ -21,7 +21,7 @@ def test_a_mark_is_found_again_and_replaced(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"[]", b'{"format": 1}', b"\xff"])
-def test_a_damaged_mark_is_never_taken_for_none(tmp_path: Path, data: bytes) -> None:
+def test_a_damaged_mark_is_never_treated_as_missing(tmp_path: Path, data: bytes) -> None:
     marks = ReplicaMarks(tmp_path)
     marks.store(7, ReplicaMark(3, is_gone=True))
     path = tmp_path / "replicas" / "7"

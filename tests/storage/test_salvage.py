@@ -58,7 +58,7 @@ def small_log(tmp_path: Path, last: int = 9, commit: int = 7) -> SegmentManager:
     return manager
 
 
-def test_a_sound_log_is_taken_whole_with_what_is_not_committed(
+def test_a_valid_log_is_salvaged_whole_including_uncommitted_entries(
     tmp_path: Path, store: SnapshotStore
 ) -> None:
     manager = small_log(tmp_path)
@@ -68,7 +68,7 @@ def test_a_sound_log_is_taken_whole_with_what_is_not_committed(
     assert (found.snapshot, found.damages, found.is_empty) == (None, [], False)
 
 
-def test_a_log_goes_on_from_the_newest_snapshot_that_is_sound(
+def test_a_log_continues_from_the_newest_valid_snapshot(
     tmp_path: Path, store: SnapshotStore
 ) -> None:
     manager = small_log(tmp_path)
@@ -125,7 +125,7 @@ def test_a_damaged_log_is_taken_up_to_the_damage(tmp_path: Path, store: Snapshot
     assert len(found.damages) == 1
 
 
-def test_without_a_sound_snapshot_a_log_that_was_cut_is_of_no_use(
+def test_a_compacted_log_is_unusable_without_a_valid_snapshot(
     tmp_path: Path, store: SnapshotStore
 ) -> None:
     manager = small_log(tmp_path)
@@ -137,7 +137,7 @@ def test_without_a_sound_snapshot_a_log_that_was_cut_is_of_no_use(
     assert len(found.damages) == 1
 
 
-def test_entries_are_added_behind_those_that_are_kept(tmp_path: Path) -> None:
+def test_entries_are_added_after_those_that_are_kept(tmp_path: Path) -> None:
     manager = small_log(tmp_path)
     log = EditedLog(manager.group_log(1, Membership(())), 1, 4).with_entries(entries(5, 6, term=9))
     assert all_entries(log) == entries(1, 4)  # type: ignore[arg-type]  # it reads as a log does

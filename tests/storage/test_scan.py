@@ -156,7 +156,7 @@ def test_records_that_no_other_proves_are_told_apart(tmp_path: Path, jobs: TwoJo
     assert tail.maybe_unsynced == jobs.image[jobs.start : jobs.end]
 
 
-def test_segment_without_records_begins_behind_its_header(tmp_path: Path) -> None:
+def test_an_empty_segment_begins_after_its_header(tmp_path: Path) -> None:
     tail, index = tail_of(tmp_path, image_of([]))
     assert tail == TailScan(HEADER_BYTES, HEADER.seed, b"", 2, False, 0, [])
     assert index.sections == {}
@@ -327,7 +327,7 @@ def test_zeroed_record_that_is_proved_is_corruption_and_not_the_end(
         assert tail.end == record.offset
 
 
-def test_several_damaged_bodies_are_all_told(tmp_path: Path, jobs: TwoJobs) -> None:
+def test_all_damaged_bodies_are_reported(tmp_path: Path, jobs: TwoJobs) -> None:
     image = jobs.image
     for record in (jobs.records[0], jobs.records[2], jobs.records[4]):
         image = flipped(image, record.offset + PREFIX_BYTES)
@@ -348,7 +348,7 @@ def test_one_byte_of_proof_is_enough(tmp_path: Path) -> None:
             assert tail.end == bad
 
 
-def test_proof_is_found_behind_any_garbage(tmp_path: Path) -> None:
+def test_proof_is_found_after_any_garbage(tmp_path: Path) -> None:
     filler = entries_record(1, 2, 2, payload=b"\xee" * 9_000)
     records = placed(entries_record(1, 1, 1), filler, bare_record(RecordKind.MARK, first_index=2))
     image = bytearray(image_of(records))
@@ -402,7 +402,7 @@ def test_whole_metadata_that_cannot_be_decoded_damages_its_group_alone(
         assert len(scanned.sections[2].appended) == 2
 
 
-def test_damage_behind_a_removal_is_not_forgotten(tmp_path: Path) -> None:
+def test_damage_after_a_removal_is_not_forgotten(tmp_path: Path) -> None:
     records = placed(
         bare_record(RecordKind.REMOVED, 1),
         metadata_record(RecordKind.RESET, 1, METADATA),
@@ -417,7 +417,7 @@ def test_damage_behind_a_removal_is_not_forgotten(tmp_path: Path) -> None:
         assert not index.sections[1].is_removed
 
 
-def test_damaged_padding_says_nothing_and_damages_nobody(tmp_path: Path) -> None:
+def test_damaged_padding_is_ignored(tmp_path: Path) -> None:
     records = placed(
         entries_record(0, 1, 1),
         bare_record(RecordKind.PADDING, body=bytes(200)),
@@ -472,9 +472,7 @@ def test_sealed_segment_that_ends_early_is_a_fault(tmp_path: Path, jobs: TwoJobs
     assert fault.offset == jobs.records[5].offset
 
 
-def test_bytes_behind_the_end_of_a_sealed_segment_do_not_matter(
-    tmp_path: Path, jobs: TwoJobs
-) -> None:
+def test_bytes_after_the_end_of_a_sealed_segment_are_ignored(tmp_path: Path, jobs: TwoJobs) -> None:
     image = jobs.image[: jobs.end].ljust(SIZE, b"\xff")
     fault, index = sealed_of(tmp_path, image, jobs.end)
     assert fault is None

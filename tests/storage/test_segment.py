@@ -117,7 +117,7 @@ def test_created_segment_is_allocated_and_headed_before_it_gets_its_name(tmp_pat
     assert [p.name for p in tmp_path.iterdir()] == [path.name]
 
 
-def test_spare_becomes_a_segment_without_being_allocated_anew(tmp_path: Path) -> None:
+def test_a_spare_becomes_a_segment_without_reallocation(tmp_path: Path) -> None:
     files = FaultyFiles()
     spare = spare_path(tmp_path, 1)
     spare.write_bytes(b"\xee" * (1 << 16))
@@ -166,7 +166,7 @@ def test_spare_whose_creation_failed_is_a_spare_still_and_can_be_taken_again(
     assert list(tmp_path.iterdir()) == [segment_path(tmp_path, 3)]
 
 
-def test_error_of_the_directory_sync_is_told_and_leaves_nothing_open(tmp_path: Path) -> None:
+def test_a_directory_sync_error_is_reported_and_leaks_no_descriptor(tmp_path: Path) -> None:
     files = FaultyFiles()
     files.fail_at["sync_directory", 1] = EIO
     before = descriptors()
@@ -194,7 +194,7 @@ def test_loaded_segment_equals_the_file(tmp_path: Path) -> None:
     assert loaded.used == len(content)
 
 
-def test_zeros_behind_the_last_block_are_not_counted_as_used(tmp_path: Path) -> None:
+def test_zeros_after_the_last_block_are_not_counted_as_used(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"a" + bytes((1 << 20) - 1) + b"b" + bytes((3 << 20) - 1))
     loaded = load_segment(RealFileSystem(), path)

@@ -117,7 +117,7 @@ def test_reset_voids_the_log_and_keeps_what_it_brings() -> None:
     assert (section.truncated_from, slots(section)) == (11, [(11, 12, 300)])
 
 
-def test_removal_forgets_everything_and_whatever_follows_creates_the_group_anew() -> None:
+def test_removal_clears_everything_and_later_records_recreate_the_group() -> None:
     for number in range(5):
         section = Section()
         added(section, 5, 6, 100, commit=5)
@@ -205,7 +205,7 @@ def mostly_cleaning(step: Step) -> list[Step]:
 @given(
     st.lists(st.tuples(st.integers(0, 10), st.integers(1, 3), st.integers(0, 4), st.integers(1, 4)))
 )
-def test_log_of_only_the_newest_segments_says_all_once_older_ones_were_rewritten(
+def test_the_newest_segments_suffice_once_older_ones_were_rewritten(
     steps: list[Step],
 ) -> None:
     history = History([part for step in steps for part in mostly_cleaning(step)])

@@ -63,7 +63,7 @@ def test_one_job_of_many_groups_is_one_write_and_one_sync() -> None:
     manager.close()
 
 
-def test_job_of_more_records_than_one_call_takes_buffers_is_whole() -> None:
+def test_a_job_with_more_buffers_than_one_call_accepts_is_written_whole() -> None:
     files, manager = on_fake_disk(segment_bytes=1 << 20)
     write(manager, *(GroupWrite(group, None, entries(1, 1)) for group in range(1500)))
     manager = reopened(files, manager)
@@ -388,7 +388,7 @@ def founded_and_removed(files: FakeFileSystem, manager: SegmentManager) -> None:
 
 @pytest.mark.parametrize("has_dumps", [False, True])
 @pytest.mark.parametrize("has_rolled", [False, True])
-def test_groups_are_founded_removed_and_made_again(
+def test_groups_are_created_removed_and_recreated(
     has_dumps: bool,
     has_rolled: bool,
 ) -> None:

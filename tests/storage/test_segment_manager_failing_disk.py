@@ -29,7 +29,7 @@ from tests.storage.support import (
 
 
 @pytest.mark.parametrize("method", ["pwritev", "sync_data", "write_synced"])
-def test_failed_write_or_sync_ends_the_manager_for_good(method: str) -> None:
+def test_a_failed_write_or_sync_stops_the_manager_permanently(method: str) -> None:
     files, manager = on_fake_disk()
     append(manager, 1, entries(1, 5))
     if method != "write_synced":

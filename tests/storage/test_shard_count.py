@@ -185,7 +185,7 @@ def test_logs_follow_the_number_of_shards_up_and_down(tmp_path: Path) -> None:
         assert start(path, shards) == identity
 
 
-def test_logs_go_on_where_they_were(filled: FakeFileSystem) -> None:
+def test_logs_continue_where_they_ended(filled: FakeFileSystem) -> None:
     path = filled.base / "n1"
     identity = start(path, 3, filled)
     manager = open_shard(path, identity, 0, filled)
@@ -243,7 +243,7 @@ def test_progress_is_reported_and_jobs_are_bounded(filled: FakeFileSystem) -> No
     assert max(steps) < 2 * 20_000
 
 
-def test_what_is_left_of_other_layouts_goes_at_any_start(filled: FakeFileSystem) -> None:
+def test_leftover_layouts_are_removed_at_any_start(filled: FakeFileSystem) -> None:
     path = filled.base / "n1"
     for layout in (2, 7):
         filled.make_directory(path / f"shards-{layout:05d}")
@@ -394,7 +394,7 @@ def starts_after_failure(path: Path, files: FakeFileSystem) -> None:
     assert contents(path, identity, files) == MODEL
 
 
-def test_failed_change_takes_its_half_made_logs_away(filled: FakeFileSystem) -> None:
+def test_a_failed_change_removes_its_partial_logs(filled: FakeFileSystem) -> None:
     filled.fail("sync_data", 5, errno.EIO)
     with pytest.raises(DataDirectoryError) as caught:
         start(filled.base / "n1", 3, filled)
@@ -420,7 +420,7 @@ def test_disk_without_room_for_a_copy_is_refused_before_anything_is_made(
 
 @pytest.mark.parametrize("number", sorted(SPACE))
 @pytest.mark.parametrize("nth", range(1, 6))
-def test_disk_that_fills_up_meanwhile_is_told_how_much_it_takes(
+def test_a_disk_that_fills_meanwhile_reports_the_space_needed(
     filled: FakeFileSystem, number: int, nth: int
 ) -> None:
     path = filled.base / "n1"

@@ -186,7 +186,7 @@ def test_swapped_snapshots_are_damage() -> None:
 
 
 @pytest.mark.parametrize(("index", "is_kept"), [(10, False), (20, False), (30, True)])
-def test_displaced_damage_stays_until_a_sound_one_of_its_index_is_there(
+def test_a_displaced_damaged_snapshot_stays_until_a_valid_one_has_its_index(
     index: int, is_kept: bool
 ) -> None:
     files, group = group_with(10, 20)
@@ -199,7 +199,7 @@ def test_displaced_damage_stays_until_a_sound_one_of_its_index_is_there(
 
 
 @pytest.mark.parametrize("name", ["", "state", "manifest"])
-def test_what_is_open_to_others_is_closed(tmp_path: Path, name: str) -> None:
+def test_permissions_for_other_users_are_removed(tmp_path: Path, name: str) -> None:
     info = take(open_store(REAL_FILE_SYSTEM, tmp_path), 10)
     (info.path / name).chmod(0o770)
     (loaded,) = load_groups(REAL_FILE_SYSTEM, tmp_path / "snapshots", None)

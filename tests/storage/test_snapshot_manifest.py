@@ -55,7 +55,7 @@ BODY = [3, pack_membership(MEMBERSHIP), 4, False, [FILE]]
         Manifest(NUMBER_MAX, NUMBER_MAX, NUMBER_MAX, Membership((1,), (2,)), NUMBER_MAX),
     ],
 )
-def test_manifest_comes_back_as_it_was(manifest: Manifest) -> None:
+def test_a_manifest_round_trips(manifest: Manifest) -> None:
     data = encode_manifest(manifest)
     assert decode_manifest(data) == manifest
     assert decode_manifest(data, manifest.group, manifest.index) == manifest

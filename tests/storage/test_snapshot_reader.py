@@ -34,7 +34,7 @@ def published(data: dict[str, bytes] | None = None) -> tuple[FakeFileSystem, Sna
     return files, info
 
 
-def test_info_tells_what_the_snapshot_is_of() -> None:
+def test_info_describes_the_snapshot() -> None:
     _, info = published()
     found = info.group, info.index, info.term, info.membership, info.membership_index
     assert found == (GROUP, 10, 3, MEMBERSHIP, 4)
@@ -150,7 +150,7 @@ def test_report_of_a_file_of_zeros_is_bounded() -> None:
     assert len(files.calls("pread")) == FAULTS_MAX + 1
 
 
-def test_disk_that_cannot_be_read_is_no_verdict() -> None:
+def test_a_read_error_is_not_reported_as_corruption() -> None:
     files, info = published()
     files.fail("names", 1, errno.EACCES)
     with pytest.raises(StorageError, match="cannot list"):

@@ -104,7 +104,7 @@ def test_manifest_is_durable_before_a_byte_comes_and_the_rest_before_the_name() 
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-def test_what_is_published_is_the_sender_s_to_the_byte(shape: str) -> None:
+def test_the_published_snapshot_is_identical_to_the_senders(shape: str) -> None:
     data = SHAPES[shape]
     files = FakeFileSystem()
     receiver = receiver_on(files, manifest_of(10, data))
@@ -116,7 +116,7 @@ def test_what_is_published_is_the_sender_s_to_the_byte(shape: str) -> None:
     assert len(names(files)) == len(data) + 2
 
 
-def test_receiver_tells_what_it_has_and_goes_on_after_a_broken_link() -> None:
+def test_a_receiver_reports_its_progress_and_resumes_after_a_broken_link() -> None:
     """Consecutive numbers within each file; resumed at any chunk (logcabin#174)."""
     files = FakeFileSystem()
     receiver = receiver_on(files)
@@ -282,7 +282,7 @@ def test_sizes_are_not_believed(length: int, tail: bytes) -> None:
     assert read_all(files, receiver.info) == contents(10)
 
 
-def test_files_behind_a_missing_one_are_written_anew() -> None:
+def test_files_after_a_missing_one_are_rewritten() -> None:
     data = SHAPES["several files"]
     for missing in ("a", "b", "c", "d"):
         files = killed_after(6, data)
@@ -349,7 +349,7 @@ def test_an_abandoned_draft_can_be_aborted() -> None:
     assert names(files) == []
 
 
-def test_bytes_behind_a_failed_sync_are_written_again() -> None:
+def test_bytes_are_rewritten_after_a_failed_sync() -> None:
     """The page cache marks them clean, so another sync would not write them."""
     for nth in (2, 3):
         files = FakeFileSystem()

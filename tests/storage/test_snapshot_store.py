@@ -306,7 +306,7 @@ def test_received_snapshot_is_the_sender_s() -> None:
     assert indexes(open_store(files, files.base)) == [10, 20]
 
 
-def test_receiving_what_is_there_returns_it() -> None:
+def test_receiving_an_existing_snapshot_returns_it() -> None:
     """Two snapshots in quick succession, and one sent twice (etcd#18055)."""
     _, store = store_with(10)
     receive(store, 20)
@@ -339,7 +339,7 @@ def test_older_snapshot_is_used_when_the_newest_is_damaged() -> None:
     assert (store.oldest_retained_index(GROUP), store.compactable_index(GROUP)) == (10, 0)
 
 
-def test_damaged_newest_is_never_removed_and_goes_with_a_sound_one_above() -> None:
+def test_a_damaged_newest_snapshot_is_kept_until_a_newer_one_is_valid() -> None:
     files, store = store_with(10, 20)
     store = damage_newest(files, store)
     store.retire(GROUP).run()
@@ -366,7 +366,7 @@ def test_damaged_snapshot_is_replaced_by_the_one_that_a_peer_sends() -> None:
     assert files.names(info.path.parent) == [published_name(10), published_name(20)]
 
 
-def test_what_is_in_the_place_and_not_listed_is_moved_aside() -> None:
+def test_an_unlisted_directory_at_the_target_path_is_moved_aside() -> None:
     """As after a directory's sync that failed: renamed, and not known to be durable."""
     files, store = store_with(10)
     files.fail("sync_directory", 2, errno.EIO)

@@ -46,7 +46,7 @@ def names(files: FakeFileSystem, store: SnapshotStore) -> list[str]:
 
 
 @pytest.mark.parametrize("chunks", range(1, CHUNKS + 1))
-def test_receiving_goes_on_after_a_restart(chunks: int) -> None:
+def test_receiving_resumes_after_a_restart(chunks: int) -> None:
     """The sender is told a chunk in mid-file, and that is on the disk (logcabin#174)."""
     files, store = restarted_after(chunks)
     assert [info.index for info in store.snapshots(GROUP)] == [10]
@@ -62,7 +62,7 @@ def test_receiving_goes_on_after_a_restart(chunks: int) -> None:
     assert names(files, store) == [published_name(10), published_name(20)]
 
 
-def test_it_goes_on_after_any_number_of_restarts() -> None:
+def test_receiving_resumes_after_any_number_of_restarts() -> None:
     files, store = restarted_after(1)
     for there in (1, 2):
         receiver = begin_to_receive(store, 20)

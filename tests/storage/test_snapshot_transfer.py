@@ -41,7 +41,7 @@ def imported(files: FakeFileSystem, store: SnapshotStore, group: int = 9) -> Sna
     )
 
 
-def test_exported_snapshot_is_the_same_and_stands_for_itself() -> None:
+def test_an_exported_snapshot_is_identical_and_self_contained() -> None:
     files, store, info = exported()
     original = store.newest(GROUP)
     assert original is not None

@@ -130,7 +130,7 @@ def test_any_failure_ends_the_draft_and_leaves_nothing_behind(
             writer.finish()
 
 
-def test_full_disk_is_told_and_its_space_is_given_back() -> None:
+def test_a_full_disk_is_reported_and_the_space_is_released() -> None:
     files = FakeFileSystem(capacity_bytes=8192)
     writer = writer_on(files)
     with pytest.raises(SnapshotFailed, match="No space left") as caught:
@@ -169,7 +169,7 @@ def test_abort_raises_nothing_on_a_dead_disk_and_nothing_after_the_end() -> None
     assert read_all(files, info) == {}
 
 
-def test_what_stands_in_the_place_is_moved_aside_or_is_an_error() -> None:
+def test_an_existing_target_is_moved_aside_or_is_an_error() -> None:
     files = FakeFileSystem()
     first = writer_on(files)
     first.write("state", b"old")

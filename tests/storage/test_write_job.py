@@ -87,7 +87,7 @@ def test_records_follow_each_other_aligned_and_chained_over_jobs() -> None:
 
 
 @pytest.mark.parametrize("is_direct", [False, True])
-def test_body_in_pieces_lies_in_the_log_as_a_whole_one(is_direct: bool) -> None:
+def test_a_chunked_body_is_stored_like_a_contiguous_one(is_direct: bool) -> None:
     files, writer = make(is_direct=is_direct)
     position = AppendPosition.at_start(HEADER, FragmentPool() if is_direct else None)
     job = job_of(writer, position)
@@ -117,7 +117,7 @@ def test_job_is_one_write_and_is_synced_only_if_it_must() -> None:
         assert job.syncs == must_sync
 
 
-def test_job_behind_synced_ones_is_one_call_that_counts_as_a_sync() -> None:
+def test_a_job_after_synced_ones_is_one_call_that_counts_as_a_sync() -> None:
     files, writer = make()
     writer.sync()
     position = AppendPosition.at_start(HEADER)

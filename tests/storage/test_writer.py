@@ -201,7 +201,7 @@ def test_no_more_is_kept_for_a_second_write_than_the_bound() -> None:
 # ---- writes that are synced in the same call ---------------------------------------------------
 
 
-def test_write_behind_synced_bytes_is_synced_in_the_same_call() -> None:
+def test_a_write_after_synced_bytes_is_synced_in_the_same_call() -> None:
     files, writer = make()
     writer.sync()
     writing_calls(files)
@@ -212,7 +212,7 @@ def test_write_behind_synced_bytes_is_synced_in_the_same_call() -> None:
     writer.close()
 
 
-def test_write_behind_unsynced_bytes_makes_them_durable_too() -> None:
+def test_a_write_after_unsynced_bytes_makes_them_durable_too() -> None:
     files, writer = make()
     writer.sync()
     for number in range(3):

@@ -7,7 +7,7 @@ import pytest
 from tests.support.ports import COUNT, HOST, PortRange, free_ports
 
 
-def test_a_port_comes_up_again_only_after_all_others() -> None:
+def test_a_port_is_reused_only_after_all_others() -> None:
     base = free_ports(5)
     ports = PortRange(base, 5)
     assert [ports.next(2), ports.next(2), ports.next(2), ports.next(1)] == [
@@ -15,7 +15,7 @@ def test_a_port_comes_up_again_only_after_all_others() -> None:
     ]  # fmt: skip
 
 
-def test_a_port_on_which_somebody_listens_is_passed_over() -> None:
+def test_a_port_in_use_is_skipped() -> None:
     base = free_ports(4)
     with socket.create_server((HOST, base + 1)):
         ports = PortRange(base, 4)

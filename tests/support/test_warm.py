@@ -35,7 +35,7 @@ def test_a_process_begins_in_its_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("code", [0, 1, 78])
-def test_an_exit_code_is_told(code: int) -> None:
+def test_an_exit_code_is_reported(code: int) -> None:
     assert warm.run(PROGRAM, "exit", str(code)).returncode == code
 
 
@@ -53,7 +53,7 @@ def test_a_process_has_none_of_the_descriptors_of_others() -> None:
     assert other.wait(SECONDS_MAX) == -signal.SIGKILL
 
 
-def test_a_signal_is_told_and_a_process_that_has_ended_gets_none() -> None:
+def test_a_signal_is_reported_and_not_sent_to_an_ended_process() -> None:
     process = warm.start(PROGRAM, "stay")
     assert process.poll() is None
     with pytest.raises(subprocess.TimeoutExpired):
@@ -74,6 +74,6 @@ def test_several_processes_run_at_once() -> None:
     assert [process.wait(SECONDS_MAX) for process in processes] == [-signal.SIGKILL] * 3
 
 
-def test_what_takes_too_long_is_ended() -> None:
+def test_a_process_that_times_out_is_ended() -> None:
     with pytest.raises(subprocess.TimeoutExpired):
         warm.run(PROGRAM, "stay", timeout=0.05)

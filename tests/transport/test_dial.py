@@ -43,7 +43,7 @@ async def dial(
 
 
 @every_loop
-def test_a_lane_carries_frames_both_ways_and_tells_its_loss_once(loop_kind: str) -> None:
+def test_a_lane_carries_frames_both_ways_and_reports_its_loss_once(loop_kind: str) -> None:
     async def main() -> None:
         nodes = two_nodes()
         server = RawServer()

@@ -220,7 +220,7 @@ def test_a_long_reason_is_cut_to_what_the_peer_accepts() -> None:
         decode_answer(encode_refused(Refusal("code", "x" * 5000)))
 
 
-def test_an_answer_is_no_hello_and_a_hello_no_answer() -> None:
+def test_answers_and_hellos_are_not_confused() -> None:
     # What a TCP connection to itself would deliver.
     with pytest.raises(HandshakeError, match="not answered by an answer"):
         decode_answer(encode_hello(make_hello()))

@@ -39,7 +39,7 @@ class Pair:
 
 
 @every_loop
-def test_frames_go_both_ways_and_the_end_is_told_once(loop_kind: str) -> None:
+def test_frames_go_both_ways_and_closure_is_reported_once(loop_kind: str) -> None:
     async def main() -> None:
         pair = await Pair.make()
         pair.link.send(b"")

@@ -56,7 +56,7 @@ def test_a_consumer_that_sets_its_flag_too_late_is_detected(monkeypatch, let_pro
     assert litmus.main(["--rounds", "1", "--looking-early"]) == 1
 
 
-def test_a_damaged_frame_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_damaged_frame_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     whole = litmus.Player.frame
 
     def frame(player: litmus.Player, number: int) -> bytes:

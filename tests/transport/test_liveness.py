@@ -127,7 +127,7 @@ def test_pulses_leave_every_second_or_thrice_in_the_idle_time(
     assert link.pulses == [begin_seconds + interval_seconds * n for n in range(1, count + 1)]
 
 
-def test_no_pulse_is_added_to_what_waits_to_leave() -> None:
+def test_no_keepalive_is_added_while_data_is_pending() -> None:
     clock, link, _ = watched()
     link.pending_bytes = 1
     clock.go_to(clock.time() + IDLE_SECONDS - 0.001)
@@ -174,7 +174,7 @@ async def accept(server: RawServer) -> RawPeer:
 
 
 @every_loop
-def test_a_peer_that_says_nothing_is_given_up_where_it_accepts_and_where_it_dials(
+def test_a_silent_peer_is_disconnected_on_both_incoming_and_outgoing_links(
     loop_kind: str,
 ) -> None:
     async def main() -> None:

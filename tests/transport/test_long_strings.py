@@ -154,9 +154,7 @@ def test_the_room_of_an_unfinished_string_is_free_when_its_link_is_lost(loop_kin
     ],
     ids=range(6),
 )
-def test_pieces_that_make_no_sense_or_have_no_room_are_refused(
-    items: list[Any], message: str
-) -> None:
+def test_invalid_or_oversized_chunks_are_refused(items: list[Any], message: str) -> None:
     for bytes_max, budget in ((2 * len(LONG), Budget(1 << 30)), (1 << 30, Budget(2 * len(LONG)))):
         arriving = ArrivingStrings(bytes_max, budget)
         with pytest.raises(PayloadError, match=message):
@@ -165,7 +163,7 @@ def test_pieces_that_make_no_sense_or_have_no_room_are_refused(
         assert budget.held_bytes == 0
 
 
-def test_a_place_without_a_whole_string_is_refused() -> None:
+def test_a_placeholder_without_a_complete_string_is_refused() -> None:
     arriving, strings = ArrivingStrings(1 << 30, Budget(1 << 30)), list[LongBytes]()
     frame = pack_item([[int(Channel.REPLY), [without_long_strings(LONG, strings)]]])
     [(channel, items)] = unpack_payload(next(frames_ahead(strings)))

@@ -18,7 +18,7 @@ from tests.transport.support import (
 
 
 @every_loop
-def test_close_sends_what_was_posted_and_calls_nobody(loop_kind: str) -> None:
+def test_close_sends_posted_items_and_runs_no_callback(loop_kind: str) -> None:
     async def main() -> None:
         nodes = addresses(1, 2)
         async with Peer(make_hello(2), nodes) as second:

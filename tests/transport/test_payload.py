@@ -36,7 +36,7 @@ items = st.recursive(
         st.lists(items, min_size=1, max_size=4) | st.lists(st.none(), min_size=1, max_size=20),
     )
 )
-def test_what_is_joined_is_unpacked_again(channels: dict[Channel, list[Any]]) -> None:
+def test_joined_payloads_round_trip(channels: dict[Channel, list[Any]]) -> None:
     packed = {
         int(channel): [pack_item(item) for item in values] for channel, values in channels.items()
     }

@@ -168,7 +168,7 @@ def test_a_peer_that_hangs_up_in_the_handshake_is_dialled_again(loop_kind: str) 
 
 
 @every_loop
-def test_data_behind_the_answer_closes_the_link(loop_kind: str) -> None:
+def test_data_after_the_answer_closes_the_link(loop_kind: str) -> None:
     async def check(first: Peer, server: RawServer, log: LogRecorder) -> None:
         peer = await next_dial(server)
         peer.write(encode_accepted(make_hello(2)))

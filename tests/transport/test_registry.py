@@ -29,7 +29,7 @@ def test_addresses_come_from_the_configuration_and_the_shard() -> None:
         registry.peer_address(4, 0)
 
 
-def test_a_hello_teaches_what_configuration_does_not_say() -> None:
+def test_a_hello_supplies_facts_that_the_configuration_lacks() -> None:
     registry = Registry(1, NODES)
     assert registry.shard_count(2) is None
     assert registry.node_info(2) == NodeInfo(2, "b.example", 17479)
@@ -92,7 +92,7 @@ def test_the_latest_address_wins_whether_from_the_map_or_the_node() -> None:
     assert registry.node_info(2).client_port == 7001
 
 
-def test_links_go_by_the_shards_that_the_node_itself_told() -> None:
+def test_links_use_the_shard_count_that_the_node_reported() -> None:
     registry = Registry(1, NODES)
     registry.learn(make_hello(2, shards=8))
     registry.update([MAPPED])
@@ -146,7 +146,7 @@ def test_an_incarnation_that_the_map_lets_go_of_may_be_followed_by_any_other() -
     assert registry.shard_count(2) == 1
 
 
-def test_data_that_were_given_up_stay_out_and_their_node_is_told_to_come_back_empty() -> None:
+def test_a_retired_incarnation_is_refused_and_told_to_return_empty() -> None:
     registry = Registry(1, NODES)
     registry.learn(make_hello(2))
     assert registry.update([MAPPED._replace(given_up=102)]) == {2}

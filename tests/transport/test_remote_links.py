@@ -51,7 +51,7 @@ def test_a_node_that_comes_back_on_another_address_is_found_again(loop_kind: str
 
 
 @every_loop
-def test_the_link_to_where_a_node_was_is_dropped_at_the_first_word_from_elsewhere(
+def test_the_link_to_an_old_address_is_dropped_when_the_node_calls_from_a_new_one(
     loop_kind: str,
 ) -> None:
     async def main() -> None:
@@ -77,7 +77,7 @@ def test_the_link_to_where_a_node_was_is_dropped_at_the_first_word_from_elsewher
 
 
 @every_loop
-def test_a_node_that_is_not_where_it_is_said_to_be_is_looked_for_where_it_was(
+def test_an_unreachable_node_is_tried_at_its_previous_addresses(
     loop_kind: str,
 ) -> None:
     """As when all nodes move at once: only the configuration knows where they are."""

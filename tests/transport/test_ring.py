@@ -74,7 +74,7 @@ def ring() -> Iterator[Ring]:
     made.close()
 
 
-def test_frames_come_out_as_they_went_in_at_every_offset(ring: Ring) -> None:
+def test_frames_round_trip_at_every_offset(ring: Ring) -> None:
     for turn in range(3 * CAPACITY):
         frame = bytes([turn % 251]) * (turn % (PIECE + 1))
         assert ring.producer.push(frame)
@@ -123,7 +123,7 @@ def test_no_frame_overtakes_one_that_is_unfinished(ring: Ring) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, 5, 7, 8])
-def test_bundles_come_out_as_they_went_in_at_every_offset(ring: Ring, size: int) -> None:
+def test_bundles_round_trip_at_every_offset(ring: Ring, size: int) -> None:
     for turn in range(3 * CAPACITY):
         frames = [bytes([turn % 251]) * size, b"", b"%d" % (turn % 10)]
         assert ring.producer.push_some(deque(frames)) == 3
@@ -236,7 +236,7 @@ def test_only_a_consumer_that_sleeps_is_woken(ring: Ring) -> None:
     assert not ring.producer.wake_consumer()
 
 
-def test_a_producer_that_waits_is_woken_by_what_is_taken(ring: Ring) -> None:
+def test_a_waiting_producer_is_woken_when_frames_are_consumed(ring: Ring) -> None:
     while ring.producer.push(bytes(20)):
         pass
     assert ring.producer.prepare_wait()
@@ -360,7 +360,7 @@ def test_an_unpublished_frame_does_not_exist(ring: Ring) -> None:
     assert ring.consumer.is_empty
 
 
-def test_a_fence_is_free_while_another_thread_is_in_one() -> None:
+def test_a_fence_does_not_block_on_another_threads_fence() -> None:
     from rafter_transport import ring as module
 
     with module._fence_lock:

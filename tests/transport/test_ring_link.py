@@ -207,7 +207,7 @@ def test_nothing_is_delivered_after_close(loop_kind: str) -> None:
     run(loop_kind, main())
 
 
-def test_abort_keeps_its_reason_and_tells_once() -> None:
+def test_abort_keeps_its_reason_and_reports_once() -> None:
     async def main() -> None:
         async with pair() as (one, other):
             reason = FrameError("nonsense")
@@ -247,7 +247,7 @@ def test_what_a_dead_process_had_sent_is_delivered_before_its_end(loop_kind: str
     run(loop_kind, main())
 
 
-def test_what_on_frame_raises_loses_the_link_and_reaches_the_loop() -> None:
+def test_an_exception_in_on_frame_closes_the_link_and_reaches_the_loop() -> None:
     async def main() -> None:
         told: list[dict[str, object]] = []
         asyncio.get_running_loop().set_exception_handler(lambda _, context: told.append(context))

@@ -17,7 +17,7 @@ def open_descriptors() -> set[str]:
     return set(os.listdir("/proc/self/fd"))
 
 
-def test_each_end_takes_what_the_other_pushes() -> None:
+def test_each_end_receives_what_the_other_pushes() -> None:
     one, other = make_ring_pair(3)
     mapped, theirs = one.map(100), other.map(100)
     assert mapped.producer.push(b"there")

@@ -398,7 +398,7 @@ def test_files_that_cannot_be_used_are_named_and_the_old_ones_stay_in_use(
         PeerTls(1, files)
 
 
-def test_a_key_that_only_its_owner_reads_is_taken(authority: Authority) -> None:
+def test_a_key_readable_only_by_its_owner_is_accepted(authority: Authority) -> None:
     files = authority.files("node-1")
     for mode in (0o600, 0o400):
         files.key.chmod(mode)

@@ -47,7 +47,7 @@ def test_both_ends_know_each_other_after_the_handshake(
 
 
 @pytest.mark.parametrize("size", [0, 1, 16384, 16385, 1_000_000])
-def test_what_is_sealed_arrives_however_it_is_cut(
+def test_encrypted_data_arrives_however_it_is_split(
     ends: tuple[TlsSession, TlsSession], size: int
 ) -> None:
     client, server = ends
@@ -65,7 +65,7 @@ def test_what_is_sealed_arrives_however_it_is_cut(
         assert arrived == data
 
 
-def test_the_end_is_told_and_what_came_before_it_is_delivered(
+def test_closure_is_reported_after_earlier_data_is_delivered(
     ends: tuple[TlsSession, TlsSession],
 ) -> None:
     client, server = ends
@@ -107,7 +107,9 @@ def test_plaintext_is_recognized(ends: tuple[TlsSession, TlsSession], data: byte
         assert describe(caught.value).startswith("the peer does not speak TLS here")
 
 
-def test_an_alert_is_told_in_words(ends: tuple[TlsSession, TlsSession], tmp_path: Path) -> None:
+def test_an_alert_has_a_readable_message(
+    ends: tuple[TlsSession, TlsSession], tmp_path: Path
+) -> None:
     client, _ = ends
     (tmp_path / "other").mkdir()
     stranger = Authority(tmp_path / "other").tls(2).session(is_server=True)

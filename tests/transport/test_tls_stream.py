@@ -211,7 +211,7 @@ def test_a_connection_may_be_closed_before_its_handshake(
 
 @every_loop
 @pytest.mark.parametrize("beginning", [b"", b"\x16", b"\x16\x03\x01\x10\x00abc"])
-def test_a_handshake_that_takes_too_long_is_ended_and_told(
+def test_a_slow_handshake_is_aborted_and_reported(
     loop_kind: str, beginning: bytes, authority: Authority
 ) -> None:
     async def main() -> None:
@@ -244,7 +244,7 @@ def test_a_finished_handshake_has_no_deadline(loop_kind: str, authority: Authori
 
 
 @every_loop
-def test_whoever_does_not_speak_tls_is_told_so(loop_kind: str, authority: Authority) -> None:
+def test_a_plaintext_client_gets_an_explanation(loop_kind: str, authority: Authority) -> None:
     async def main() -> None:
         async with Server(server_context(authority)) as server:
             for request in (b"*1\r\n$4\r\nPING\r\n", b"PING\r\n", b"GET / HTTP/1.1\r\n\r\n"):

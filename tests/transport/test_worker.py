@@ -120,7 +120,7 @@ def test_a_worker_without_room_is_refused(capacity: int) -> None:
 
 
 @every_loop
-def test_who_waits_is_let_in_first_come_first_served_and_before_later_pushes(
+def test_waiting_pushes_are_admitted_in_order_and_before_later_ones(
     loop_kind: str,
 ) -> None:
     async def main() -> None:
@@ -204,7 +204,7 @@ def test_a_wait_that_is_cancelled_as_its_turn_comes_is_processed_once() -> None:
 
 
 @every_loop
-def test_close_processes_what_was_taken_and_fails_those_who_wait_and_later_pushes(
+def test_close_processes_accepted_items_and_fails_waiting_and_later_pushes(
     loop_kind: str,
 ) -> None:
     async def main() -> None:
@@ -274,7 +274,7 @@ def test_an_error_of_process_ends_the_worker_and_reaches_all_who_push(loop_kind:
 
 
 @every_loop
-def test_a_cancelled_run_cancels_its_batch_and_fails_those_who_wait(loop_kind: str) -> None:
+def test_a_cancelled_run_cancels_its_batch_and_fails_waiting_pushes(loop_kind: str) -> None:
     async def main() -> None:
         worker, gate = filled(capacity=1)
         running = spawn(worker.run())

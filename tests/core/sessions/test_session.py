@@ -48,7 +48,7 @@ def test_a_batch_ahead_of_its_turn_does_not_run() -> None:
     assert send(sessions, 3) is BatchStatus.RUN
 
 
-def test_a_session_that_once_acknowledged_cannot_begin_anew() -> None:
+def test_a_session_cannot_restart_after_an_acknowledgement() -> None:
     # Its batch may have been applied before the session was forgotten.
     assert send(Sessions(), 5, acknowledged_below=5) is BatchStatus.EXPIRED
     assert send(Sessions(), 1, acknowledged_below=2) is BatchStatus.EXPIRED
@@ -65,7 +65,7 @@ def test_acknowledged_results_are_dropped_and_not_asked_for_again() -> None:
     assert send(sessions, 3) is BatchStatus.DUPLICATE
 
 
-def test_an_acknowledgement_of_what_was_never_run_is_cut_down() -> None:
+def test_an_acknowledgement_of_unexecuted_batches_is_clamped() -> None:
     sessions = Sessions()
     send(sessions, 1)
     assert send(sessions, 2, acknowledged_below=1 << 63) is BatchStatus.RUN
@@ -129,7 +129,7 @@ def test_no_order_of_arrivals_runs_a_batch_twice_or_out_of_turn(
     assert run == list(range(1, len(run) + 1))
 
 
-def test_a_session_is_known_to_be_forgotten_from_the_moment_it_would_be() -> None:
+def test_a_session_counts_as_evicted_as_soon_as_it_is_due() -> None:
     sessions = Sessions()
     send(sessions, 1)
     assert not sessions.forgets(7, IDLE_MILLISECONDS_MAX)

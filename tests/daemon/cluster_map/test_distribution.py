@@ -87,7 +87,7 @@ def test_each_local_shard_gets_every_map_and_the_newest_when_it_connects() -> No
     ("phase", "pending", "given_up"),
     [(Phase.LEAVING, [1], None), (Phase.LEAVING, [], 7), (Phase.JOINING, [1], 7)],
 )
-def test_an_incarnation_is_given_up_for_good_when_it_has_left_all_groups(
+def test_an_incarnation_is_retired_once_it_has_left_all_groups(
     phase: Phase, pending: list[int], given_up: int | None
 ) -> None:
     bench = Bench(0)

@@ -133,7 +133,7 @@ def test_a_group_that_is_about_to_get_slots_is_in_use() -> None:
     assert unused_groups(after(state, SPREAD)) == unused_groups(after(state, START)) == set()
 
 
-def test_groups_without_slots_are_no_counterweight_to_those_with_slots() -> None:
+def test_empty_groups_are_balanced_separately_from_groups_with_slots() -> None:
     members = [[2, 3, 1], [1, 2, 3], [1, 2, 3], [3, 1, 2], [3, 1, 2]]
     state = after(founded(), LabelNode(1, "a"), CreateGroups(2, members), ForceTable(SPLIT.pack()))
     planner = Planner(0, lambda: 0.0)

@@ -281,7 +281,7 @@ def test_a_repeated_report_is_proposed_once() -> None:
     assert bench.world.taken[-1][1].incarnation is None, "now another one may come"
 
 
-def test_the_leader_sends_each_map_to_nodes_that_have_no_part_in_the_system_group() -> None:
+def test_the_leader_sends_each_map_to_nodes_outside_the_system_group() -> None:
     """Nobody else tells them that a node they refuse has been let in again."""
     bench = with_two_nodes()
     bench.distribution.link_changed(2, 0, True)

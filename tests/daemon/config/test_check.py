@@ -58,7 +58,7 @@ def test_two_uses_of_one_port_are_named(settings: dict[str, str], key: str, text
     assert text in found[key]
 
 
-def test_the_same_port_on_another_interface_is_no_clash() -> None:
+def test_the_same_port_on_another_interface_does_not_conflict() -> None:
     accepted(http__listen="127.0.0.2:7379")
 
 

@@ -21,7 +21,7 @@ def test_the_stored_identity_wins_and_stored_addresses_give_way(tmp_path: Path) 
     assert (config.peer.port, config.client.port) == (4000, 6000)
 
 
-def test_a_damaged_file_founds_no_cluster(tmp_path: Path) -> None:
+def test_a_damaged_file_does_not_bootstrap_a_cluster(tmp_path: Path) -> None:
     (tmp_path / JOINED_FILE).write_text("{")
     with pytest.raises(ConfigError, match=JOINED_FILE):
         load_config(overrides={"node.data_dir": str(tmp_path)})

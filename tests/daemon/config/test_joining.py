@@ -19,7 +19,7 @@ def load(**settings: str) -> Config:
     return load_config(overrides=overrides).config
 
 
-def test_a_token_is_read_as_it_was_made() -> None:
+def test_a_token_round_trips() -> None:
     assert read_token(TOKEN.text()) == TOKEN
 
 

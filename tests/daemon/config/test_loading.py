@@ -245,7 +245,7 @@ def test_wrong_variables_and_flags_are_named() -> None:
     ]
 
 
-def test_a_problem_between_keys_names_the_place_of_the_key(write: Write) -> None:
+def test_a_conflict_between_keys_names_the_source_of_the_key(write: Write) -> None:
     path = write("[raft]\nheartbeat_ticks = 6\n")
     (problem,) = problems_of(path)
     assert problem == (

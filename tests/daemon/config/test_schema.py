@@ -15,7 +15,7 @@ def load(**settings: str) -> Config:
     return load_config(overrides=overrides).config
 
 
-def test_the_cluster_id_is_stable_for_good() -> None:
+def test_the_cluster_id_never_changes() -> None:
     """It is on disk and in the handshake: a change of these figures breaks every cluster."""
     assert load().cluster_id == 7402853083814023589
     assert load(cluster__groups="8").cluster_id == 17818683967665171186

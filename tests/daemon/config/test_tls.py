@@ -171,7 +171,7 @@ def test_the_authority_of_clients_is_renewed_with_the_rest(
     assert Meeting(tls, context).say(b"PING") == b"PING"
 
 
-def test_a_ca_file_may_hold_two_authorities_while_one_takes_the_place_of_the_other(
+def test_a_ca_file_may_hold_two_authorities_during_rotation(
     authority: Authority, tmp_path: Path
 ) -> None:
     new = Authority(tmp_path, "new")

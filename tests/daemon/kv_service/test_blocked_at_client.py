@@ -252,7 +252,7 @@ def test_a_waiter_that_ends_before_reregistering_does_not_block_the_next() -> No
     assert waiter.told[-1] == "called"
 
 
-def test_a_waiter_that_registers_anew_keeps_its_place_in_line() -> None:
+def test_a_waiter_that_registers_again_keeps_its_queue_position() -> None:
     cluster, older, younger = Cluster(), Waiter(b"k"), Waiter(b"k")
     side = cluster.sides[1]
     for waiter in (older, younger):

@@ -21,7 +21,7 @@ class Pop(Replies):
         pass
 
 
-def test_batches_behind_the_last_pop_are_not_repeated() -> None:
+def test_batches_after_the_last_pop_are_not_repeated() -> None:
     bench = leading()
     pop = Pop(bench)
     bench.round()
@@ -44,7 +44,7 @@ def test_only_the_pop_is_repeated_under_the_old_numbers() -> None:
     assert bench.is_empty
 
 
-def test_a_pop_that_was_turned_away_needs_no_inquiry() -> None:
+def test_a_rejected_pop_needs_no_inquiry() -> None:
     bench = leading()
     pop = Pop(bench)
     bench.reply(only(bench.round()).request, ReplyStatus.NOT_LEADER, term=5)

@@ -59,7 +59,9 @@ def test_finished_transactions_are_reported_in_batches() -> None:
 
 
 @pytest.mark.interpreted
-def test_there_are_as_many_lanes_as_transactions_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_lane_count_equals_the_peak_of_concurrent_transactions(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(lanes, "LANES_MAX", 2)
     own = lanes_of(FakeRouter())
     assert [own.take(), own.take(), own.take()] == [1, 2, 0]
@@ -67,7 +69,7 @@ def test_there_are_as_many_lanes_as_transactions_at_a_time(monkeypatch: pytest.M
     assert own.take() == 2
 
 
-def test_lanes_that_nobody_has_used_for_a_while_keep_nothing() -> None:
+def test_idle_lanes_free_their_state() -> None:
     router = FakeRouter()
     own = lanes_of(router)
     for lane in [own.take() for _ in range(3)]:

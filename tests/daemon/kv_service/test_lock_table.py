@@ -145,7 +145,7 @@ KEYS = st.none() | st.lists(st.sampled_from([b"a", b"b", b"c", b"d"]), unique=Tr
 
 
 @given(st.lists(st.tuples(STEPS, KEYS), max_size=40))
-def test_no_key_is_held_twice_no_hold_passes_anybody_and_nobody_waits_for_ever(
+def test_locks_are_exclusive_fair_and_free_of_starvation(
     steps: list[tuple[str, list[bytes] | None]],
 ) -> None:
     model = Model()
@@ -159,7 +159,7 @@ def test_no_key_is_held_twice_no_hold_passes_anybody_and_nobody_waits_for_ever(
     model.check_order()
 
 
-def test_who_may_wait_only_for_an_ending_lock_never_gets_behind_another() -> None:
+def test_a_request_limited_to_ending_locks_never_waits_for_another() -> None:
     """Its transaction has locks in later groups, so that would be a deadlock."""
     locks = KeyLocks()
     locks.hold(request(1), 77, [b"a", b"b"])

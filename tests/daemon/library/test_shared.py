@@ -29,7 +29,7 @@ def test_counters_start_at_zero_and_do_not_overlap() -> None:
     )
 
 
-def test_the_feature_level_has_a_word_that_outlives_shard_0() -> None:
+def test_the_feature_level_outlives_shard_0() -> None:
     shared = SharedState(2, 3)
     assert shared.feature_level == 0
     for shard in range(2):

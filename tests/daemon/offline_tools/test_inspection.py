@@ -45,7 +45,7 @@ def test_inspecting_a_running_node_needs_force(node: Path) -> None:
 
 
 @pytest.mark.parametrize("is_damaged", [True, False])
-def test_damage_that_is_found_while_a_node_starts_is_not_believed(
+def test_damage_found_while_a_node_starts_is_not_trusted(
     node: Path, monkeypatch: pytest.MonkeyPatch, is_damaged: bool
 ) -> None:
     """The node starts after the first check of the lock, and writes while files are read."""
@@ -82,7 +82,7 @@ def test_damage_that_is_found_while_a_node_starts_is_not_believed(
 
 
 @pytest.mark.parametrize("command", [("wal", "verify"), ("wal", "dump"), ("snapshot", "verify")])
-def test_wrong_path_is_no_damage(tmp_path: Path, command: tuple[str, str]) -> None:
+def test_a_wrong_path_is_not_reported_as_damage(tmp_path: Path, command: tuple[str, str]) -> None:
     result = run(*command, tmp_path / "nowhere")
     assert (result.exit_code, result.stdout) == (2, "")
     assert result.stderr == f"rafterd: there is no {tmp_path / 'nowhere'}\n"

@@ -43,7 +43,7 @@ def test_exported_snapshot_its_manifest_and_its_files_are_verified_alone(
         assert result.stderr.startswith(f"rafterd: {target / 'manifest'}, offset ")
 
 
-def test_file_that_is_no_part_of_a_snapshot_is_refused(node: Path) -> None:
+def test_a_file_outside_the_snapshot_is_refused(node: Path) -> None:
     other = snapshot_of(node) / "other"
     other.write_bytes(b"")
     assert run("snapshot", "verify", other).exit_code == 2

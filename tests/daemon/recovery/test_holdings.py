@@ -16,7 +16,7 @@ from tests.daemon.recovery.migrated_logs import history, holding, salvaged
         ("1 swept", [Copy.NONE, Copy.OWNED]),
     ],
 )
-def test_hidden_copies_are_told_from_owned_ones(phase: str, expected: list[Copy]) -> None:
+def test_hidden_copies_are_distinguished_from_owned_ones(phase: str, expected: list[Copy]) -> None:
     assert [holding(*each).copies[9000] for each in history()[phase].items()] == expected
 
 

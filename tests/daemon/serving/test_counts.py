@@ -65,7 +65,7 @@ def test_a_reset_covers_the_node_and_leaves_the_metrics_unchanged() -> None:
     assert metrics.errors() == {"ERR": 5}
 
 
-def test_a_shard_that_was_started_anew_counts_from_zero_also_after_a_reset() -> None:
+def test_a_restarted_shard_counts_from_zero_even_after_a_reset() -> None:
     node = Shards()
     node.call(0, b"GET", 100, error="ERR")
     node.call(1, b"GET", 1)

@@ -14,7 +14,7 @@ def after(saturation: Saturation, busy: list[int], free_cores: float, count: int
 @pytest.mark.parametrize(
     ("percent", "free_cores", "expected"), [(99, 3, True), (80, 3, False), (99, 0.2, False)]
 )
-def test_it_takes_a_full_shard_and_a_free_core(
+def test_saturation_requires_a_busy_shard_and_a_free_core(
     percent: int, free_cores: float, expected: bool
 ) -> None:
     assert after(Saturation(), [percent, 1], free_cores) == expected

@@ -79,7 +79,7 @@ def test_all_shards_answer() -> None:
     assert node.scheduled == 4
 
 
-def test_an_answer_may_take_its_time() -> None:
+def test_an_answer_may_be_delayed() -> None:
     node = Node()
     answers = node.ask("slow")
     node.carry()

@@ -130,7 +130,7 @@ def test_an_empty_node_does_not_vote_while_another_node_may_yet_reject_it(tmp_pa
     run(main())
 
 
-def test_a_node_whose_data_were_given_up_takes_no_part_until_its_next_start(
+def test_a_retired_incarnation_stays_inactive_until_its_next_start(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Its own map still has it, and so may the maps of others that were lost with it."""

@@ -110,7 +110,7 @@ def test_a_damaged_log_is_rebuilt_once_under_new_ids(
 
 
 @pytest.mark.parametrize("group", [0, 1])
-def test_a_replica_without_a_sound_snapshot_gets_one_from_its_peers(
+def test_a_replica_without_a_valid_snapshot_gets_one_from_its_peers(
     cluster: Cluster, group: int
 ) -> None:
     for node in cluster.nodes.values():

@@ -13,7 +13,7 @@ def cut(uses: list[Use], part: float = 0.5) -> Cut:
     return found
 
 
-def test_a_sparse_sample_is_taken_for_an_even_load() -> None:
+def test_a_sparse_sample_is_treated_as_an_even_load() -> None:
     assert cut(EVEN[:20]) == cut(EVEN) == Cut(tuple(SLOTS[:63:-1]), 0.5, 0)
 
 

@@ -24,7 +24,7 @@ def resharded(table: SlotTable, count: int) -> SlotTable:
     return table
 
 
-def test_one_group_splits_into_the_founding_ranges_and_merges_back() -> None:
+def test_one_group_splits_into_the_bootstrap_ranges_and_merges_back() -> None:
     eight = resharded(initial_table(1), 8)
     assert eight.ranges == initial_table(8).ranges
     three = resharded(eight, 3)

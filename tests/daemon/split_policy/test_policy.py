@@ -29,7 +29,7 @@ OVERLOAD = 1000
 @pytest.mark.parametrize(
     ("nodes", "cores", "minutes"), [(1, 4, 5), (1, 16, 15), (3, 4, 15), (3, 16, 25), (9, 4, 20)]
 )
-def test_independent_keys_come_to_use_all_shards(nodes: int, cores: int, minutes: int) -> None:
+def test_independent_keys_spread_over_all_shards(nodes: int, cores: int, minutes: int) -> None:
     model = Model(nodes, cores)
     assert {move.reason for move in model.run(minutes, OVERLOAD)} == {LOAD}
     assert model.leaders() == {*model.places}

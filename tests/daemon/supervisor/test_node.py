@@ -35,7 +35,7 @@ def start(tmp_path: Path, **settings: str) -> tuple[int, str]:
     return result.returncode, result.stderr.decode()
 
 
-def test_the_data_directory_is_made_for_its_owner_alone(tmp_path: Path) -> None:
+def test_the_data_directory_is_created_private(tmp_path: Path) -> None:
     start(tmp_path)
     assert stat.S_IMODE((tmp_path / "data").stat().st_mode) == 0o700
 

@@ -88,7 +88,7 @@ def test_the_end_of_a_reload_is_reported_though_nothing_has_changed(manager: Man
     assert ready == "READY=1\nSTATUS=shards 2/2"
 
 
-def test_the_watchdog_hears_of_a_node_unless_a_shard_hangs(manager: Manager) -> None:
+def test_the_watchdog_is_notified_unless_a_shard_hangs(manager: Manager) -> None:
     reporter = reporter_for(manager, watchdog_seconds=2.0)
     for step, state in enumerate((READY, READY, HUNG, HUNG, READY)):
         reporter.on_time(state, 100.0 + step / 2)

@@ -44,7 +44,7 @@ def test_the_end_of_a_process_closes_what_it_had_open() -> None:
     assert other.lock(other.open(disk.files.base / "lock", FLAGS))
 
 
-def test_a_flushers_job_takes_time_and_its_end_is_heard_on_the_loop() -> None:
+def test_a_flusher_job_takes_time_and_completes_on_the_loop() -> None:
     bench = Bench()
     disk = Disk(bench.world, SYNC_SECONDS)
     heard: list[object] = []

@@ -51,7 +51,7 @@ class ReadsDay(Store):
 
 
 @pytest.mark.parametrize("make", [IteratesSet, ReadsDay])
-def test_another_process_has_another_order_of_hashes_and_another_day(make: Any) -> None:
+def test_the_second_process_has_a_different_hash_order_and_date(make: Any) -> None:
     assert compared_elsewhere(make, [executed(make)]) is not None
     assert compared_elsewhere(Store, [executed(Store)]) is None
 

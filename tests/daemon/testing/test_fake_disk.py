@@ -21,7 +21,7 @@ DRAWN = [CrashMode.REORDERED, CrashMode.TORN]
 
 
 @pytest.mark.parametrize("mode", CrashMode)
-def test_what_is_synced_is_there_after_every_crash(mode: CrashMode) -> None:
+def test_synced_data_survives_every_crash(mode: CrashMode) -> None:
     files = FakeFileSystem()
     descriptor = created(files, "file", b"old")
     files.pwritev(descriptor, [pieces("abc")], 100)
@@ -30,7 +30,7 @@ def test_what_is_synced_is_there_after_every_crash(mode: CrashMode) -> None:
 
 
 @pytest.mark.parametrize("mode", CrashMode)
-def test_a_synced_write_is_there_after_every_crash(mode: CrashMode) -> None:
+def test_a_synced_write_survives_every_crash(mode: CrashMode) -> None:
     files = FakeFileSystem()
     descriptor = created(files, "file", pieces("aaa"))
     files.write_synced(descriptor, [pieces("BB")], 2 * PIECE)
@@ -50,7 +50,7 @@ def test_a_synced_write_syncs_its_own_pieces_and_no_others() -> None:
     assert as_letters(after(files, CrashMode.LOST)) == "BCBB"
 
 
-def test_a_synced_write_takes_the_rest_of_its_pieces_and_the_size_along() -> None:
+def test_a_synced_write_also_persists_its_whole_sectors_and_the_size() -> None:
     files = FakeFileSystem()
     descriptor = created(files, "file", b"a" * 10)
     files.pwritev(descriptor, [b"B" * 3 * PIECE], 5)
@@ -115,7 +115,7 @@ def test_any_pieces_of_a_write_may_survive() -> None:
     assert left == {"".join(choice) for choice in itertools.product("aB", repeat=3)}
 
 
-def test_a_piece_is_as_any_of_its_writes_left_it_and_never_a_mix() -> None:
+def test_sector_writes_are_atomic() -> None:
     files = FakeFileSystem()
     descriptor = created(files, "file", bytes(PIECE))
     files.pwritev(descriptor, [b"aa"], 0)
@@ -189,7 +189,7 @@ def test_a_torn_write_keeps_a_part_of_its_beginning() -> None:
     assert left == {"BBaaa", "BCaaa", "BCCaa", "BCCCa"}
 
 
-def test_a_torn_write_ends_at_a_piece_of_the_file_and_the_file_with_it() -> None:
+def test_a_torn_write_and_the_file_end_at_a_sector_boundary() -> None:
     files = FakeFileSystem()
     descriptor = created(files, "file", b"a" * 100)
     files.pwritev(descriptor, [b"b" * 1000], 100)
@@ -349,7 +349,7 @@ SYNCS = st.tuples(st.just("sync"), st.just(0), st.just(0))
     st.sampled_from(CrashMode),
     st.integers(0, 1 << 32),
 )
-def test_each_piece_is_as_the_last_sync_or_a_later_change_left_it(
+def test_each_sector_has_its_synced_content_or_a_later_one(
     actions: list[tuple[str, int, int]], mode: CrashMode, seed: int
 ) -> None:
     files = FakeFileSystem()

@@ -142,7 +142,7 @@ def test_failures_can_be_for_certain_paths() -> None:
     assert files.names(files.base) == ["b", "c"]
 
 
-def test_failures_can_be_taken_back() -> None:
+def test_injected_failures_can_be_cleared() -> None:
     files = FakeFileSystem()
     files.fail("names", 1, errno.EIO)
     files.clear_failures()
@@ -248,7 +248,7 @@ def test_space_is_free_when_the_last_name_and_the_last_descriptor_are_gone() -> 
     assert files.free_bytes(files.base) == 8192
 
 
-def test_truncating_frees_and_growing_so_takes_nothing() -> None:
+def test_truncating_frees_space_and_extending_uses_none() -> None:
     files = FakeFileSystem(capacity_bytes=8192)
     descriptor = created(files, "file", bytes(8192))
     files.truncate(descriptor, 4096)
@@ -323,7 +323,7 @@ def test_only_bytes_on_the_disk_rot(offset: int) -> None:
     files.flip_bit(files.base / "file", 0, 0)
 
 
-def test_misdirected_reads_return_what_stands_elsewhere() -> None:
+def test_misdirected_reads_return_data_from_elsewhere() -> None:
     files = FakeFileSystem()
     descriptor = created(files, "file", b"0123456789")
     files.misdirect_read(files.base / "file", 2, 3, 6)

@@ -68,7 +68,7 @@ def test_an_executor_runs_later_and_its_error_is_the_callers() -> None:
     assert task.result() == 7
 
 
-def test_a_paused_process_does_nothing_until_it_goes_on() -> None:
+def test_a_paused_process_does_nothing_until_resumed() -> None:
     bench, seen = Bench(), list[float]()
     bench.near.call_later(0.1, lambda: seen.append(bench.world.now))
     bench.near.pause(5.0)

@@ -48,7 +48,7 @@ def test_machines_in_memory_and_on_disk_execute_the_same_way() -> None:
     notes.close()
 
 
-def test_a_machine_may_say_itself_what_is_compared() -> None:
+def test_a_machine_may_define_the_state_to_compare() -> None:
     notes = Notes()
     execute(notes, 3, [b"a"])
     restored = Notes()

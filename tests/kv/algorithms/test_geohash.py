@@ -29,7 +29,7 @@ def is_at_the_edge(place: Place) -> bool:
 @given(PLACES)
 @example(Place(180.0, 1e-05))
 @example(Place(179.99999999999997, 16.5))
-def test_a_score_keeps_a_place_to_half_a_metre(place: Place) -> None:
+def test_a_score_is_precise_to_half_a_metre(place: Place) -> None:
     kept = place_of(score_of(place))
     cells = 2 if is_at_the_edge(place) else 1
     assert abs(kept.longitude - place.longitude) <= 360 / 2**STEPS_MAX
@@ -58,7 +58,7 @@ def test_geohash_strings_are_standard() -> None:
 
 
 @pytest.mark.parametrize("score", [-1.0, 0.5, 1e18, 1e19, 1e300, -1e300, math.inf, -math.inf])
-def test_any_score_is_some_place_on_the_map(score: float) -> None:
+def test_any_score_decodes_to_valid_coordinates(score: float) -> None:
     place = place_of(score)
     assert abs(place.longitude) <= 180
     assert abs(place.latitude) <= LATITUDE_MAX

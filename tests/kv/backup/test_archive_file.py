@@ -59,7 +59,7 @@ def written(header: CopyHeader | ChunkHeader) -> bytes:
 
 
 @pytest.mark.parametrize("data", [written(PIECE), bytes.fromhex(PIECE_FORMAT_1)])
-def test_a_piece_is_read_as_it_was_written(data: bytes) -> None:
+def test_a_log_chunk_round_trips(data: bytes) -> None:
     reader = ArchiveReader(io.BytesIO(data), ChunkHeader)
     assert reader.header == PIECE
     found = {
@@ -70,7 +70,7 @@ def test_a_piece_is_read_as_it_was_written(data: bytes) -> None:
     assert reader.ends == ENDS
 
 
-def test_the_kinds_of_files_are_not_taken_for_each_other() -> None:
+def test_file_kinds_are_not_confused() -> None:
     for data in (written(COPY), bytes.fromhex(COPY_FORMAT_1)):
         assert ArchiveReader(io.BytesIO(data), CopyHeader).header == COPY
     with pytest.raises(BackupError, match="malformed"):

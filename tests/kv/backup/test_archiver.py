@@ -278,7 +278,7 @@ def test_every_restore_point_during_migrations_has_each_key_once(
     assert stretches == [(4, False), (3, True), (5, False)]
 
 
-def test_each_moment_has_its_users_and_only_changes_take_space(
+def test_each_restore_point_has_its_users_and_only_changes_take_space(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
     moments: dict[int, list[bytes]] = {}

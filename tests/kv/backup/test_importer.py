@@ -86,7 +86,7 @@ def test_each_key_arrives_once_in_its_database() -> None:
     assert len(commands) == 2000
 
 
-def test_replies_tell_what_became_of_a_key() -> None:
+def test_replies_report_the_outcome_for_each_key() -> None:
     replies = [b"OK", None, ServerError("BUSYKEY Target key name already exists."), b"OK"]
     replies.append(ServerError("ERR Bad data format"))
     outcome, _ = run([(0, entry(b"%d" % at)) for at in range(5)], failing(replies))

@@ -34,7 +34,7 @@ def test_options_keep_their_values() -> None:
     assert result_of("k", "-5", "--ttl") == "Error: Option '--ttl' requires an argument."
 
 
-def test_text_that_looks_like_an_option_goes_behind_two_dashes() -> None:
+def test_text_that_looks_like_an_option_is_accepted_after_two_dashes() -> None:
     assert "put '--' before arguments that start with '-'" in result_of("k", "--hello")
     assert result_of("-x", "--", "k", "--hello", "-x") == repr(
         (("k", "--hello", "-x"), True, None, None)

@@ -101,7 +101,7 @@ def test_an_unwritable_path_is_reported(server: ClusterServer, tmp_path: Path) -
     assert "cannot write a backup to a terminal" in output
 
 
-def test_damage_is_named_with_its_place(server: ClusterServer, tmp_path: Path) -> None:
+def test_damage_is_reported_with_its_offset(server: ClusterServer, tmp_path: Path) -> None:
     path = tmp_path / "backup"
     assert run(server, "backup", str(path)).returncode == 0
     data = bytearray(path.read_bytes())

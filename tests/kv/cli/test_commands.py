@@ -239,7 +239,7 @@ def test_status_exits_5_and_prints_its_tables_if_a_group_has_none(server: RespSe
     assert shown.stderr == b"Error: no leader for group 2, 3\n"
 
 
-def test_status_of_a_server_without_groups_is_no_success(server: RespServer) -> None:
+def test_status_fails_for_a_server_without_groups(server: RespServer) -> None:
     server.handlers[b"RAFTER.STATUS"] = lambda _: encode({"nodes": []}, resp3=True)
     assert run(server, "status").returncode == 5
 

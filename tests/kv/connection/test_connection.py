@@ -397,7 +397,7 @@ def test_a_request_in_many_chunks_counts_with_its_whole_length() -> None:
                 assert client.reply() == b"+OK\r\n"
 
 
-def test_a_connection_that_nobody_uses_is_closed_and_one_that_waits_is_not() -> None:
+def test_an_idle_connection_is_closed_but_a_blocked_one_is_not() -> None:
     front_end = FakeFrontEnd(limits=ClientLimits(idle_seconds=0.2))
     with serving(front_end) as server:
         server.call(front_end.hold)

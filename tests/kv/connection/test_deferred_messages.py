@@ -9,7 +9,7 @@ from tests.kv.transactions.kit import Client, connected, script
 
 @pytest.mark.parametrize("groups", [1, 4])
 @pytest.mark.parametrize("lines", ["PUBLISH news a", "MULTI,PUBLISH news a,EXEC"])
-def test_nobody_hears_of_a_write_before_it_is_executed(groups: int, lines: str) -> None:
+def test_a_message_is_not_delivered_before_the_preceding_write(groups: int, lines: str) -> None:
     with connected(groups) as client, Client(client.server) as subscriber:
         subscriber.run("SUBSCRIBE news")
         client.front.hold()

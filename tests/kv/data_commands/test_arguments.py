@@ -111,7 +111,7 @@ def test_corner_cases_answer_as_redis_does(redis: RealRedis, arguments: list[byt
     assert OPERATIONS[arguments[0]](keyspace, arguments, 1) == expected
 
 
-def test_every_range_of_a_short_value_is_what_redis_cuts(redis: RealRedis) -> None:
+def test_all_ranges_of_a_short_value_match_redis(redis: RealRedis) -> None:
     keyspace = Databases().first
     keyspace.put(b"k", b"abc")
     commands = [

@@ -53,7 +53,7 @@ def test_counted_keys_are_found_where_the_count_fits(
     assert list(counted_keys(1)(arguments)) == positions
 
 
-def test_a_destination_comes_before_the_counted_keys() -> None:
+def test_a_destination_precedes_the_counted_keys() -> None:
     find_keys = counted_keys_and_destination(2)
     assert list(find_keys([b"ZUNIONSTORE", b"to", b"2", b"a", b"b"])) == [1, 3, 4]
     assert list(find_keys([b"ZUNIONSTORE", b"to", b"x", b"a"])) == []

@@ -22,7 +22,7 @@ from tests.support.scale import scaled
     st.lists(PLACE, min_size=1, max_size=len(MEMBERS), unique_by=nearly),
     st.lists(COMMAND, min_size=10, max_size=30),
 )
-def test_places_are_kept_and_found_as_redis_does(
+def test_geo_points_are_stored_and_found_as_in_redis(
     pair: Pair, places: list[tuple[bytes, bytes]], commands: list[tuple[bytes, ...]]
 ) -> None:
     pair.clear()
@@ -48,7 +48,7 @@ def test_stored_scores_are_places_or_distances(pair: Pair) -> None:
     assert stored == [pytest.approx(190.4424, abs=1e-4), pytest.approx(56.4413, abs=1e-4), None]
 
 
-def test_a_search_through_many_places_finds_those_of_redis_in_its_order(pair: Pair) -> None:
+def test_a_large_search_matches_the_results_and_order_of_redis(pair: Pair) -> None:
     pair.clear()
     chance = Random(5)
 
@@ -95,9 +95,7 @@ def test_a_replicated_search_does_not_depend_on_the_math_library() -> None:
 
 @pytest.mark.parametrize("size", [6, 7, 8, 40, 41, 300, 5000])
 @pytest.mark.parametrize("places", scaled([3], [1, 3, 20]))
-def test_a_count_takes_the_members_that_redis_takes_among_equally_near_ones(
-    pair: Pair, size: int, places: int
-) -> None:
+def test_count_breaks_ties_as_redis_does(pair: Pair, size: int, places: int) -> None:
     chance = Random(size)
     pair.clear()
     lines = [f"GEOADD g {chance.randrange(places)} 1 m{number}" for number in range(size)]

@@ -225,7 +225,7 @@ def test_the_long_result_of_a_write_that_only_reads_is_kept_in_images_too(line: 
 
 @pytest.mark.parametrize("is_sliced", [False, True])
 @pytest.mark.parametrize("line", ["SINTERCARD 2 s1 s2", "DUMP s1", "SINTER s1 s2"])
-def test_a_long_read_in_a_repeated_batch_does_not_see_the_batch_behind_it(
+def test_a_long_read_in_a_repeated_batch_does_not_see_the_next_batch(
     line: str, is_sliced: bool
 ) -> None:
     machine = Replica(line).machine

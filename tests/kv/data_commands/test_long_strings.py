@@ -96,7 +96,7 @@ def test_a_command_that_does_not_need_the_bytes_of_a_string_copies_none(line: st
 
 
 @pytest.mark.parametrize("line", split(ON_THE_WHOLE_VALUE))
-def test_a_string_in_blocks_does_as_one_in_one_piece(line: str) -> None:
+def test_a_chunked_string_behaves_like_a_contiguous_one(line: str) -> None:
     whole, divided = one_piece_and_blocks()
     command = tuple(line.encode().split())
     assert divided.run(command) == whole.run(command)

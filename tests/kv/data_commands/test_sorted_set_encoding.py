@@ -33,7 +33,7 @@ def test_other_values_are_not_compact_sorted_sets(group: Group) -> None:
     assert [group.run("RAFTER.ISCOMPACT", key) for key in ("list", "nothing")] == [0, 0]
 
 
-def test_an_image_has_the_encoding_of_the_moment_when_it_was_begun(group: Group) -> None:
+def test_a_snapshot_keeps_the_encoding_from_its_start(group: Group) -> None:
     leader, found = group.machines[0], set()
     for _ in range(2):
         before = leader.hash()

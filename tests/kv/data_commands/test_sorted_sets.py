@@ -19,7 +19,7 @@ def test_sorted_sets_answer_as_those_of_redis(
     pair.run(commands)
 
 
-def test_a_rank_comes_with_its_score_on_demand(pair: Pair) -> None:
+def test_a_rank_can_include_its_score(pair: Pair) -> None:
     pair.clear()
     pair.ours([b"ZADD", b"z", b"1", b"a", b"2.5", b"b", b"3", b"c"])
     pair.ours([b"SET", b"text", b"x"])

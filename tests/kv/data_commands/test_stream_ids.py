@@ -12,7 +12,7 @@ from rafter_kv.values.id_table import ID_MAX
 
 
 @pytest.mark.parametrize("text", [b"0-0", b"5-7", b"1700000000000-3", id_text(ID_MAX)])
-def test_an_id_is_written_as_it_is_read(text: bytes) -> None:
+def test_an_id_round_trips(text: bytes) -> None:
     assert id_text(parse_id(text)) == text
 
 

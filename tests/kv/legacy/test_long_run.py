@@ -37,7 +37,7 @@ def test_a_pause_comes_after_a_whole_slice() -> None:
     assert len([*LongRun(run).in_slices()]) == 1
 
 
-def test_what_a_script_raises_arrives() -> None:
+def test_a_scripts_exception_propagates() -> None:
     def run(_: Pause) -> None:
         raise ValueError("a bug")
 

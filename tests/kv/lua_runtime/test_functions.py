@@ -60,7 +60,7 @@ REGISTER = "redis.register_function"
         library(f"{REGISTER}{{function_name='f', callback=function() end, what=1}}"),
     ],
 )
-def test_libraries_are_taken_and_refused_as_by_redis(pair: Pair, source: bytes) -> None:
+def test_libraries_are_accepted_and_refused_as_in_redis(pair: Pair, source: bytes) -> None:
     pair.clear()
     pair.run([[b"FUNCTION", b"FLUSH"], [b"FUNCTION", b"LOAD", source]])
 

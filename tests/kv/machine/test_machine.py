@@ -167,7 +167,7 @@ def test_a_key_read_past_its_deadline_is_hidden_before_it_is_removed() -> None:
     assert (machine.key_count, machine.expires_count, machine.next_deadline_ms) == (1, 1, 11)
 
 
-def test_keys_are_counted_anew_after_each_change_and_not_without_one(
+def test_keys_are_recounted_only_after_a_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     machine, log = KeyValueMachine(), Log()
@@ -241,7 +241,7 @@ def test_an_entry_that_this_version_cannot_apply_stops_the_replica(blob: bytes) 
         apply(KeyValueMachine(), Log().entry(1, batch, is_leader=False))
 
 
-def test_an_image_is_of_the_moment_it_was_prepared() -> None:
+def test_a_snapshot_reflects_the_time_it_was_prepared() -> None:
     machine, log = KeyValueMachine(), Log()
     write(machine, log, 1, *(b"SET k%d 1" % number for number in range(300)), b"SET k1 1 EX 9")
     before = machine.hash()
@@ -485,7 +485,7 @@ def test_what_the_leader_applied_and_looked_up_is_counted_once_and_nothing_of_a_
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
-def test_an_entry_applied_in_slices_does_what_it_does_at_once(is_leader: bool) -> None:
+def test_incremental_and_immediate_apply_give_the_same_result(is_leader: bool) -> None:
     whole, sliced, log = KeyValueMachine(), KeyValueMachine(), Log()
     first = log.batch(b"SET due 1 PX 10")
     many = log.batch(b"GET 7", *[b"SET %d %d" % (n, n) for n in range(3000)], b"GET 7")
@@ -567,7 +567,7 @@ def test_lists_are_the_same_after_an_image_that_was_made_while_they_changed() ->
     ]
 
 
-def test_an_image_for_a_backup_is_of_the_moment_between_two_commands() -> None:
+def test_a_backup_snapshot_falls_between_two_commands() -> None:
     machine, log, kept = KeyValueMachine(), Log(), list[tuple[bytes, bytes]]()
 
     def keep(name: bytes) -> None:

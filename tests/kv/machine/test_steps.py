@@ -97,7 +97,7 @@ def test_a_coordinator_never_commits_what_it_reported_as_aborted() -> None:
     assert group.read("a") is None
 
 
-def test_a_replica_from_an_image_goes_on_with_all_transactions() -> None:
+def test_a_replica_restored_from_a_snapshot_continues_all_transactions() -> None:
     group = Group()
     group.run("HOLD 7 2 0 0", "SET a 1")
     group.run("DECIDE 8 3", "SET b 1")

@@ -13,7 +13,7 @@ from rafter_kv.rdb.errors import RdbError
 TEXT = b"again and again and again " * 50
 
 
-def test_compressed_data_come_back() -> None:
+def test_compressed_data_round_trips() -> None:
     assert decompress(lzf.compress(TEXT), len(TEXT)) == TEXT
     assert decompress(lzf.compress(bytes(100_000)), 100_000) == bytes(100_000)
 

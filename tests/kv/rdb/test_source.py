@@ -22,7 +22,7 @@ class _Pipe(io.BytesIO):
         return super().read(min(size, 70_000))
 
 
-def test_a_file_in_pieces_gives_the_bytes_of_memory() -> None:
+def test_a_file_read_in_chunks_matches_an_in_memory_source() -> None:
     memory, file = Source(DATA), Source(DATA[:10], _Pipe(DATA[10:]))
     for size in (0, 1, 5, 10, 100_000, 3_000_000, 7):
         assert memory.take(size) == file.take(size)

@@ -21,7 +21,7 @@ ENTRY = StreamEntry((1, 0), [b"a", b"b"])
 
 
 @given(st.integers(0, 64).flatmap(lambda bits: st.integers(0, (1 << bits) - 1)))
-def test_lengths_come_back_whole(length: int) -> None:
+def test_lengths_round_trip(length: int) -> None:
     source = Source(write_length(length))
     assert read_length(source) == length
     assert source.take_up_to(1) == b""

@@ -33,7 +33,7 @@ def test_strings_and_streams_are_never_empty() -> None:
         ((3, 0), (5, 0), None),
     ],
 )
-def test_what_a_group_has_read_follows_from_the_ends_of_the_stream(
+def test_entries_read_is_derived_from_the_ends_of_the_stream(
     position: StreamId, max_deleted: StreamId, read: int | None
 ) -> None:
     """Four entries from 3-0 to 9-0 of ten that were added."""

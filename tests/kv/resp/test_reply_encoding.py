@@ -72,7 +72,7 @@ def test_any_bytes_quoted_in_an_error_come_back_as_they_were() -> None:
     assert encode("-ERR " + error_text(raw), 2) == b"-ERR " + raw + b"\r\n"
 
 
-def test_large_results_stop_at_the_budget_and_go_on_from_there() -> None:
+def test_large_results_pause_at_the_budget_and_resume() -> None:
     large = b"x" * 20_000
     results = [large, 1, [large], large, b"end"]
     parts: list[bytes] = []

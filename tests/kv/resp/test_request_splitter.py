@@ -56,7 +56,7 @@ def test_unusual_syntax_is_left_to_the_slow_parser(odd: bytes) -> None:
 
 
 @given(st.lists(st.lists(st.binary(max_size=40), min_size=1, max_size=5), max_size=5))
-def test_what_was_written_is_read_back(commands: list[list[bytes]]) -> None:
+def test_encoded_requests_round_trip(commands: list[list[bytes]]) -> None:
     data = b"".join(
         b"*%d\r\n" % len(command) + b"".join(b"$%d\r\n%b\r\n" % (len(a), a) for a in command)
         for command in commands

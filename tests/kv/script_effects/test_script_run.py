@@ -68,7 +68,7 @@ def test_an_error_of_the_script_itself_keeps_its_writes_as_in_redis(client: Clie
     assert client.run("MGET a b") == [b"1", b"1"]
 
 
-def test_at_maxmemory_only_what_begins_by_growing_is_refused(client: Client) -> None:
+def test_at_maxmemory_only_a_script_whose_first_write_grows_is_refused(client: Client) -> None:
     client.run("MSET a 1 b 2 c 3")
     client.front.full_groups.update(client.front.groups)
     for refused in (call("SET a 5"), script("#!lua\nreturn 1", "a b"), "COPY a b REPLACE"):

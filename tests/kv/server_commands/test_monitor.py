@@ -6,7 +6,7 @@ from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.support.raw_client import RawClient
 
 
-def test_commands_are_shown_until_the_monitor_resets_or_goes() -> None:
+def test_commands_are_shown_until_the_monitor_resets_or_disconnects() -> None:
     with serving() as server:
         statistics = server.front_end.clients.statistics
         with RawClient(server.port) as one, RawClient(server.port) as two:

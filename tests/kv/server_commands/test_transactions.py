@@ -123,7 +123,7 @@ def test_watched_keys_are_forgotten(server: FakeServer, forget: bytes) -> None:
         assert client.command(b"EXEC") == b"*1\r\n$1\r\n1\r\n"
 
 
-def test_a_watched_key_in_another_database_is_another_key(server: FakeServer) -> None:
+def test_watched_keys_are_distinguished_by_database(server: FakeServer) -> None:
     with RawClient(server.port) as one, RawClient(server.port) as two:
         one.command(b"SELECT", b"3")
         one.command(b"WATCH", b"a")
@@ -134,7 +134,7 @@ def test_a_watched_key_in_another_database_is_another_key(server: FakeServer) ->
         assert one.command(b"EXEC") == b"*1\r\n$1\r\n1\r\n"
 
 
-def test_an_error_of_the_group_is_that_of_exec(server: FakeServer) -> None:
+def test_exec_returns_the_error_of_the_group(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         server.front_end.failure = "-CLUSTERDOWN no leader"
         client.command(b"MULTI")

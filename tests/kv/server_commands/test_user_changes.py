@@ -52,7 +52,7 @@ def test_the_default_user_stays_as_it_is(server: FakeServer) -> None:
         assert client.command(b"ACL", b"SETUSER", b"default", b"off").startswith(b"-ERR The 'defau")
 
 
-def test_a_client_goes_on_with_the_new_rights_of_its_user(server: FakeServer) -> None:
+def test_a_client_continues_with_its_users_new_permissions(server: FakeServer) -> None:
     with (
         RawClient(server.port) as admin,
         RawClient(server.port) as bob,

@@ -27,7 +27,7 @@ def test_a_new_user_may_do_nothing() -> None:
     assert described(nobody) == b"user bob off -@all"
 
 
-def test_rules_about_commands_are_taken_in_their_order() -> None:
+def test_command_rules_apply_in_order() -> None:
     allowed = user("+@read -get +config|get +client -client|kill").commands
     assert allowed is not None
     assert {b"STRLEN", b"CONFIG|GET", b"CLIENT|ID"} <= allowed

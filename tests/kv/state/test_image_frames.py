@@ -35,7 +35,7 @@ def kept(result: Any) -> Any:
 @pytest.mark.parametrize(
     "result", [*LONG_RESULTS, bytes(5 * CHUNK_BYTES), [None, -1, 0.5, "+OK", [], True]], ids=len
 )
-def test_a_body_is_that_of_msgpack_in_short_pieces(result: Any) -> None:
+def test_a_chunked_body_matches_msgpack(result: Any) -> None:
     body = body_of([1, [[kept(result)]]])
     assert b"".join(body) == msgpack.packb([1, [[result]]])
     assert max(map(len, body)) < CHUNK_BYTES + 100

@@ -57,7 +57,7 @@ def test_records_never_reach_the_replicated_state() -> None:
 
 
 @pytest.mark.parametrize("line", ["@1 DEL k", "FLUSHALL", "@1 PEXPIRE k 1"])
-def test_a_record_takes_memory_until_its_key_goes(line: str) -> None:
+def test_a_record_uses_memory_until_its_key_is_removed(line: str) -> None:
     cache = Cache("allkeys-lru")
     cache.run("@1 SET k 1")
     assert cache.machine.used_bytes > cache.follower.used_bytes

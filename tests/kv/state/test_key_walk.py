@@ -47,7 +47,9 @@ def test_a_scan_misses_no_key_that_stays_while_others_come_and_go(data: st.DataO
 
 
 @pytest.mark.interpreted
-def test_keys_that_share_a_place_are_returned_together(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_with_the_same_scan_position_are_returned_together(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     same = 5 << 10 | 3
     monkeypatch.setattr("rafter_kv.state.table.hashing._digest", lambda _: same.to_bytes(8, "big"))
     keyspace = filled(20)

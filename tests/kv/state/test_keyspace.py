@@ -255,7 +255,7 @@ def test_frozen_keys_do_not_see_what_is_changed_after_it_was_unpacked() -> None:
     assert seen.get(b"f") == b"0"
 
 
-def test_to_freeze_and_to_remove_all_keys_makes_no_object_for_each_bucket() -> None:
+def test_freezing_and_clearing_allocate_no_object_per_bucket() -> None:
     keyspace, parts = filled(5000), list[Sized]()
     for number in range(5000):
         keyspace.set_deadline(b"key:%d" % number, 5)
@@ -285,7 +285,7 @@ def test_deleted_collections_leave_nothing_behind(end: str) -> None:
     assert not keyspace.rest()
 
 
-def test_frozen_keys_get_nothing_that_comes_into_an_empty_bucket_after_all_were_removed() -> None:
+def test_frozen_keys_do_not_see_inserts_into_an_empty_bucket_after_a_clear() -> None:
     keyspace = KeySpace()
     frozen = keyspace.freeze()
     keyspace.clear()

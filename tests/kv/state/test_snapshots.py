@@ -220,7 +220,7 @@ def test_a_damaged_image_is_refused(data: st.DataObject) -> None:
         ([HEADER, [FrameKind.SESSION, 1, 5, 2, 0, []], END], "lacks results"),
     ],
 )
-def test_frames_that_make_no_image_are_refused(bodies: list[object], message: str) -> None:
+def test_frames_that_do_not_form_a_snapshot_are_refused(bodies: list[object], message: str) -> None:
     with pytest.raises(SnapshotError, match=message):
         ImageReader().read([frames(*bodies)])
     reader = ImageReader()

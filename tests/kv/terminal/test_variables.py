@@ -33,7 +33,7 @@ def test_the_nearest_variable_is_found_however_the_words_are_joined() -> None:
         ("ENV_P_NODE__ID", "1"),
     ],
 )
-def test_what_kubernetes_and_docker_set_is_left_alone(name: str, value: str) -> None:
+def test_variables_set_by_kubernetes_and_docker_are_ignored(name: str, value: str) -> None:
     assert is_of_others(name, value)
     assert list(misspelt({f"P_{name}": value}, "P_", KNOWN)) == []
 

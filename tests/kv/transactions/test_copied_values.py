@@ -38,7 +38,7 @@ def test_a_value_that_is_too_large_to_travel_is_refused(
     assert client.pipeline(line, "KEYS *") == [TOO_LARGE, [b"a"]]
 
 
-def test_a_value_that_is_too_large_for_the_link_is_not_taken_for_none() -> None:
+def test_a_value_too_large_for_the_link_is_not_treated_as_missing() -> None:
     with pytest.raises(ScriptStopped, match="too large to travel"):
         CopiedValues(TransactionLanes(), Fiber(Loop().slices)).add(0, b"a", NO_SPACE, -1)
 

@@ -72,7 +72,7 @@ def test_a_script_scans_all_keys_in_steps(client: Any) -> None:
     assert client.eval(source, 0, "MATCH", "l*") == [b"list"]
 
 
-def test_a_script_flushes_a_database_and_begins_anew(client: Any) -> None:
+def test_a_script_flushes_a_database_and_writes_to_it_again(client: Any) -> None:
     source = """
         redis.call('set', 'before', 1)
         redis.call('flushdb')

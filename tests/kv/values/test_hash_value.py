@@ -12,7 +12,7 @@ def filled(count: int, size_bytes: int = 5) -> HashValue:
 
 
 @pytest.mark.parametrize(("count", "size_bytes"), [(1, 1), (3000, 10), (20, 100_000)])
-def test_the_parts_of_an_image_make_an_equal_hash(count: int, size_bytes: int) -> None:
+def test_a_hash_round_trips_through_snapshot_parts(count: int, size_bytes: int) -> None:
     fields = filled(count, size_bytes)
     copy = HashValue()
     for part in fields.image_parts():

@@ -113,7 +113,7 @@ def test_an_id_that_is_out_of_order_is_refused() -> None:
     assert len(table) == 2
 
 
-def test_what_a_change_touches_does_not_grow_with_the_table() -> None:
+def test_the_cost_of_a_change_does_not_grow_with_the_table() -> None:
     """Forks share all chunks but the one that changes, however many there are."""
     table = filled(200_000)
     fork = table.fork(1)

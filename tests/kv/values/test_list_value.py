@@ -128,7 +128,7 @@ def test_ranges_and_positions_are_those_of_a_python_list(
 
 
 @pytest.mark.parametrize(("count", "size_bytes"), [(1, 1), (30_000, 6), (20, 100_000)])
-def test_the_parts_of_an_image_make_an_equal_list(count: int, size_bytes: int) -> None:
+def test_a_list_round_trips_through_snapshot_parts(count: int, size_bytes: int) -> None:
     elements = filled(count, size_bytes)
     copy = ListValue()
     for part in elements.image_parts():
@@ -201,7 +201,7 @@ def test_pushes_and_pops_in_turns_do_not_split_and_join_each_time() -> None:
             assert len(elements.allocations()) == count
 
 
-def test_few_elements_left_lie_in_few_chunks() -> None:
+def test_chunks_are_merged_after_most_elements_are_removed() -> None:
     elements = filled(0)
     for number in range(100 * CHUNK_MEMBERS):
         elements.push(b"%d" % (number % 100 == 0), at_left=False)

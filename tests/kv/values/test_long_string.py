@@ -15,7 +15,7 @@ PATCHES = st.builds(lambda byte, length: bytes([byte]) * length, st.integers(1, 
 
 
 @given(PATCHES, st.lists(st.tuples(PLACES, PATCHES), max_size=6), PLACES, PLACES)
-def test_it_is_the_string_that_a_bytearray_would_be(
+def test_it_behaves_like_a_bytearray(
     value: bytes, writes: list[tuple[int, bytes]], begin: int, end: int
 ) -> None:
     text, model = LongString(value), bytearray(value)

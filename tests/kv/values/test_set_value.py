@@ -9,7 +9,7 @@ def filled(count: int, size_bytes: int = 0) -> SetValue:
 
 
 @pytest.mark.parametrize(("count", "size_bytes"), [(1, 0), (60_000, 0), (20, 100_000)])
-def test_the_parts_of_an_image_make_an_equal_set(count: int, size_bytes: int) -> None:
+def test_a_set_round_trips_through_snapshot_parts(count: int, size_bytes: int) -> None:
     members = filled(count, size_bytes)
     copy = SetValue()
     for part in members.image_parts():

@@ -63,7 +63,7 @@ def test_the_order_is_that_of_the_scores_whatever_has_happened(
 
 
 @pytest.mark.parametrize("count", [1, UNSORTED_MAX, 5000])
-def test_a_fork_and_another_one_go_on_from_the_same_members(count: int) -> None:
+def test_two_clones_continue_from_the_same_members(count: int) -> None:
     members = filled(count)
     parts, entries = list(members.image_parts()), list(members.order())
     first, second = members.fork(), members.fork()

@@ -41,7 +41,7 @@ def copied(stream: Stream) -> Stream:
 
 
 @pytest.mark.parametrize(("count", "size_bytes"), [(0, 0), (1, 1), (20_000, 10), (20, 100_000)])
-def test_the_parts_of_an_image_make_an_equal_stream(count: int, size_bytes: int) -> None:
+def test_a_stream_round_trips_through_snapshot_parts(count: int, size_bytes: int) -> None:
     stream = filled(count, size_bytes)
     copy = copied(stream)
     assert list(copy.image_parts()) == list(stream.image_parts())
@@ -81,7 +81,7 @@ def test_a_pending_entry_needs_a_consumer_in_the_image() -> None:
         stream.take_part([[4, 1, 1, 0, 5, 1]])
 
 
-def test_the_size_follows_what_is_in_it() -> None:
+def test_the_size_tracks_the_contents() -> None:
     stream = filled(1000)
     before = stream.size_bytes
     stream.add_group(b"x", 0, 0)
@@ -142,7 +142,7 @@ def arguments_of(line: bytes) -> tuple[bytes, ...]:
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(LINES, max_size=40), st.lists(LINES, min_size=1, max_size=40))
-def test_a_replica_that_begins_with_an_image_goes_on_like_the_others(
+def test_a_replica_restored_from_a_snapshot_behaves_like_the_others(
     before: list[bytes], after: list[bytes]
 ) -> None:
     """The image is made of the state at one moment, while that changes."""

@@ -52,7 +52,7 @@ def test_buckets_split_and_merge_so_that_none_grows_large() -> None:
     assert table.bucket_count == 1
 
 
-def test_a_copy_by_way_of_an_image_goes_on_in_the_same_order() -> None:
+def test_a_table_restored_from_a_snapshot_keeps_its_order() -> None:
     table = filled(5000)
     for number in range(0, 5000, 3):
         table.pop(b"m%d" % number)

@@ -102,7 +102,7 @@ def test_a_field_of_a_wrong_type_or_out_of_range_is_refused(items: list[Any]) ->
         decode(payload)
 
 
-def test_a_checksum_tells_a_changed_chunk() -> None:
+def test_a_checksum_detects_a_changed_chunk() -> None:
     chunk = make_chunk(1, 2, b"some data")
     assert has_valid_checksum(chunk)
     assert not has_valid_checksum(chunk._replace(data=b"some dota"))

@@ -163,7 +163,7 @@ def test_time_runs_only_while_the_sender_has_something_to_do() -> None:
     assert machine.outcome.ending is Ending.TIMED_OUT
 
 
-def test_after_the_end_nothing_is_said_any_more() -> None:
+def test_nothing_is_sent_after_the_end() -> None:
     machine = receiving()
     machine.receive(chunk(0), 0)
     machine.take()

@@ -48,7 +48,7 @@ def test_a_cancelled_source_is_closed_only_when_its_read_has_returned(loop_kind:
 
 
 @every_loop
-def test_chunks_keep_to_the_window_and_the_last_word_is_cancel(loop_kind: str) -> None:
+def test_chunks_respect_the_window_and_the_last_message_is_cancel(loop_kind: str) -> None:
     async def main() -> None:
         nodes = two_nodes()
         server = RawServer()

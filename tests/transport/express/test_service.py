@@ -159,7 +159,7 @@ def test_a_transfer_follows_a_receiver_that_restarts_on_another_address(loop_kin
 @every_loop
 @pytest.mark.parametrize("tenth", range(0, 10, scaled(4, 1)))
 @pytest.mark.parametrize("killed", ["receiver", "sender", "link"])
-def test_a_transfer_goes_on_where_it_was_when_an_end_or_the_link_is_lost(
+def test_a_transfer_resumes_when_an_end_or_the_link_is_lost(
     loop_kind: str, killed: str, tenth: int
 ) -> None:
     async def main() -> None:

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from rafter_transport.express.throttle import Throttle
 
 
-def test_without_a_rate_nobody_waits() -> None:
+def test_without_a_rate_there_is_no_delay() -> None:
     throttle = Throttle(None, 0.0)
     assert [throttle.reserve(1 << 40, 0.0) for _ in range(3)] == [0.0, 0.0, 0.0]
 

@@ -73,7 +73,7 @@ def test_a_stale_read_never_sees_a_partly_restored_snapshot(tmp_path: Path) -> N
     asyncio.run(main())
 
 
-def test_an_exported_state_begins_another_group(tmp_path: Path) -> None:
+def test_an_exported_state_can_start_a_new_group(tmp_path: Path) -> None:
     def make() -> Counter:
         counter = Counter()
         counter.restore(read_export(tmp_path / "exported"))

@@ -121,7 +121,7 @@ def test_an_evicted_session_stays_expired_after_a_snapshot() -> None:
     assert restored.hash() == machine.hash()
 
 
-def test_a_machine_on_disk_does_not_apply_again_what_it_has(tmp_path: Path) -> None:
+def test_an_on_disk_machine_does_not_reapply_entries(tmp_path: Path) -> None:
     log = Log()
     for number in range(1, 4):
         log.write((7, number, add(number)))

@@ -173,7 +173,7 @@ def test_a_snapshot_without_its_data_is_ignored(
 # ---- changes of a log ------------------------------------------------------------------------
 
 
-def test_a_change_of_a_group_out_of_service_ends_and_harms_nobody(tmp_path: Path) -> None:
+def test_a_change_to_a_stopped_group_ends_harmlessly(tmp_path: Path) -> None:
     """One that was asked for after the damage was known stopped the shard.
 
     The only test of changes and damage had the damage come second.

@@ -102,7 +102,7 @@ def test_messages_to_one_shard_keep_their_order(shards: int) -> None:
     assert [(group, heard) for _, _, group, heard in posted.messages()] == sent
 
 
-def test_each_flush_begins_anew() -> None:
+def test_each_flush_starts_empty() -> None:
     posted = Posted()
     post = RaftSender(posted, Nodes(), unexpected)
     for _ in range(3):

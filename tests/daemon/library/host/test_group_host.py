@@ -27,7 +27,7 @@ from tests.daemon.shard_kit import (
 from tests.support.waiting import until
 
 
-def test_a_request_for_a_damaged_group_is_turned_away(tmp_path: Path) -> None:
+def test_a_request_for_a_damaged_group_is_rejected(tmp_path: Path) -> None:
     async def main() -> None:
         write_log(tmp_path, {1: [b"one", b"two"]})
         config = make_config(tmp_path, nodes=2, groups=1)

@@ -67,7 +67,7 @@ async def add_learner(running: RunningServices) -> Replica:
     return replica
 
 
-def test_the_owner_hears_of_leaders_members_snapshots_and_damage(
+def test_the_owner_is_notified_of_leaders_members_snapshots_and_damage(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def main() -> None:

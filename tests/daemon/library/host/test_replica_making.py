@@ -77,7 +77,7 @@ def test_a_group_starts_from_its_initial_members_and_its_log(tmp_path: Path) -> 
     disk.close()
 
 
-def test_a_snapshot_brings_state_members_and_place(tmp_path: Path) -> None:
+def test_a_snapshot_restores_state_members_and_log_position(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     disk.write(entries=3)
     disk.take_snapshot(2)

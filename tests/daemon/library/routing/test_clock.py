@@ -53,7 +53,7 @@ def test_a_clock_that_is_wrong_for_a_moment_changes_nothing() -> None:
         assert hands.error == 0
 
 
-def test_small_corrections_count_at_once_and_are_no_leaps() -> None:
+def test_small_corrections_apply_at_once_and_are_not_jumps() -> None:
     hands = Hands()
     hands.ahead = -300
     assert hands.poll(100) == [False]

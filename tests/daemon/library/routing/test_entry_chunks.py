@@ -37,7 +37,7 @@ def log_of(bench: Bench) -> list[Update]:
     return [Update(entry.index, entry.payload, None) for entry in entries]
 
 
-def test_no_entry_is_longer_than_a_piece_and_the_order_of_requests_is_kept() -> None:
+def test_no_entry_exceeds_a_chunk_and_requests_keep_their_order() -> None:
     bench = leader()
     bench.submit("before", "GET k", origin=B)
     bench.put("long", [SET], [0])
@@ -50,7 +50,7 @@ def test_no_entry_is_longer_than_a_piece_and_the_order_of_requests_is_kept() -> 
     assert max(len(update.payload) for update in log_of(bench)) < ENTRY_CHUNK_BYTES + 100
 
 
-def test_few_pieces_are_in_flight_and_the_router_hears_of_each() -> None:
+def test_few_chunks_are_in_flight_and_each_is_reported_to_the_router() -> None:
     bench = leader()
     bench.put("long", [SET], [0])
     bench.turn()
@@ -116,7 +116,7 @@ def test_a_chunk_that_raft_drops_is_proposed_later() -> None:
     assert follower.hash() == bench.machine.hash()
 
 
-def test_a_leader_that_hands_over_turns_a_long_batch_away() -> None:
+def test_a_leader_in_transfer_rejects_a_long_batch() -> None:
     bench = leader()
     bench.node.transfer_leadership(3)
     bench.put("long", [SET], [0])

@@ -238,7 +238,7 @@ def test_at_most_two_entries_are_in_flight_and_the_backlog_becomes_one() -> None
     assert bench.entry_sizes() == [1, 1, 3]
 
 
-def test_an_entry_is_cut_at_its_bytes_and_the_rest_goes_into_the_next() -> None:
+def test_an_entry_ends_at_its_byte_limit_and_the_rest_forms_the_next() -> None:
     bench = Bench().lead()
     half = [[b"SET", b"k", b"v" * (ENTRY_BYTES_MAX // 2)]]
     for number in range(3):
@@ -386,7 +386,7 @@ def test_a_retried_read_stays_after_a_write_that_was_retried_before_it() -> None
 # ---- turned away -------------------------------------------------------------------------------
 
 
-def test_a_replica_that_follows_turns_requests_away_at_once() -> None:
+def test_a_follower_rejects_requests_at_once() -> None:
     bench = Bench()
     bench.submit("a", "SET k 1")
     assert bench.taken() == [("a", ReplyStatus.NOT_LEADER, [])]
@@ -458,7 +458,7 @@ def test_a_read_round_ends_with_leadership() -> None:
     assert bench.taken() == [("a", ReplyStatus.NOT_LEADER, [])]
 
 
-def test_a_leader_that_hands_over_turns_writes_away_and_names_itself() -> None:
+def test_a_leader_in_transfer_rejects_writes_and_names_itself() -> None:
     bench = Bench().lead()
     bench.node.transfer_leadership(2)
     bench.submit("a", "SET k 1")
@@ -591,7 +591,7 @@ def test_a_read_that_waits_for_a_write_does_not_see_the_next_one() -> None:
     ]
 
 
-def test_a_read_that_waits_for_a_write_is_turned_away_when_that_is_lost() -> None:
+def test_a_read_is_rejected_when_the_write_it_waits_for_is_lost() -> None:
     bench = Bench().lead()
     bench.submit("write", "SET k 1")
     bench.turn()

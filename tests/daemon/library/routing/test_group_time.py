@@ -41,7 +41,7 @@ def test_time_runs_on_while_the_clock_leaps_both_ways() -> None:
         assert leader.run(10_000) == 10_000
 
 
-def test_time_that_is_ahead_runs_on_and_comes_back_slowly() -> None:
+def test_time_that_is_ahead_keeps_running_and_converges_slowly() -> None:
     leader = Leader(NOON + HOUR)
     assert leader.error > HOUR - 10_000
     before = leader.error
@@ -57,7 +57,7 @@ def test_a_clock_that_stays_ahead_shortens_ttls_by_one_percent() -> None:
     assert leader.run(100_000) == 100_000 + 100_000 // SLOWNESS
 
 
-def test_a_group_that_slept_makes_no_leap_when_it_wakes() -> None:
+def test_group_time_does_not_jump_after_sleep() -> None:
     leader = Leader(NOON + HOUR)
     leader.run(1000)
     leader.hands.poll(HOUR)

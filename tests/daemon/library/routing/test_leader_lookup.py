@@ -25,7 +25,7 @@ def test_members_are_asked_in_turn_one_with_each_tick() -> None:
     assert [sent.to[0] for sent in asked] == [2, 3, 4, 2, 3]
 
 
-def test_a_member_that_was_never_heard_of_is_passed_over() -> None:
+def test_a_member_that_never_connected_is_skipped() -> None:
     bench = RouterBench((2, 3, 4))
     del bench.shard_counts[2]
     bench.send("SET k 1")

@@ -38,7 +38,7 @@ def outbound(*commands: tuple[FakeConnection, str], unresolved: int = 1) -> Outb
     return made
 
 
-def test_the_oldest_commands_are_taken_with_their_places() -> None:
+def test_the_oldest_commands_are_dequeued_with_their_reply_positions() -> None:
     route = route_of(b"a", b"b", b"c")
     slots = list(route.slots)
     assert route.take(2) == ([[b"a"], [b"b"]], slots[:2], [0, 1], [False, False])

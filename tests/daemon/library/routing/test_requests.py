@@ -145,7 +145,7 @@ def test_a_large_reply_is_cut_into_pieces_below_the_limit(shape: str) -> None:
     assert [result for reply in replies for result in reply.results] == [result] * 7
 
 
-def test_a_piece_of_a_reply_stays_a_piece() -> None:
+def test_a_partial_reply_stays_partial() -> None:
     piece = reply_of([1, 2])._replace(start=5, is_last=False)
     assert [decode_reply(item) for item in encode_replies(piece)] == [piece]
 

@@ -99,7 +99,7 @@ def test_an_unanswered_write_has_an_unknown_outcome_and_an_unanswered_read_has_n
     assert bench.is_empty
 
 
-def test_a_write_that_was_turned_away_each_time_was_not_executed() -> None:
+def test_a_write_that_was_always_rejected_was_not_executed() -> None:
     bench = leading()
     slot = bench.send("SET k 1")
     bench.reply(only(bench.taken()).request, ReplyStatus.NOT_LEADER, term=5)
@@ -292,7 +292,7 @@ def test_a_new_batch_waits_for_the_one_that_could_not_be_sent() -> None:
     assert numbers(bench.tick()) == [1, 0]
 
 
-def test_a_new_batch_takes_those_in_flight_along_to_a_new_leader() -> None:
+def test_a_new_batch_resends_those_in_flight_to_a_new_leader() -> None:
     bench = leading()
     bench.send("SET k 1")
     bench.taken()

@@ -53,7 +53,7 @@ def test_a_broken_link_sends_all_again_in_order_once_it_is_up() -> None:
     assert numbers(bench.taken()) == [1, 2]
 
 
-def test_another_link_that_breaks_changes_nothing() -> None:
+def test_losing_an_unrelated_link_changes_nothing() -> None:
     bench = leading()
     bench.send("SET k 1")
     bench.taken()
@@ -102,7 +102,7 @@ def test_the_first_attempt_may_answer_reads_that_a_retry_may_not() -> None:
     assert slot.replies == [b"0"]
 
 
-def test_a_repetition_that_was_turned_away_takes_everything_back() -> None:
+def test_a_rejected_retry_recalls_all_batches() -> None:
     bench = leading()
     bench.send("SET k 1")
     slot = bench.send("GET k")
@@ -330,7 +330,7 @@ def test_pieces_of_a_reply_that_broke_off_are_not_mixed_with_the_next_attempt() 
     assert slot.replies == [b"new"] * 3
 
 
-def test_a_piece_out_of_its_place_is_ignored() -> None:
+def test_an_out_of_order_page_is_ignored() -> None:
     bench = leading()
     slot = bench.send("GET a", "GET b")
     request = only(bench.taken()).request
@@ -366,7 +366,7 @@ def test_the_garbage_collector_never_scans_all_pages_of_a_reply_at_once() -> Non
     assert len(gc.get_objects(generation=0)) + len(gc.get_objects(generation=1)) < 100
 
 
-def test_a_reply_is_not_asked_for_again_while_its_pieces_come() -> None:
+def test_a_request_is_not_resent_while_its_pages_arrive() -> None:
     bench = leading()
     slot = bench.send(*["GET large"] * 13)
     request = only(bench.taken()).request

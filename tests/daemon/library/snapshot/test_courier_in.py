@@ -160,7 +160,7 @@ def test_a_snapshot_that_the_log_already_covers_is_not_installed(tmp_path: Path)
 # ---- in: installing ------------------------------------------------------------------------------
 
 
-def test_an_installed_snapshot_takes_the_place_of_log_state_and_configuration(
+def test_an_installed_snapshot_replaces_log_state_and_configuration(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:

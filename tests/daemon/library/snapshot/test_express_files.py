@@ -89,7 +89,7 @@ def test_a_snapshot_arrives_byte_for_byte_and_in_use(
     assert send_once(loop_kind, tmp_path / "source", again) == ends
 
 
-def test_an_older_snapshot_is_refused_for_good(tmp_path: Path) -> None:
+def test_an_older_snapshot_is_refused_permanently(tmp_path: Path) -> None:
     source, target = store_in(tmp_path / "source"), store_in(tmp_path / "target")
     take(source, 10)
     take(target, 20)

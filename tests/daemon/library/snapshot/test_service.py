@@ -286,7 +286,7 @@ class Nodes:
             await self.write(3)
 
 
-def test_a_node_that_comes_late_is_brought_up_by_a_snapshot_and_can_lead(tmp_path: Path) -> None:
+def test_a_late_node_catches_up_by_snapshot_and_can_lead(tmp_path: Path) -> None:
     async def main() -> None:
         async with Nodes(tmp_path) as nodes:
             await nodes.start(1, 2)

@@ -19,5 +19,5 @@ def test_walks_have_numbers_that_fit_a_cursor_and_are_forgotten_in_turn(groups: 
     assert [slots for _, slots in walks.resume_for_shard(forgotten)] == [((0, SLOT_COUNT - 1),)]
 
 
-def test_at_epoch_0_a_cursor_has_the_ordinal_of_a_founding_group() -> None:
+def test_at_epoch_0_a_cursor_has_the_ordinal_of_an_initial_group() -> None:
     assert ScanWalks(2).begin(initial_table(2)) == [(0, ((0, 8191),)), (1, ((8192, 16383),))]

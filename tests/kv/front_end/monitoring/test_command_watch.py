@@ -30,7 +30,7 @@ def test_the_lowest_requested_threshold_applies() -> None:
     assert threshold(-1, 128, 0) == NEVER
 
 
-def test_a_monitor_has_all_commands_watched_until_it_goes() -> None:
+def test_all_commands_are_watched_while_a_monitor_is_connected() -> None:
     watch = watch_with(500)
     statistics = watch.statistics
     monitor = Subscriber(False)
