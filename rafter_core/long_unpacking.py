@@ -25,7 +25,7 @@ def unpacking(chunks: Sequence[Chunk], *, use_list: bool) -> Generator[int, None
     """Return what `msgpack.unpackb` does for the joined chunks. Raises ValueError."""
     reader, length_max = ChunkReader(chunks), sum(map(len, chunks))
     found: list[Any] = []
-    # The arrays that have begun, each with its length; the first stands for the whole.
+    # The open arrays with their lengths; the first wraps the whole value.
     arrays = [(found, 1)]
     while not found:
         items, count = arrays[-1]
@@ -63,7 +63,7 @@ def _take_items(
             items.append(unpacker.unpack())
             end = unpacker.tell()
     except (ValueError, TypeError, msgpack.UnpackException):
-        pass  # too long for the window, or malformed: that shows when it is taken apart
+        pass  # too long for the window, or malformed: decoding its parts will show
     reader.take(end)
     return end > 0
 

@@ -42,7 +42,7 @@ class LogAppender:
         self._space = space
         self._keeper = keeper
         self._draw = draw
-        # The ends of segments that begun jobs have left, until the first job behind is complete.
+        # The ends of segments that pending jobs have sealed, until the next job completes.
         self._sealed: deque[AppendPosition] = deque()
 
     def make_job(

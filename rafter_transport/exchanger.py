@@ -219,7 +219,7 @@ class Exchanger:
             return self._add(outbox, node, channel, packed, len(parts))
         if len(parts) == 1:
             return self._refuse_oversized(node, shard, channel, len(packed))
-        del packed  # it may be large, and so may be what comes
+        del packed  # free it first: both it and the next may be large
         middle = len(parts) // 2
         is_head_posted = self.post_joined(node, shard, channel, parts[:middle], join)
         is_tail_posted = self.post_joined(node, shard, channel, parts[middle:], join)

@@ -119,7 +119,7 @@ class Shape:
             own = cell_at(self.center, steps)
         box = own.box()
         yield own
-        # On a map of few cells, those to the west are those to the east.
+        # On a coarse grid, the western and eastern neighbours coincide.
         last = (-1, -1)
         for east, north in _AROUND:
             if bounds is not None and steps > 1 and _is_needless(bounds, box, east, north):

@@ -36,7 +36,7 @@ def _divide(numbers: list[float], part: list[int]) -> Generator[int, None, tuple
     """Arrange indexes around a pivot; return how many are below it, and how many above."""
     _swap(part, 0, _pivot([numbers[index] for index in part]))
     pivot, last = numbers[part[0]], len(part) - 1
-    # Those equal to the pivot gather before `front` and behind `back`, and then go to the middle.
+    # Items equal to the pivot collect at both ends, and then move to the middle.
     front, low, high, back = 1, 1, last, last
     while low <= high:
         if (high - low + 1) % STEPS_PER_SLICE == 0:

@@ -115,7 +115,7 @@ class ArchiveSource:
         """Write a barrier to each group with slots. The count changes only if slots have moved."""
 
         def mark() -> tuple[bytes, object]:
-            name = secrets.token_hex(8).encode()  # one may still be made that is in doubt
+            name = secrets.token_hex(8).encode()  # an in-doubt attempt may still use the old name
             return name, execute_together(self._client, [[b"RAFTER.MARK", name]])
 
         match _patiently(mark):

@@ -74,7 +74,7 @@ class Archiver:
         self._nodes: list[str] = []
         # By group, where the archived log ends.
         self._positions: dict[int, Position] = {}
-        # By group, where its copy was made that no log chunk follows.
+        # By group, the position of a copy that no log chunk follows yet.
         self._copied: dict[int, Position] = {}
         # By group, up to where the log has nothing that changes keys.
         self._quiet: dict[int, int] = {}

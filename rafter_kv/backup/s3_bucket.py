@@ -104,8 +104,8 @@ class Bucket:
         with self._explained(operation):
             for page in pages.paginate(Bucket=self._name, Prefix=prefix, Delimiter="/"):
                 for found in page.get(field, ()):
-                    # Not every storage leaves out what is in folders. What ends with a slash is a
-                    # folder itself: some programs make these.
+                    # Some stores also list nested objects. A trailing slash marks a folder
+                    # placeholder.
                     key = found["Key"]
                     if "/" not in key.removeprefix(prefix) and not key.endswith("/"):
                         yield found
@@ -239,7 +239,7 @@ class _Download(io.RawIOBase):
         self._offset = 0
         answer = bucket.ask("get_object", Key=key)
         self._size_bytes: int = answer["ContentLength"]
-        # Only the same object is read on, and not another one that has taken its place.
+        # Resume only the same object, not a replacement.
         self._tag: str = answer["ETag"]
         self._body: Any = answer["Body"]
         self._body_offset = 0

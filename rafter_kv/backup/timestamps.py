@@ -15,7 +15,7 @@ _SECOND: Final = re.compile(r":\d\d:\d\d UTC")
 
 if TYPE_CHECKING:
     _TimestampType = click.ParamType[int]
-else:  # older versions of click have no type for what it converts to
+else:  # older versions of click have no type parameter here
     _TimestampType = click.ParamType
 
 

@@ -334,7 +334,7 @@ def print_version() -> None:
 def main() -> NoReturn:
     """Run rafter-cli; the entry point of the package."""
     if sys.stdout is None or sys.stderr is None:
-        # Found before anything is sent: a write whose result cannot be told is not begun.
+        # Fail before sending: do not start a write whose result cannot be printed.
         sys.exit(EXIT_ERROR)
     cli(prog_name="rafter-cli")
     raise AssertionError("click ends the process itself")

@@ -70,7 +70,7 @@ def _open_input(name: str) -> BinaryIO:
     if is_remote(name):
         folder, last = split_location(name)
         return file_store(folder).read(last)
-    # Without a buffer: what comes through a pipe is imported as it comes.
+    # Unbuffered, so that piped data is imported as it arrives.
     is_input = name == "-"
     return open(0 if is_input else name, "rb", buffering=0, closefd=not is_input)
 

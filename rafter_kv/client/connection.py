@@ -232,7 +232,7 @@ class Connection:
             while unsent:
                 self._socket.settimeout(_seconds_until(deadline))
                 unsent = unsent[self._socket.send(unsent) :]
-        # A server cannot execute a command whose end the kernel never took from us.
+        # The server cannot execute a command that was not completely sent.
         except (TimeoutError, DeadlineError) as error:
             raise NotSentError("sending the command timed out") from error
         except OSError as error:

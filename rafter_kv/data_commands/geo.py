@@ -337,7 +337,7 @@ class _Search:
         if members is None:
             return found
         is_any = b"ANY" in self._flags
-        # Only the nearest make sense if not all are wanted.
+        # COUNT implies the nearest members.
         order = self._order or (b"ASC" if self._count and not is_any else b"")
         shape = self._shape()
         shape.is_rough = not (order or self.stores_distance or b"WITHDIST" in self._flags)

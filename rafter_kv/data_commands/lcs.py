@@ -121,7 +121,7 @@ def _table(first: bytes, second: bytes, *, keeps_all: bool) -> Incremental[tuple
         yield 1 + len(second) // BYTES_PER_STEP
     row = all_ones
     rows = [row] if keeps_all else []
-    # A row takes as long as it has bytes, and some operations.
+    # The cost of a row is its length plus a constant.
     steps = 1 + len(second) // (8 * BYTES_PER_STEP)
     size = max(1, STEPS_PER_SLICE // steps)
     for start in range(0, len(first), size):

@@ -228,7 +228,7 @@ def move(
     others = _take(keyspace, destination, now_ms) or ListValue()
     element = elements.pop(from_left)
     others.push(element, to_left)
-    # Not before: a list that gives its only element to itself stays.
+    # Only now, so that a list survives moving its only element to itself.
     keyspace.changed(destination, others, b"lpush" if to_left else b"rpush")  # first, as in Redis
     keyspace.changed(source, elements, b"lpop" if from_left else b"rpop")
     return element

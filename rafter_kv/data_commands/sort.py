@@ -329,7 +329,7 @@ def _sorted(
                 continue
             items = [*zip(scores, elements, strict=True)]
         elif not is_plain:
-            # Nothing comes before all text. Equal weights keep their order, in either direction.
+            # A missing weight sorts first. Equal weights keep their order, in either direction.
             items = []
             for at, weight in enumerate(weights):
                 place += direction

@@ -96,7 +96,7 @@ class ScoreRange(Range):
     __slots__ = ("_above", "_below")
 
     def __init__(self, low: bytes, high: bytes) -> None:
-        # Both are the first score behind a bound.
+        # Each is the first score past its bound.
         self._above = self._bound(low, low[:1] == b"(")
         self._below = self._bound(high, high[:1] != b"(")
 

@@ -91,7 +91,7 @@ def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
     score = parse_double(arguments[2]) if len(arguments) == 4 else None
     if score is not None:
-        # One member and no option: what most are.
+        # The common case: one member and no options.
         key, member = arguments[1], arguments[3]
         members = take_sorted_set(keyspace, key, now_ms)
         if members is None:

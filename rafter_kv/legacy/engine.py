@@ -109,7 +109,7 @@ class ScriptEngine(ScriptHost):
         """Receives the log lines of scripts, while `is_heard`."""
         self.is_heard = False
         """Whether this replica proposed the entry. Only the proposer publishes and logs."""
-        # Programs by their sources and by their names. No part of the state.
+        # Programs by source and by name. Not replicated.
         self._by_source: dict[bytes, Program] = {}
         self._by_name: dict[bytes, Program] = {}
         self._flags: dict[bytes, frozenset[bytes]] = {}

@@ -79,7 +79,7 @@ def touches_only_keys(command: Arguments) -> bool:
     script = _script_of(command)
     found = _known.get(script)
     if found is None:
-        # A name that is not known here is found out about when the script has run.
+        # An unknown name is classified after the script has run.
         found = command[0] in _WITH_SOURCE and learn(script_name(script), script)
     return found
 

@@ -280,7 +280,7 @@ class KeyValueMachine(MachineState):
         waiting = commands
         if len(commands) > 0 and commands[0][0] == TOGETHER:
             if step_of(commands)[0] == HOLD:
-                self._replies.begin([])  # a coordinator would take a dropped value for no key
+                self._replies.begin([])  # a dropped value would look like a missing key
             known, waiting = begin_batch(
                 self._transactions, commands, self._timestamp_ms, self._databases
             )

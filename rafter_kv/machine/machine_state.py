@@ -411,8 +411,8 @@ class MachineState(KeyedMachine):
         self._sessions = reader.sessions
         self._transactions, self._chunks = reader.transactions, reader.chunks
         self._timestamp_ms = reader.timestamp_ms
-        # One by one: to free millions of values at once would stop all other threads. A look-up
-        # that is in flight keeps what it still needs.
+        # Free them one by one, since freeing millions of values at once would block other threads.
+        # A lookup in flight keeps its own references.
         free(parts)
 
     def drop_keys(self) -> None:

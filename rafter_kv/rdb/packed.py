@@ -66,7 +66,7 @@ def unpack_listpack(data: bytes) -> list[bytes]:
         else:
             number, start = _listpack_number(data, at, head)
             found.append(number)
-            at = start + 1  # Behind a number its length takes one byte.
+            at = start + 1  # The length that follows an integer has one byte.
             continue
         found.append(data[start : start + size])
         at, size = start + size, start + size - at

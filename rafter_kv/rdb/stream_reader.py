@@ -178,7 +178,7 @@ def _unpack_entries(base: StreamId, elements: list[bytes]) -> Iterator[StreamEnt
     source = _Elements(elements)
     present, deleted = source.number(), source.number()
     names = source.take(source.number())
-    source.take(1)  # As behind each entry: how many elements it took. Here 0.
+    source.take(1)  # The element count that follows each entry; here 0.
     while not source.is_at_end():
         flags = source.number()
         # The differences to the base are of 64 bits and wrap around.

@@ -51,7 +51,7 @@ class _Evening:
     def __init__(self, spread: Spread, loads: Mapping[int, Load]) -> None:
         self._spread = spread
         self._loads = loads
-        # By field of `Load`: what each node bears, and the mean.
+        # By field of `Load`: each node's total, and the mean.
         self._totals = [dict.fromkeys(spread.zones, 0.0) for _ in LOAD_MIN]
         self._means = [float(least) for least in LOAD_MIN]
 

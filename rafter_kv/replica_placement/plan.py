@@ -94,8 +94,8 @@ def _repaired(spread: Spread, nodes: Sequence[int], wanted: int) -> list[int]:
     """Return the required number of eligible nodes, preferring `nodes`."""
     kept = [node for node in nodes if node in spread.zones]
     while len(kept) > wanted:
-        # The one whose zone is there twice, on the busiest node. The preferred leader stays if it
-        # can.
+        # Prefer a replica in a duplicate zone, on the busiest node. Keep the preferred leader if
+        # possible.
         def surplus(node: int) -> tuple[int, int, int]:
             rest = [other for other in kept if other != node]
             return spread.zone_count(rest), spread.counts[node], kept.index(node)

@@ -28,8 +28,8 @@ from rafter_kv.resp.slow_parser import (
 
 _IS_COMPILED: Final = is_compiled()
 _NOT_ENOUGH: Final = object()
-# Put behind each read. If it comes back as it is, the read ended with a request; hiredis cannot
-# be asked, for between two elements of an array its buffer is empty as well.
+# Appended to each read. If it is parsed unchanged, the read ended at a request boundary. hiredis
+# cannot report that, since its buffer is also empty between array elements.
 _MARK: Final = b":0\r\n"
 _FIRST_HEADER: Final = re.compile(rb"\*[1-9][0-9]{0,5}\r\n\$")
 # A header that does not begin a request of at least one bulk, or one at a place where no header
@@ -130,8 +130,8 @@ class RequestParser:
             is_complete = False
         rest = b""
         if not is_complete:
-            # There is one way only to write what the guard lets through and hiredis accepts, but
-            # for the two bytes behind each bulk. So writing it again tells where it ends.
+            # Accepted input has only one encoding, apart from the two bytes after each bulk string.
+            # So encoding it again gives its length.
             done = _encode_requests(commands)
             if data.startswith(done):
                 rest = data[len(done) :]

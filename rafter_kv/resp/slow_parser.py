@@ -132,7 +132,7 @@ class SlowParser:
         return rest
 
     def _lacks_arguments(self) -> bool:
-        # Asked behind a call: mypyc expects that calls change no field.
+        # A method, since mypyc assumes that calls do not change fields.
         return self._remaining > 0
 
     def _run(self, commands: list[list[bytes]], *, only_first: bool) -> None:
@@ -236,7 +236,7 @@ class SlowParser:
             if not self._is_refused:
                 self._arguments.append(bytes(memoryview(buffer)[offset:end]))
                 self._retained_bytes += length
-            # Redis does not look at the two bytes behind a bulk either.
+            # Redis also ignores the two bytes after a bulk string.
             self._offset = end + 2
         self._remaining -= 1
         self._bulk_bytes = -1

@@ -113,7 +113,7 @@ class AppliedState(Base):
             return value, keyspace.deadline_ms(key)
         if isinstance(value, SortedSet) and len(value) > UNSORTED_MAX:
             value.order()  # otherwise each clone would sort the members again
-        value.readers += 1  # the clone must take nothing away from it
+        value.readers += 1  # the clone must not take over its storage
         clone = value.fork()
         value.readers -= 1
         return clone, keyspace.deadline_ms(key)

@@ -53,7 +53,7 @@ def client_answers(front_end: FrontEnd) -> dict[str, Callable[[list[Any]], Any]]
             found = [client for client in found if client.client_id != asking]
         for client in found:
             if client.client_id == asking:
-                client.quit()  # behind its reply
+                client.quit()  # after its reply
             else:
                 client.kill()
         return len(found)

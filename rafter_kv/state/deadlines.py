@@ -47,7 +47,7 @@ class Deadlines:
     def get(self, number: int, key: bytes) -> int | None:
         """Return the deadline of a key of bucket `number`, None if it has none."""
         if not self._due_buckets:
-            return None  # no key has: without a look at memory that is cold
+            return None  # no deadlines at all: avoid a cache miss
         return self.by_bucket[number].get(key)
 
     def set(self, number: int, key: bytes, deadline_ms: int) -> None:

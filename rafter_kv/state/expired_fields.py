@@ -43,7 +43,7 @@ def _remove_some(keyspace: KeySpace, key: bytes, now_ms: int, count_max: int) ->
     observer = None if moving is None else moving.observer
     if moving is not None:
         moving.observer = None
-    usage, keyspace.usage = keyspace.usage, None  # this is no use of the key
+    usage, keyspace.usage = keyspace.usage, None  # not an access
     fields = keyspace.take(key, now_ms)
     keyspace.usage = usage
     assert isinstance(fields, ExpiringHash), "no other value has a deadline in the index"

@@ -70,7 +70,7 @@ def _collection_bodies(
     if isinstance(value, PackedCollection):
         yield [head, value.data, _encode(True)]
         return
-    # A part is packed as soon as it is made, while the processor still has its members at hand.
+    # Encode each part at once, while its members are in the CPU cache.
     parts = map(_encode, value.packed_parts() if is_chunked else value.image_parts())
     part = next(parts)
     while True:

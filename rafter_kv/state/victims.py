@@ -81,7 +81,7 @@ class Victims:
         """Choose a key unless it is locked; return False if enough were chosen."""
         size_bytes = (self._databases.find(database).bytes_of(key, 0) or 0) + RECORD_BYTES
         missing_bytes = wanted_bytes - self.size_bytes
-        # Always to round up would empty a small group, a key at a time.
+        # Always rounding up would empty a small group, one key at a time.
         if missing_bytes < size_bytes and self._rules.random.random() * size_bytes >= missing_bytes:
             return False
         self._seen[database].add(key)

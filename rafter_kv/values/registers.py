@@ -213,7 +213,7 @@ def _estimate(power_sum: float, zeros: int) -> int:
     total = power_sum + REGISTERS * _sigma(zeros / REGISTERS)
     exact = _ALPHA * REGISTERS * REGISTERS / total if total else math.inf
     if exact >= _TOO_MANY:
-        return -_TOO_MANY  # as in Redis: no elements lead here, but a string that was made up
+        return -_TOO_MANY  # as in Redis: only a crafted string gets here
     whole = int(exact)
     return whole + (exact - whole >= 0.5)
 

@@ -59,7 +59,7 @@ class SortedSet(Collection):
         good with a member beyond the limits of a listpack, or when SORT converts the set."""
         self._bytes = 0
         self._order: EntryOrder | None = None
-        # Since the last look at the order.
+        # Since the order was last used.
         self._changes = 0
 
     def __len__(self) -> int:

@@ -343,7 +343,7 @@ def _group_segments(name: bytes, group: ConsumerGroup) -> Iterator[list[Any]]:
         yield segment
     segment = [_PENDING]
     pending: Pending
-    # Not by chunks: these are others in a replica that has begun with an image.
+    # Not by chunk: chunk boundaries differ in a replica restored from a snapshot.
     for entry_id, pending in group.pending.items():
         segment += (*_halves(entry_id), numbers[pending[0]], pending[1], pending[2])
         if len(segment) > _ITEMS_MAX:

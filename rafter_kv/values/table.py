@@ -243,10 +243,10 @@ class Table:
                 position = begin + (1 << width)
                 continue
             if 2 * len(found) >= count:
-                break  # to divide a bucket takes longer than all before
+                break  # splitting a bucket would cost more than all so far
             placed = _placed(bucket, position)
             for at, (place, member) in enumerate(placed):
-                # Members that share their place cannot be told apart: all or none.
+                # Members with the same scan position are returned together.
                 if len(found) >= count and (not at or placed[at - 1][0] != place):
                     return place, found
                 found.append(member)

@@ -94,7 +94,7 @@ class ClientKeyWaits(KeyWaits):
         self._groups: dict[int, dict[int, tuple[int, int] | None]] = {}
         # Waiters with keys in several groups, and the time to hurry each.
         self._patient: dict[int, float] = {}
-        # By group, the leader and the term that all its waiters were told to, if they were.
+        # By group, the leader and term at which all its waiters are registered.
         self._all_told: dict[int, tuple[int, int]] = {}
         self._key_counts: dict[tuple[int, bytes], int] = {}
         self._calling: set[int] = set()  # groups of this shard whose calls may have to expire
@@ -290,7 +290,7 @@ class ClientKeyWaits(KeyWaits):
         elif state == Answer.QUEUED:
             waiter.queue(group)
         else:
-            waiting[number] = None  # to be told with the next tick
+            waiting[number] = None  # registered at the next tick
             self._all_told.pop(group, None)
 
     def _post(self, node: int, group: int, item: list[Any]) -> bool:

@@ -35,7 +35,7 @@ class InDoubtTransactions:
         self._in_flight: set[tuple[int, int]] = set()
         # Group and number of prepared parts whose transactions had committed at the last check.
         self._executed: set[tuple[int, int]] = set()
-        # The groups that had leases at the last look. No other lease expires before the next.
+        # The groups with leases at the last check. No other lease expires before the next.
         self._leasing: list[int] = []
         self.locking_count = 0
         """The number of transactions that held locks at the last check."""

@@ -83,7 +83,7 @@ class KvService(GroupService):
         self._may_expire_more = False
         self._barrier = ReadBarrier(machine)
         self._entry_keys: EntryKeys | None = None
-        # Requests that the next one takes along, and what cancels the timer that does so as well.
+        # Requests that wait to join the next one, and the handle of the timer that flushes them.
         self._lingering: list[Request] = []
         self._cancel_linger: Callable[[], object] = _do_nothing
         self.scripts: ScriptHooks | None = None

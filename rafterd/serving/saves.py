@@ -51,7 +51,7 @@ class Saves:
             self._end(has_failed=bool(missing))
             return
         for group in missing:
-            self._take_snapshot(group)  # again, since a backup makes a snapshot give way
+            self._take_snapshot(group)  # again, since a backup aborts a snapshot
         self._call_later(POLL_SECONDS, self._poll)
 
     def _end(self, *, has_failed: bool) -> None:

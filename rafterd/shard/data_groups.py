@@ -60,7 +60,7 @@ class DataGroups:
         self._classes = ""
         self._watches: dict[int, KeyWatch] = {}
         host.make_scripts = self._make_scripts
-        crc64(b"")  # loads its library, for which the first DUMP would hold the loop
+        crc64(b"")  # load its library now, so that the first DUMP does not block the loop
 
     def open(self, group: int, own_id: int) -> None:
         """Open a group while the shard starts. `own_id` is the id of its replica in raft."""

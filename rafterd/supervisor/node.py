@@ -185,8 +185,8 @@ def _serve(
 
 
 def _run(supervisor: Supervisor, watch: BootstrapWatch, must_end: Callable[[], bool]) -> int:
-    # Garbage collections write to all objects that they look at. They pass over these from now on,
-    # so the shards go on sharing them with the supervisor.
+    # Garbage collections write to every object that they visit. Frozen objects are skipped, so the
+    # shards keep sharing their pages with the supervisor.
     gc.collect()
     gc.freeze()
     with contextlib.closing(watch):

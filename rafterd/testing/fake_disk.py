@@ -285,7 +285,7 @@ class File(Node):
 
     def _reordered(self, draw: random.Random) -> bytes:
         changes, size = self._drawn_size(draw)
-        # Drawn per file: with one half for all, nearly everything would hardly ever survive.
+        # Chosen per file: with a fixed 50%, mostly intact files would be too rare.
         chance = draw.random()
         touches: dict[int, list[int]] = {}
         for number, change in enumerate(changes):

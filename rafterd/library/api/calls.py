@@ -28,7 +28,7 @@ class Call(Completion):
         budget: ByteBudget,
         patient_until: float = 0.0,
     ) -> None:
-        # Nothing is known of the order in which a program makes calls: each stands for itself.
+        # Concurrent calls are unordered, so each has its own source.
         super().__init__(object(), 1)
         self.future = future
         self._size_bytes = size_bytes

@@ -346,7 +346,7 @@ class SessionMachine(ServedMachine):
             for identity, session in self._sessions.items()
         ]
         wanted = [[node, *role] for node, role in self.wanted.items()]
-        # A leader turns away what comes again of a forgotten session, also one that began here.
+        # A leader rejects retries from an evicted session, even a local one.
         forgotten = self._sessions.forgotten
         header = msgpack.packb(
             [

@@ -96,7 +96,7 @@ class Engine(RoundScheduler):
         """Begin without groups. `snapshots` must be set before the first round."""
         self.snapshots: SnapshotHandler
         self.replicas: dict[int, Replica] = {}
-        # Those to which something has happened since `release_sleeping`, and all that do not sleep.
+        # Replicas that are awake, or were touched since `release_sleeping`.
         self.active: list[Replica] = []
         self.slices = Slices(loop.call_soon, self._stop_for, now_seconds)
         self._now_seconds = now_seconds
@@ -124,7 +124,7 @@ class Engine(RoundScheduler):
         self._dirty: list[Replica] = []
         # Replicas with incremental work, each with the snapshot to install after it.
         self._working: dict[Replica, Snapshot | None] = {}
-        # Those for which the last round had no time, and how long the next still waits for them.
+        # Replicas left over from the last round, and how long the next waits for them.
         self._rest: set[Replica] = set()
         self._rest_turns = 0
         self._rest_end_seconds = 0.0
@@ -446,7 +446,7 @@ class Engine(RoundScheduler):
             else:
                 self.snapshots.install(replica, ready.snapshot)
         if must_be_written(ready) or replica.readies_in_storage:
-            # Without entries of its own a Ready may still speak of entries that are being synced.
+            # A Ready without entries may still acknowledge entries that are being synced.
             self._log.add(PendingReady(replica, ready, replica.hard_state))
             replica.readies_in_storage += 1
         else:

@@ -43,7 +43,7 @@ class GroupNews:
         self._numbers_of = numbers_of
         self._known_groups = known_groups
         self._groups_per_item_max = groups_per_item_max
-        # By connected node: the groups of which it has to be told.
+        # By connected node: the groups with unsent updates.
         self._unsent: dict[int, set[int]] = {}
         # Nodes that this one has to ask, and to answer.
         self._to_request: set[int] = set()

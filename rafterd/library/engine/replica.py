@@ -307,7 +307,7 @@ class Replica:
         """Stop serving. The log stays valid, and a new replica may open it."""
         self.condemn()
         self.words[GroupCounter.STATE] = GroupState.ABSENT
-        self.listener = None  # it knows this replica: both would wait for the garbage collector
+        self.listener = None  # break the reference cycle
 
     def condemn(self) -> None:
         """Stop permanently, because the log is damaged.

@@ -23,8 +23,8 @@ class LeaderLookup:
         """Return the node to send to, or 0 while no leader is known."""
         leader, term = self._shared.route(route.group)
         if not leader:
-            # No replica here, or one without a leader. What other nodes tell is taken in once: by
-            # their last word, one that was found not to lead may still do so.
+            # No local replica knows a leader. Use each report from other nodes only once: it may
+            # name a node that has since denied leading.
             leader, term = self._shared.heard_route(route.group)
             if term <= route.term:
                 leader = 0

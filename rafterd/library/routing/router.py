@@ -138,7 +138,7 @@ class Router:
         # Groups with commands that wait or are in flight, and some that had them lately.
         self._busy: list[Route] = []
         self._tickets: dict[int, OutboundBatch] = {}
-        # Since the last tick, by node and shard: the oldest ticket whose long reply has gone on.
+        # Since the last tick, by node and shard: the oldest ticket whose long reply progressed.
         self._arriving: dict[tuple[int, int], int] = {}
         # Random, since replies to the process before a restart may still arrive.
         self.newest_ticket = self.newest_answered = self.newest_awaited = random_bits(62)

@@ -302,7 +302,7 @@ class SnapshotSender(SnapshotHandler):
             return False
         except SnapshotCorrupted as error:
             self._store.mark_damaged(info, error.damage)
-            # The log begins behind this snapshot, so the group cannot recover from the log.
+            # The log starts after this snapshot, so the group cannot recover from the log.
             self._engine.condemn(replica, CorruptionError(error.damage, replica.group))
             return False
         except (StorageError, MemoryError):

@@ -334,7 +334,7 @@ def _write(
     # The state machine keeps its state frozen until the snapshot is closed.
     with closing(image):
         for chunk in paced(image):
-            # Only after the chunk was made is it known that the state was not replaced before.
+            # Check after producing the chunk: the state may have been replaced meanwhile.
             if is_given_up():
                 raise SnapshotAbandoned
             writer.write(IMAGE_NAME, chunk)
