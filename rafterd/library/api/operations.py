@@ -98,10 +98,17 @@ class Operations:
             await self._runtime.next_look()
 
     async def wait_created(self) -> None:
-        """Wait until the initial members vote. A node that has lost its disk needs an operator."""
+        """Wait until the initial members vote. A node that has lost its disk needs an operator.
+
+        A group of a later epoch may have been recovered without its other members, so there this
+        node waits only for its own vote.
+        """
+        catalog = self._gossip.catalog
+        epoch = catalog.groups[self._group].identity.epoch
         for node in self._members():
             await self._role_of(node)
-            if not self._gossip.has_other_disk(self._node):
+            is_awaited = node == self._node or catalog.groups[self._group].identity.epoch == epoch
+            if is_awaited and not self._gossip.has_other_disk(self._node):
                 await self.wait_for_role(node, is_replica_checked=False)
 
     # Repairs ----------------------------------------------------------------------------------

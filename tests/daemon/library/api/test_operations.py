@@ -113,6 +113,22 @@ async def test_one_survivor_recovers_a_group_and_an_abandoned_replica_stops(node
 
 
 @with_nodes
+async def test_create_group_opens_a_recovered_group_without_its_lost_members(nodes):
+    await nodes.three(how="create_group")
+    await nodes.wipe(1, 2)
+    await nodes.stop(3)
+    recover_groups(nodes.configs[3].data)
+    three = await nodes.open(3, how="create_group")
+    node = await nodes.start(2)
+    await until(lambda: node.runtime.gossip.has_other_disk(2))
+    nodes[3].runtime.gossip.trust(2)
+    await until(lambda: not node.runtime.gossip.has_other_disk(2))
+    two = await node.create_group(1, Counter, timeout=30)
+    assert await two.propose(b"1", timeout=30) == 2
+    assert three.members.voters == (2, 3)
+
+
+@with_nodes
 async def test_an_import_on_one_node_reaches_all_replicas_on_disk(nodes):
     old = await nodes.open(5, partial(Ledger, nodes.path / "old"), peers=[5])
     for _ in range(10):
