@@ -1,13 +1,13 @@
 """The feature level that each feature needs.
 
 The cluster map has the level in force. It rises once all nodes support the next one, so no node
-receives what it cannot apply. Levels 0 to 2 are released: their log entries, snapshots and messages
+receives what it cannot apply. Levels 0 to 3 are released: their log entries, snapshots and messages
 must not change. Commands declare their level in `CommandSpec`.
 """
 
 from typing import Final
 
-FEATURE_LEVEL: Final = 3
+FEATURE_LEVEL: Final = 4
 """The highest level that this version supports."""
 
 COLLECTIONS_LEVEL: Final = 1  # snapshots with types other than strings, and with databases
@@ -38,3 +38,5 @@ PACKED_LEVEL: Final = 3  # snapshots and slot migrations contain packed data
 SERVER_ALIAS_LEVEL: Final = 3  # `server` in Lua libraries
 SORT_LIMIT_LEVEL: Final = 3  # SORT with STORE has a memory limit
 TRACKING_LEVEL: Final = 3  # WRITER, REPORTS_READS, and invalidations between nodes
+
+ENTRY_RULES_LEVEL: Final = 4  # an entry names the level whose rules apply to it

@@ -5,8 +5,7 @@ and the same bytes (`blob`) go to the leader, the log and the followers. Its rea
 log: the leader evaluates them between the writes when it applies the entry.
 
 The payload of an entry is msgpack `[timestamp_ms, [session, sequence, acknowledged_below, blob,
-…]]`. From feature level 2 on it may have a third field, `expiry_ms`: the entry then removes only
-keys that expired by that earlier time, since an open transaction still sees the others.
+…]]`. Up to three optional fields follow, one for each of the feature levels 2 to 4: see `Payload`.
 
 A blob of megabytes is split into chunks, each in an entry `[timestamp_ms, [nil, nil, offset,
 chunk]]`. The entry after them has its batch alone, with nil for the blob. Any other entry discards
@@ -21,6 +20,7 @@ from typing import Any, Final, NamedTuple
 import msgpack
 
 from rafter_core.entries import new_tuple
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, chunks_of, pack_array
 from rafter_core.long_unpacking import unpacking
 from rafter_core.sessions.session import BatchStatus
@@ -28,7 +28,8 @@ from rafter_core.sessions.session import BatchStatus
 WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 17
 """Commands in one batch."""
-_NO_LIMIT: Final = 1 << 61
+_DEFAULT_TRAILER: Final[list[Any]] = [1 << 61, (), 0]
+_TRAILER_TYPES: Final = [int, list, int]
 _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
 
@@ -67,6 +68,11 @@ class Payload(NamedTuple):
     timestamp_ms: int
     items: list[Any]
     expiry_ms: int
+    """Keys that expire later than this are not removed, since an open transaction sees them."""
+    paused: Sequence[bytes]
+    """Keys that only the entry's commands may change."""
+    level: int
+    """The feature level whose rules apply to the entry, or 0 if that was below 4."""
 
 
 class BatchOutcome(NamedTuple):
@@ -268,20 +274,10 @@ def pack_after_chunks(timestamp_ms: int, batch: Batch) -> bytes:
     return _encode([timestamp_ms, [batch.session, batch.sequence, batch.acknowledged_below, None]])
 
 
-def with_expiry(payload: bytes, expiry_ms: int) -> bytes:
-    """Return a payload of two fields with `expiry_ms` as the third."""
-    return b"".join((array_header(3), memoryview(payload)[1:], _encode(expiry_ms)))
-
-
-def with_paused(payload: bytes, expiry_ms: int, keys: list[bytes]) -> bytes:
-    """Do as `with_expiry`, and add keys that only the commands may change. From feature level 3."""
-    return b"".join((array_header(4), memoryview(payload)[1:], _encode(expiry_ms), _encode(keys)))
-
-
-def paused_in(payload: bytes) -> list[bytes]:
-    """Return the keys of `with_paused`, if a valid payload has any."""
-    keys: list[bytes] = msgpack.unpackb(payload)[3] if payload.startswith(array_header(4)) else []
-    return keys
+def with_trailer(payload: bytes, fields: list[object]) -> bytes:
+    """Return a payload of two fields with the optional fields of `Payload` after them, in order."""
+    header = array_header(2 + len(fields))
+    return b"".join((header, memoryview(payload)[1:], _encode(fields)[1:]))
 
 
 def is_chunked(items: list[Any]) -> bool:
@@ -318,9 +314,12 @@ def unpack_payload(payload: bytes) -> Payload:
         raise PayloadError(f"an entry of {len(payload)} bytes is unreadable: {error}") from error
     if type(timestamp_ms) is not int or type(items) is not list or len(items) % 4:
         raise PayloadError("an entry must hold a timestamp and batches")
-    if rest and [*map(type, rest)] not in ([int], [int, list]):
+    if [type(field) for field in rest] != _TRAILER_TYPES[: len(rest)]:
         raise PayloadError("an entry has unknown fields after its batches")
-    return new_tuple(Payload, (timestamp_ms, items, rest[0] if rest else _NO_LIMIT))
+    expiry_ms, paused, level = rest + _DEFAULT_TRAILER[len(rest) :]
+    if level > FEATURE_LEVEL:
+        raise PayloadError(f"an entry needs feature level {level}: use a newer version")
+    return new_tuple(Payload, (timestamp_ms, items, expiry_ms, paused, level))
 
 
 def _interleave(

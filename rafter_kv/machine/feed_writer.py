@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
@@ -37,7 +37,7 @@ class FeedWriter:
         self,
         databases: Databases,
         now_ms: int,
-        paused: list[bytes],
+        paused: Sequence[bytes],
         publish: Callable[[int, bytes, bytes], None] | None,
     ) -> None:
         self._databases = databases

@@ -17,7 +17,6 @@ from rafter_core.sessions.batch import (
     BatchError,
     PayloadError,
     gather_chunks,
-    paused_in,
     unpack_commands,
     unpack_payload,
     unpacking_commands,
@@ -85,6 +84,8 @@ class KeyValueMachine(MachineState):
         """Receives the messages that scripts publish, for entries that this replica proposed."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
+        self._entry_level = 0
+        """The `Payload.level` of the entry that is being applied."""
         self._emits_events = False
         self._feed_writer: FeedWriter | None = None
         self._replies = ReplyBudget()
@@ -175,7 +176,8 @@ class KeyValueMachine(MachineState):
 
     def _begin_entry(self, update: Update, batches: list[Batch] | None) -> list[Any]:
         """Advance the clock to an entry's timestamp, and return the fields of its batches."""
-        timestamp_ms, items, expiry_ms = unpack_payload(update.payload)
+        timestamp_ms, items, expiry_ms, paused, level = unpack_payload(update.payload)
+        self._entry_level = level
         self._is_mid_entry = True
         if self._chunks or (items and items[0] is None):
             items = gather_chunks(self._chunks, items)
@@ -187,21 +189,21 @@ class KeyValueMachine(MachineState):
             self._watch.begin_entry(self._databases)
         for keyspace in self._databases.used():
             keyspace.begin_entry(update.index)
-        self._begin_events(paused_in(update.payload) if self._databases.feeds.feeds else None)
+        self._begin_events(paused)
         for keyspace in self._databases.used():
             keyspace.remove_due(min(now_ms, expiry_ms), DUE_KEYS_PER_UPDATE_MAX)
             remove_expired_fields(keyspace, min(now_ms, expiry_ms))
         self._sessions.evict(now_ms)
         return items
 
-    def _begin_events(self, paused: list[bytes] | None) -> None:
+    def _begin_events(self, paused: Sequence[bytes]) -> None:
         """Direct the keyspace events of the entry to subscribers and feeds, if there are any."""
         databases, watch, now_ms = self._databases, self._watch, self._timestamp_ms
         deliver: Callable[[int, bytes, bytes], None] | None = None
         if watch is not None and watch.events is not None and self.scripts.is_heard:
             deliver = watch.events.publish
         if databases.feeds.feeds:
-            self._feed_writer = FeedWriter(databases, now_ms, paused or [], deliver)
+            self._feed_writer = FeedWriter(databases, now_ms, paused, deliver)
             deliver = self._feed_writer.record
         if deliver is None and not self._emits_events:
             return
@@ -217,7 +219,7 @@ class KeyValueMachine(MachineState):
         """
         writer, feeds = self._feed_writer, self._databases.feeds
         if writer is None and feeds.feeds:  # this entry has brought the first feed
-            self._begin_events(None)
+            self._begin_events(())
         if writer is None or not feeds.is_due:
             return True
         is_set = before is not None and word_at(before, 0) == b"SET"

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
-from rafter_core.features import EFFECTS_LEVEL
-from rafter_core.sessions.batch import Batch, with_expiry, with_paused
+from rafter_core.features import EFFECTS_LEVEL, ENTRY_RULES_LEVEL
+from rafter_core.sessions.batch import Batch, with_trailer
 from rafter_kv.machine.admission import needs_check, within_feed_limits
 from rafter_kv.machine.batch_rules import without_growth
 from rafter_kv.machine.machine import KeyValueMachine
@@ -507,11 +507,14 @@ class KvService(GroupService):
 
     def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:
         entry.expiry_ms = self._expiry_ms(now_ms)
-        paused = self._paused_streams(entry) if self.machine.databases.feeds.feeds else None
-        if paused:
-            payload = with_paused(payload, entry.expiry_ms, paused)
+        paused = self._paused_streams(entry) if self.machine.databases.feeds.feeds else []
+        level = self.machine.feature_level()
+        if level >= ENTRY_RULES_LEVEL:
+            payload = with_trailer(payload, [entry.expiry_ms, paused, level])
+        elif paused:
+            payload = with_trailer(payload, [entry.expiry_ms, paused])
         elif entry.expiry_ms < now_ms:
-            payload = with_expiry(payload, entry.expiry_ms)
+            payload = with_trailer(payload, [entry.expiry_ms])
         return super()._append(payload, entry, now_ms)
 
     def _paused_streams(self, entry: ProposedEntry) -> list[bytes]:

@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+import msgpack
+
 from rafter_core.sessions.batch import (
     Batch,
     BatchError,
@@ -17,7 +19,7 @@ from rafter_core.sessions.batch import (
     pack_payload,
     unpack_commands,
     unpack_payload,
-    with_expiry,
+    with_trailer,
 )
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import EFFECTS
@@ -49,7 +51,7 @@ def replacement_for(log: CopiedLog, index: int) -> Replacement:
     """
     payload = _payload_at(log, index)
     try:
-        timestamp_ms, items, expiry_ms = unpack_payload(payload)
+        timestamp_ms, items = unpack_payload(payload)[:2]
     except PayloadError:
         return Replacement(b"", [f"{len(payload)} bytes that are not commands"] if payload else [])
     batches: list[Batch] = []
@@ -68,10 +70,8 @@ def replacement_for(log: CopiedLog, index: int) -> Replacement:
             refused = [_REFUSAL]
             dropped.append("a batch whose commands cannot be read")
         batches.append(Batch(0, session, sequence, acknowledged_below, refused))
-    payload = pack_payload(timestamp_ms, batches)
-    if unpack_payload(payload).expiry_ms != expiry_ms:
-        payload = with_expiry(payload, expiry_ms)
-    return Replacement(payload, dropped)
+    trailer = msgpack.unpackb(payload)[2:]
+    return Replacement(with_trailer(pack_payload(timestamp_ms, batches), trailer), dropped)
 
 
 def _settles_ownership(log: CopiedLog, index: int, commands: Sequence[Arguments]) -> bool:

@@ -1,8 +1,8 @@
-"""Replays a log with this version or, as a program, with that of feature level 2."""
+"""Replays a log with this version or, as a program, with an earlier release."""
 
+import os
 import pickle
 import sys
-from importlib.util import find_spec
 from typing import Any
 
 from rafter_core.state_machine import Update
@@ -20,8 +20,8 @@ def fingerprint(machine: KeyValueMachine) -> tuple[int, int]:
         digest.close()
 
 
-def replay(payloads: list[bytes]) -> tuple[list[Any], tuple[int, int], bytes]:
-    """Return all replies, and the final state as a fingerprint and as a snapshot of level 2."""
+def replay(payloads: list[bytes], level: int) -> tuple[list[Any], tuple[int, int], bytes]:
+    """Return all replies, and the final state as a fingerprint and as a snapshot of a level."""
     machine, replies = KeyValueMachine(), []
     for index, payload in enumerate(payloads, 1):
         outcomes: Any = machine.update([Update(index, payload, None)])
@@ -29,7 +29,7 @@ def replay(payloads: list[bytes]) -> tuple[list[Any], tuple[int, int], bytes]:
         replies += [each.whole() if isinstance(each, LongResult) else each for each in results]
         if index % 64 == 0:
             machine.recover_from_snapshot([*machine.save_snapshot(machine.prepare_snapshot())])
-    machine.feature_level = lambda: 2
+    machine.feature_level = lambda: level
     snapshot = b"".join(machine.save_snapshot(machine.prepare_snapshot()))
     return replies, fingerprint(machine), snapshot
 
@@ -41,6 +41,7 @@ def load(snapshot: bytes) -> tuple[int, int]:
 
 
 if __name__ == "__main__":
-    assert find_spec("rafter_core.features") is None, "PYTHONPATH must name the old version"
-    log, data = pickle.load(sys.stdin.buffer)
-    pickle.dump((replay(log), load(data)), sys.stdout.buffer)
+    source = str(sys.modules[KeyValueMachine.__module__].__file__)
+    assert source.startswith(os.environ["PYTHONPATH"]), "PYTHONPATH must name the old version"
+    log, old_level, data = pickle.load(sys.stdin.buffer)
+    pickle.dump((replay(log, old_level), load(data)), sys.stdout.buffer)

@@ -14,7 +14,7 @@ import pytest
 
 from tests.cluster.library_node import NODES, PROXY_HOST
 from tests.cluster.test_upgrade import ROOT, packages_of
-from tests.cluster.test_upgrade_keyspace import LEVEL_2_COMMIT
+from tests.cluster.test_upgrade_keyspace import RELEASES
 from tests.faults.proxy import CUT, Proxy
 from tests.support.ports import free_ports
 
@@ -167,7 +167,7 @@ def test_a_program_that_is_cut_off_learns_what_it_missed(
 
 
 def test_a_rolling_upgrade_from_a_version_without_catalogs_keeps_serving(tmp_path: Path) -> None:
-    old = packages_of(LEVEL_2_COMMIT, tmp_path / "old")
+    old = packages_of(RELEASES[2], tmp_path / "old")
     with running(tmp_path, old) as (programs, _):
         totals = [program.ask("1") for program in programs]
         assert not [*tmp_path.glob("*/catalog")]

@@ -1,4 +1,4 @@
-"""This version agrees with the release of feature level 2, which stores keys as objects."""
+"""This version agrees with the releases of feature levels 2 and 3."""
 
 import os
 import pickle
@@ -10,9 +10,12 @@ from random import Random
 
 import pytest
 
+from rafter_core.features import FEEDS_LEVEL
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.slot_table import initial_table
+from rafter_kv.state.feed_definition import FeedDefinition
 from tests.cluster import log_replay
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.test_integrity import cli_passes
@@ -24,18 +27,27 @@ from tests.support import warm
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
-LEVEL_2_COMMIT = "412615cdb4a45ab5442959fb543d0c548552ea88"
+RELEASES = {
+    2: "412615cdb4a45ab5442959fb543d0c548552ea88",
+    3: "b84c94de57ed9eca68a04cf99545ff3d53d3ec30",
+}
 NOW_MS = 1_000_000
 OMITTED = (b"FLUSH", b"SWAPDB", b"MEMORY", b"RAFTER.", b"BL", b"BR", b"BZ")
 
 
+@pytest.fixture(scope="module", params=RELEASES)
+def level(request: pytest.FixtureRequest) -> int:
+    return int(request.param)
+
+
 @pytest.fixture(scope="module")
-def old_version(module_path: Path) -> Path:
-    return packages_of(LEVEL_2_COMMIT, module_path)
+def old_version(module_path: Path, level: int) -> Path:
+    (module_path / str(level)).mkdir()
+    return packages_of(RELEASES[level], module_path / str(level))
 
 
-def batches(seed: int, sizes: tuple[int, ...]) -> Iterator[list[Command]]:
-    """Yield commands of level 2 on values of all types, and on crowded buckets."""
+def batches(seed: int, sizes: tuple[int, ...], level: int = 2) -> Iterator[list[Command]]:
+    """Yield commands up to a level on values of all types, and on crowded buckets."""
     draw, crowded = Random(seed), keys_in_first_buckets(2, 400)
     for size in sizes:
         yield [[b"SET", key, key, b"PX", b"%d00" % draw.randint(1, 3)] for key in crowded]
@@ -48,22 +60,26 @@ def batches(seed: int, sizes: tuple[int, ...]) -> Iterator[list[Command]]:
             templates += draw.sample(f"{GENERIC};{RELOCATING}".split(";"), 5)
             for template in draw.sample(templates, len(templates)):
                 command = expand(template, draw, draw.sample(keys, 2), size, NOW_MS)
-                if DATA_COMMANDS[command[0]].level <= 2 and not command[0].startswith(OMITTED):
+                if DATA_COMMANDS[command[0]].level <= level and not command[0].startswith(OMITTED):
                     yield [command, [b"DBSIZE"], [b"RANDOMKEY"]]
 
 
 @pytest.mark.parametrize("seed", range(scaled(1, 6)))
 def test_both_versions_replay_a_log_alike_and_load_each_others_snapshots(
-    old_version: Path, seed: int
+    old_version: Path, level: int, seed: int
 ) -> None:
+    written = [*batches(seed, scaled((8, 1100), (8, 140, 5000)), level)]
+    if level >= FEEDS_LEVEL:
+        feed = FeedDefinition(0, b"changes", has_values=True, maxlen=3000).pack()
+        written.insert(0, [[b"RAFTER.FEEDCREATE", feed, b"7", b"0", b"1", initial_table(1).pack()]])
     log = [
         pack_payload(NOW_MS + index, [Batch(1, 1, index, index, [[TOGETHER], *commands])])
-        for index, commands in enumerate(batches(seed, scaled((8, 1100), (8, 140, 5000))), 1)
+        for index, commands in enumerate(written, 1)
     ]
-    replies, state, snapshot = log_replay.replay(log)
+    replies, state, snapshot = log_replay.replay(log, level)
     output = subprocess.check_output(
         [sys.executable, log_replay.__file__],
-        input=pickle.dumps((log, snapshot)),
+        input=pickle.dumps((log, level, snapshot)),
         env={**os.environ, "PYTHONPATH": str(old_version)},
     )
     (old_replies, old_state, old_snapshot), loaded_by_old = pickle.loads(output)
@@ -95,7 +111,7 @@ def assert_replicas_agree(cluster: Cluster) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_rolling_upgrade_under_load_raises_no_integrity_alarm(
-    tmp_path: Path, old_version: Path
+    tmp_path: Path, old_version: Path, level: int
 ) -> None:
     extra = {"storage": "check_interval_seconds = 3", "snapshot": "log_bytes = 262144"}
     cluster = Cluster(tmp_path, 3, groups=1, extra=extra)
@@ -103,7 +119,7 @@ def test_a_rolling_upgrade_under_load_raises_no_integrity_alarm(
     try:
         for node in cluster:
             node.start(packages=old_version)
-        wait_for(lambda: all(n.metric("rafter_feature_level") == 2 for n in cluster), "level 2")
+        wait_for(lambda: all(n.metric("rafter_feature_level") == level for n in cluster), "level")
         write_all_types(first, 0)
         with Workload([node.client_port for node in cluster], 3, rest_seconds=0.01) as workload:
             for node in cluster:

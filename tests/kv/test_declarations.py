@@ -84,3 +84,4 @@ def test_no_data_command_is_added_to_a_released_feature_level() -> None:
     released = [spec for spec in DATA_COMMANDS.values() if spec.level <= 1]
     assert len(released) == 212, "older nodes cannot apply a new command: declare its `level`"
     assert sum(spec.level == 2 for spec in DATA_COMMANDS.values()) == 14
+    assert sum(spec.level == 3 for spec in DATA_COMMANDS.values()) == 10

@@ -184,7 +184,7 @@ class SessionMachine(ServedMachine):
         self._index = update.index
         if not update.payload:
             return []
-        timestamp_ms, items, _ = unpack_payload(update.payload)
+        timestamp_ms, items = unpack_payload(update.payload)[:2]
         self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
         self._sessions.evict(self._timestamp_ms)
         outcomes: list[BatchOutcome] = []

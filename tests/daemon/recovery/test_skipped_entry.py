@@ -10,7 +10,7 @@ from rafter_core.sessions.batch import (
     pack_commands,
     pack_payload,
     unpack_payload,
-    with_expiry,
+    with_trailer,
 )
 from rafter_core.state_machine import Update
 from rafter_kv.machine.effects import pack_effects
@@ -73,9 +73,10 @@ def test_an_unreadable_batch_keeps_its_sequence_number() -> None:
 
 def test_the_writes_of_a_script_are_listed_and_the_expiry_limit_stays() -> None:
     effects = pack_effects(1, None, 1, [pack_commands([(b"DEL", b"k")])])
-    skipped, dropped = skip_last(with_expiry(pack_payload(9, [Batch(1, 7, 1, 1, [effects])]), 5))
+    payload = pack_payload(9, [Batch(1, 7, 1, 1, [effects])])
+    skipped, dropped = skip_last(with_trailer(payload, [5, [b"feed"], 4]))
     assert dropped[0].startswith("the writes of a script: DEL k")
-    assert unpack_payload(skipped).expiry_ms == 5
+    assert unpack_payload(skipped)[2:] == (5, [b"feed"], 4)
 
 
 def test_a_handover_that_the_target_has_committed_and_a_forced_table_are_never_skipped() -> None:

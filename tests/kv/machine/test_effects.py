@@ -1,6 +1,6 @@
 """Replicas apply the effects of scripts. `test_overlay.py` replays random ones."""
 
-from rafter_core.sessions.batch import Batch, pack_commands, pack_payload, with_expiry
+from rafter_core.sessions.batch import Batch, pack_commands, pack_payload, with_trailer
 from rafter_core.state_machine import Update
 from rafter_kv.machine.effects import locked_keys, pack_effects, replay, time_of
 from rafter_kv.results import (
@@ -26,7 +26,7 @@ def test_effects_carry_their_time_keys_and_reply() -> None:
 def test_a_later_entry_applies_effects_at_the_time_that_the_script_saw() -> None:
     state = State(b"SET a 5 PX 10")
     batch = Batch(1, 7, 1, 1, [effects_of(b"INCR a", b"PEXPIRE a 900")])
-    payload = with_expiry(pack_payload(NOW_MS + 500, [batch]), NOW_MS)
+    payload = with_trailer(pack_payload(NOW_MS + 500, [batch]), [NOW_MS])
     state.machine.update([Update(1, payload, None)])
     assert (state.run([b"GET", b"a"]), state.run([b"PTTL", b"a"])) == (b"6", 900)
 
