@@ -40,3 +40,4 @@ SORT_LIMIT_LEVEL: Final = 3  # SORT with STORE has a memory limit
 TRACKING_LEVEL: Final = 3  # WRITER, REPORTS_READS, and invalidations between nodes
 
 ENTRY_RULES_LEVEL: Final = 4  # an entry names the level whose rules apply to it
+PROGRESS_LEVEL: Final = 4  # keepalives name the running command; the reply status LATE

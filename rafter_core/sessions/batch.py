@@ -5,7 +5,7 @@ and the same bytes (`blob`) go to the leader, the log and the followers. Its rea
 log: the leader evaluates them between the writes when it applies the entry.
 
 The payload of an entry is msgpack `[timestamp_ms, [session, sequence, acknowledged_below, blob,
-…]]`. Up to three optional fields follow, one for each of the feature levels 2 to 4: see `Payload`.
+…]]`. Optional fields follow, which feature levels 2 to 4 have added: see `Payload`.
 
 A blob of megabytes is split into chunks, each in an entry `[timestamp_ms, [nil, nil, offset,
 chunk]]`. The entry after them has its batch alone, with nil for the blob. Any other entry discards
@@ -28,8 +28,8 @@ from rafter_core.sessions.session import BatchStatus
 WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 17
 """Commands in one batch."""
-_DEFAULT_TRAILER: Final[list[Any]] = [1 << 61, (), 0]
-_TRAILER_TYPES: Final = [int, list, int]
+_DEFAULT_TRAILER: Final[list[Any]] = [1 << 61, (), 0, 0]
+_TRAILER_TYPES: Final = [int, list, int, int]
 _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
 
@@ -73,6 +73,8 @@ class Payload(NamedTuple):
     """Keys that only the entry's commands may change."""
     level: int
     """The feature level whose rules apply to the entry, or 0 if that was below 4."""
+    removals: int
+    """How many expired keys the entry may remove; 0 for the fixed number of older levels."""
 
 
 class BatchOutcome(NamedTuple):
@@ -316,10 +318,10 @@ def unpack_payload(payload: bytes) -> Payload:
         raise PayloadError("an entry must hold a timestamp and batches")
     if [type(field) for field in rest] != _TRAILER_TYPES[: len(rest)]:
         raise PayloadError("an entry has unknown fields after its batches")
-    expiry_ms, paused, level = rest + _DEFAULT_TRAILER[len(rest) :]
+    expiry_ms, paused, level, removals = rest + _DEFAULT_TRAILER[len(rest) :]
     if level > FEATURE_LEVEL:
         raise PayloadError(f"an entry needs feature level {level}: use a newer version")
-    return new_tuple(Payload, (timestamp_ms, items, expiry_ms, paused, level))
+    return new_tuple(Payload, (timestamp_ms, items, expiry_ms, paused, level, removals))
 
 
 def _interleave(

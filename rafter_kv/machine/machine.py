@@ -15,6 +15,7 @@ from rafter_core.features import NEWER_PAYLOADS_LEVEL, SORT_LIMIT_LEVEL
 from rafter_core.sessions.batch import (
     Batch,
     BatchError,
+    Payload,
     PayloadError,
     gather_chunks,
     unpack_commands,
@@ -67,7 +68,7 @@ from rafter_kv.state.expired_fields import remove_expired_fields
 from rafter_kv.state.keyspace import KeySpace
 
 DUE_KEYS_PER_UPDATE_MAX: Final = 64
-"""Expired keys that one entry removes. The rest stay hidden until a later entry."""
+"""Expired keys that one slice removes from each database. Below level 4, an entry has one slice."""
 
 _UNPACKED_BYTES_MAX: Final = 256 << 10
 """A longer batch is unpacked and freed incrementally."""
@@ -84,6 +85,10 @@ class KeyValueMachine(MachineState):
         """Receives the messages that scripts publish, for entries that this replica proposed."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
+        self.has_expired_data = False
+        """Whether the last entry had more expired keys or fields than it could remove."""
+        self.running_batch = self.running_command = 0
+        """While an entry is suspended: the positions of the batch and of its last command."""
         self._entry_level = 0
         """The `Payload.level` of the entry that is being applied."""
         self._emits_events = False
@@ -154,10 +159,18 @@ class KeyValueMachine(MachineState):
             return outcomes
         batches = update.context
         assert batches is None or isinstance(batches, list), "an entry's context is its batches"
-        items = self._begin_entry(update, batches)
+        payload = unpack_payload(update.payload)
+        items = self._begin_entry(update.index, payload, batches)
+        expiry_ms, removals = min(self._timestamp_ms, payload.expiry_ms), payload.removals
+        while self._remove_expired(expiry_ms) and removals > DUE_KEYS_PER_UPDATE_MAX:
+            removals -= DUE_KEYS_PER_UPDATE_MAX
+            if self.is_late():
+                yield 1
+        self._sessions.evict(self._timestamp_ms)
         for at in range(len(items) // 4):
             identity, sequence, acknowledged_below, blob = items[4 * at : 4 * at + 4]
             batch: Batch | None = batches[at] if batches else None
+            self.running_batch, self.running_command = at, 0
             status, session = self._sessions.admit(
                 identity, sequence, acknowledged_below, self._timestamp_ms
             )
@@ -174,27 +187,37 @@ class KeyValueMachine(MachineState):
         self._end_entry(batches)
         return outcomes
 
-    def _begin_entry(self, update: Update, batches: list[Batch] | None) -> list[Any]:
+    def _begin_entry(self, index: int, payload: Payload, batches: list[Batch] | None) -> list[Any]:
         """Advance the clock to an entry's timestamp, and return the fields of its batches."""
-        timestamp_ms, items, expiry_ms, paused, level = unpack_payload(update.payload)
+        timestamp_ms, items, _, paused, level, _ = payload
         self._entry_level = level
+        self.running_batch = self.running_command = 0
         self._is_mid_entry = True
         if self._chunks or (items and items[0] is None):
             items = gather_chunks(self._chunks, items)
         assert batches is None or 4 * len(batches) == len(items), "the batches are not the entry's"
         self._counted = None
         self.scripts.is_heard = batches is not None
-        now_ms = self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
+        self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
         if self._watch is not None:
             self._watch.begin_entry(self._databases)
         for keyspace in self._databases.used():
-            keyspace.begin_entry(update.index)
+            keyspace.begin_entry(index)
         self._begin_events(paused)
-        for keyspace in self._databases.used():
-            keyspace.remove_due(min(now_ms, expiry_ms), DUE_KEYS_PER_UPDATE_MAX)
-            remove_expired_fields(keyspace, min(now_ms, expiry_ms))
-        self._sessions.evict(now_ms)
         return items
+
+    def _remove_expired(self, expiry_ms: int) -> bool:
+        """Remove one slice of the keys and fields that expired by then; return if more are left."""
+        deadline_ms = self.next_deadline_ms
+        if deadline_ms is not None and deadline_ms <= expiry_ms:
+            for keyspace in self._databases.used():
+                keyspace.remove_due(expiry_ms, DUE_KEYS_PER_UPDATE_MAX)
+                remove_expired_fields(keyspace, expiry_ms)
+            if self._watch is not None:
+                self._watch.collect(self._databases)
+            deadline_ms = self.next_deadline_ms
+        self.has_expired_data = deadline_ms is not None and deadline_ms <= expiry_ms
+        return self.has_expired_data
 
     def _begin_events(self, paused: Sequence[bytes]) -> None:
         """Direct the keyspace events of the entry to subscribers and feeds, if there are any."""
@@ -295,6 +318,7 @@ class KeyValueMachine(MachineState):
             is_done = self._execute(waiting, end, results)
             if is_paged or not is_done:
                 has_yielded = True
+                self.running_command = max(0, len(results) - 1)
                 yield cost if is_done else 1
                 if len(results) > count and isinstance(results[-1], LongResult):
                     yield from self._complete(waiting[len(results) - 1], results)

@@ -84,6 +84,8 @@ class Evaluator(ScriptData):
         self._free_bytes = free_bytes
         self._functions: tuple[ScriptStore, Functions] | None = None
         self._savepoint = 0
+        self.position = 0
+        """Which command of its batch `rewrite` is evaluating."""
         self.reply_bytes = 0
         """The size of the results that `rewrite` has seen."""
 
@@ -102,6 +104,7 @@ class Evaluator(ScriptData):
         overlay, rewritten = self.overlay, [*commands]
         first = overlay.savepoint()
         for at in range(len(commands)) if positions is None else positions:
+            self.position = at
             database, command = split_database(commands[at])
             name = LOW_MEMORY.get(command[0], command[0])
             spec = DATA_COMMANDS.get(name)

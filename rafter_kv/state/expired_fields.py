@@ -12,14 +12,14 @@ if TYPE_CHECKING:
     from rafter_kv.state.keyspace import KeySpace
 
 FIELDS_PER_ENTRY_MAX: Final = 128
-"""Part of the state machine. The other expired fields stay hidden until a later entry."""
+"""The fields of one slice: part of the state machine. Below level 4, an entry has one slice."""
 _UNPACKED_PER_FIELD: Final = 32
 """Unpacking this many fields of a small hash costs as much as one removal."""
 _FIELDS_PER_WRITE: Final = 2
 
 
 def remove_expired_fields(keyspace: KeySpace, now_ms: int) -> None:
-    """Do the share of one log entry, beginning with the hash that has the earliest deadline."""
+    """Remove one slice, beginning with the hash that has the earliest deadline."""
     index, budget = keyspace.field_deadlines, FIELDS_PER_ENTRY_MAX
     while index is not None and budget > 0:
         number = index.due_bucket(now_ms)

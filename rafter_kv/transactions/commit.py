@@ -42,6 +42,9 @@ class Answer(Replies):
     def reads_values(self) -> bool:
         return self._lane.reads_values
 
+    def is_shared(self) -> bool:
+        return self._lane.is_shared
+
     def deadline_seconds(self) -> float:
         return self._lane.deadline_seconds
 
@@ -61,6 +64,8 @@ class Lane:
         self.reads_values = reads_values
         self.deadline_seconds = 0.0
         """The deadline for subsequent requests; 0 gives each its own timeout."""
+        self.is_shared = False
+        """See `Replies.is_shared`."""
         self._on_answer: Callable[[Answer], None] | None = None
         self._number = self._unanswered = 0
 

@@ -123,6 +123,8 @@ class _InteractiveCommit:
         self._found: dict[bytes, bytes | None] = {}
         self._conflicts = 0
         self._participants: Participants | None = None
+        self._executing: Member | None = None
+        self._has_dropped_member = False
 
     def run(self) -> Outcome:
         """Make attempts while members have time left. Called in `fiber`."""
@@ -139,8 +141,17 @@ class _InteractiveCommit:
             return failure.outcome
 
     def tick(self) -> None:
-        """Renew the leases."""
+        """Renew the leases, and release the members whose time another is using up."""
+        members, executing = self._round.members, self._executing
+        if executing is not None and self._homes is not None:
+            is_expired = self._deadlines.is_expired
+            late = [m for m in members if m is not executing and is_expired(m.transaction)]
+            self._has_dropped_member |= bool(late) and members.index(late[0]) < members.index(
+                executing
+            )
+            self._postpone(late)
         if self._participants is not None:
+            self._participants.lane.is_shared = len(members) > 1
             self._runner.tick(self._participants)
             self._participants.renew()
 
@@ -215,6 +226,7 @@ class _InteractiveCommit:
         members, homes = self._round.members, self._homes
         self._participants, participants.local = participants, self._environment.workspaces
         participants.lane.deadline_seconds = _earliest(members)
+        participants.lane.is_shared = len(members) > 1
         key, self._runner.steps = relocation.home_key(members[0]), 0
         try:
             if homes is None:
@@ -255,11 +267,15 @@ class _InteractiveCommit:
             if at and began_seconds > end_seconds:
                 self._postpone(members[at:])
                 break
+            self._executing, self._has_dropped_member = member, False
             try:
                 self._runner.run(data, member)
             finally:
+                self._executing = None
                 if deadlines.now_seconds() - began_seconds > deadlines.timeout_seconds / 2:
                     self._renew_deadline(member)
+            if self._has_dropped_member:  # the workspaces hold its writes
+                raise Restart(TOO_LATE)
         participants.may_relocate = False
         try:
             data.dispatcher.flush(is_last=True)

@@ -58,7 +58,7 @@ class StaticCommit:
         if not self._lane.open(self._answered):
             self._end(TOO_MANY)
             return
-        self._lane.deadline_seconds = deadline_seconds
+        self._lane.deadline_seconds, self._lane.is_shared = deadline_seconds, self.is_shared
         conflict_ms = lanes.conflict_ms.get(min(self._parts), 0)
         is_contended = lanes.now_ms() < conflict_ms + _CONTENDED_MILLISECONDS
         self._continue(self._participants[:1] if is_contended else self._participants)

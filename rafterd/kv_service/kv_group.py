@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
-from rafter_core.features import EFFECTS_LEVEL, ENTRY_RULES_LEVEL
+from rafter_core.features import EFFECTS_LEVEL, ENTRY_RULES_LEVEL, PROGRESS_LEVEL
 from rafter_core.sessions.batch import Batch, with_trailer
 from rafter_kv.machine.admission import needs_check, within_feed_limits
 from rafter_kv.machine.batch_rules import without_growth
@@ -30,6 +30,7 @@ from rafter_kv.state.transactions import Outcome
 from rafterd.kv_service import long_answers
 from rafterd.kv_service.blocked_at_leader import CallWaiter, WaiterId, WaitingList
 from rafterd.kv_service.entry_keys import EntryKeys
+from rafterd.kv_service.expiry_pace import ExpiryPace
 from rafterd.kv_service.feed_pauses import FeedPauses
 from rafterd.kv_service.lock_admission import LockedKeys, refuse
 from rafterd.kv_service.lock_reports import LockReports
@@ -48,6 +49,8 @@ from rafterd.library.routing.requests import ReplyStatus, ReplyWriter, Request
 LINGER_SECONDS: Final = 0.002
 """How long a commit that nobody awaits may wait to share an entry, usually with the same
 client's next command."""
+_LATE_SHARE: Final = 16
+"""Behind long work, a write is given back when only this part of the timeout is left."""
 
 
 def _call_nobody(_waiter: WaiterId, _is_called: bool) -> None:
@@ -81,6 +84,7 @@ class KvService(GroupService):
         self.locked_keys = LockedKeys(machine, request_timeout_seconds)
         self._lock_reports: LockReports | None = None
         self._may_expire_more = False
+        self._expiry_pace = ExpiryPace(machine)
         self._barrier = ReadBarrier(machine)
         self._entry_keys: EntryKeys | None = None
         # Requests that wait to join the next one, and the handle of the timer that flushes them.
@@ -100,6 +104,14 @@ class KvService(GroupService):
         """Whether all routers renew leases and take detours: from feature level 2 on."""
         return self.scripts is not None and self.scripts.feature_level() >= EFFECTS_LEVEL
 
+    def is_full(self) -> bool:
+        """Return whether commands that add data must be refused."""
+        return not (self.may_grow or self.frees_expired_data())
+
+    def frees_expired_data(self) -> bool:
+        """Remove expired data with priority; return whether there is any that makes space."""
+        return self.machine.feature_level() >= ENTRY_RULES_LEVEL and self._expiry_pace.hurry()
+
     def submit(self, request: Request) -> None:
         """Like `GroupService.submit`, with memory limits, key locks and scripts."""
         scripts = self.scripts
@@ -112,7 +124,7 @@ class KvService(GroupService):
         if self._lingering:
             self._end_lingering()
         self._count(request.batch)
-        if not (self.may_grow or request.is_read):
+        if not request.is_read and self.is_full():
             request.batch = without_growth(request.batch)
         if not request.is_read and self.machine.databases.feeds.feeds:
             request.batch = within_feed_limits(request.batch, self.machine.databases.feeds)
@@ -191,17 +203,56 @@ class KvService(GroupService):
         return self.claims.free_bytes(self.pending_writes())
 
     def is_late(self, request: Request) -> bool:
-        """Tell whether a write has missed its deadline. Steps that hold locks have none."""
-        if not 0 < request.start_by_ms < self._clock.elapsed_ms() or request.refusal:
+        """Return whether a write has missed its deadline. Steps that hold locks have none."""
+        return self._is_late_at(request, self._clock.elapsed_ms())
+
+    def _is_late_at(self, request: Request, elapsed_ms: int) -> bool:
+        if not 0 < request.start_by_ms < elapsed_ms or request.refusal:
             return False
         name, number = step_of(request.batch.commands)
         return not name or (name == DECIDE and not self.locked_keys.is_held(number))
 
-    def keep_waiting_alive(self) -> None:
-        """Send a keepalive for each waiting request, such as those behind a long script."""
-        self.locked_keys.long_script_ms = self.now_ms()
-        for request in [*self._barrier.waiting, *self._queue, *self.locked_keys.waiting()]:
-            self.keep_alive(request)
+    def report_waiting(self, request: Request) -> None:
+        """Tell a router that its request waits for the long work of others."""
+        has_level = self.machine.feature_level() >= PROGRESS_LEVEL
+        start = len(request.batch.commands) if has_level else 0
+        self.answer(request, ReplyStatus.DONE, [], start, is_last=False)
+
+    def _report_progress(self, requests: list[Request], start: int) -> None:
+        machine = self.machine
+        if not machine.is_mid_entry:
+            super()._report_progress(requests, start)
+            return
+        for at, request in enumerate(requests):
+            if at == machine.running_batch:
+                request.running = machine.running_command
+                self.keep_alive(request)
+            else:
+                self.report_waiting(request)
+
+    def report_queue(self, running: Request | None) -> None:
+        """Send keepalives behind long work, and give back the writes that it is making late.
+
+        Their routers then know before the deadline that nothing was executed.
+        """
+        has_level = self.machine.feature_level() >= PROGRESS_LEVEL
+        late_ms = self._clock.elapsed_ms() + self._timeout_ms // _LATE_SHARE
+        # A router fails the earlier batches of a session together with a late one.
+        sessions = {request.batch.session for entry in self.in_flight for request in entry.writes}
+        for request in [*self._barrier.waiting, *self._queue]:
+            is_free = not (request.timestamp_ms or request.batch.session in sessions)
+            has_chunks = self._chunks is not None and self._chunks.asked is request.batch
+            if request is running or has_chunks:
+                self.keep_alive(request)
+            elif has_level and is_free and self._is_late_at(request, late_ms):
+                self._withdraw(request)
+                self.report_waiting(request)
+                self.answer(request, ReplyStatus.LATE)
+                self._writes_ended([request])
+            else:
+                self.report_waiting(request)
+            if not request.is_read:
+                sessions.add(request.batch.session)
 
     def _end_lingering(self) -> None:
         self._cancel_linger()  # it would wake the process for nothing
@@ -263,6 +314,10 @@ class KvService(GroupService):
             self._poll_feeds()
             if self._queue or self._barrier.waiting:
                 self._scheduler.mark(self.replica)  # one may wait for a change of members
+                is_evaluating = self.scripts is not None and self.scripts.is_evaluating
+                has_level = self.machine.feature_level() >= PROGRESS_LEVEL
+                if has_level and self.replica.is_busy and not is_evaluating:
+                    self.report_queue(None)
         else:
             self.time.follow(self.machine.timestamp_ms)
 
@@ -378,8 +433,9 @@ class KvService(GroupService):
         """Wake blocked clients, and schedule the requests that waited for the entry."""
         self.waiting.poll()
         self._poll_feeds()
-        self._may_expire_more = not writes  # expirations per entry are limited
-        if self._barrier.waiting:
+        self._expiry_pace.entry_applied()
+        self._may_expire_more = self.machine.has_expired_data or not writes
+        if self._may_expire_more or self._barrier.waiting:
             self._scheduler.mark(self.replica)
         super().entry_applied(writes)
 
@@ -510,7 +566,8 @@ class KvService(GroupService):
         paused = self._paused_streams(entry) if self.machine.databases.feeds.feeds else []
         level = self.machine.feature_level()
         if level >= ENTRY_RULES_LEVEL:
-            payload = with_trailer(payload, [entry.expiry_ms, paused, level])
+            removals = self._expiry_pace.removals(len(payload))
+            payload = with_trailer(payload, [entry.expiry_ms, paused, level, removals])
         elif paused:
             payload = with_trailer(payload, [entry.expiry_ms, paused])
         elif entry.expiry_ms < now_ms:

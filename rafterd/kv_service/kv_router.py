@@ -2,7 +2,12 @@
 
 from typing import Any, Final
 
-from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL, FOLLOWER_READS_LEVEL
+from rafter_core.features import (
+    DEADLINES_LEVEL,
+    EFFECTS_LEVEL,
+    FOLLOWER_READS_LEVEL,
+    PROGRESS_LEVEL,
+)
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver
 from rafter_kv.front_end.in_flight.reply_slot import Replies
@@ -10,6 +15,7 @@ from rafter_kv.machine.steps import FINISH, NOT_STARTED, TOO_LATE, TRANSACTION, 
 from rafter_kv.script_requests import RECALL, has_scripts
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
+from rafterd.kv_service.bystanders import Owners
 from rafterd.kv_service.detours import (
     ASIDE,
     STAY_SECONDS,
@@ -45,6 +51,7 @@ class KvRouter(Router):
         super().__init__(**arguments)
         self._boundary = between_transactions
         self._detours = Detours(self._node, self._request_timeout_seconds, self._new_session)
+        self._owners = Owners(self._request_timeout_seconds)
         # By group and lane.
         self._lanes: dict[tuple[int, int], Route] = {}
         self._lane_epochs: dict[int, int] = {}
@@ -62,13 +69,29 @@ class KvRouter(Router):
                 route.set_members(members, self._node)
 
     def tick(self) -> None:
-        """Like `Router.tick`, after returning idle connections from their detours."""
+        """Like `Router.tick`, with detours and the deadlines of commands beside long ones."""
         if self.is_draining:
             self.scheduler.schedule()
-        for route in self._busy:
+        now_seconds = self._now_seconds()
+        has_owners = self._owners.expire(now_seconds)
+        for route in [*self._busy]:
             if route.detour:
-                return_idle(route, self._now_seconds())
+                return_idle(route, now_seconds)
+            if has_owners and route.main is not None:
+                self._answer_bystanders(route, now_seconds)
         super().tick()
+
+    def _answer_bystanders(self, route: Route, now_seconds: float) -> None:
+        if (
+            route.outstanding
+            and route.outstanding[0].due_seconds < route.outstanding[0].deadline_seconds
+        ):
+            self._owners.restart_waits(route, now_seconds)
+        for outbound in [*route.outstanding]:
+            if outbound.due_seconds <= now_seconds < outbound.deadline_seconds:
+                unknown_count = self._owners.answer_others(outbound)
+                if unknown_count:
+                    self._counters[Counter.TIMEOUTS_TOTAL] += unknown_count
 
     def learn(self, table: SlotTable) -> None:
         """Keep a slot table for the next round, if it is the newest."""
@@ -140,7 +163,7 @@ class KvRouter(Router):
         if route is None:
             members = self._routes[group].members
             route = Route(group, members, self._node, self._new_session())
-            self._lanes[group, lane] = route
+            route.lane, self._lanes[group, lane] = lane, route
         route.epoch = self._lane_epochs.get(lane, 0)
         return route
 
@@ -255,15 +278,33 @@ class KvRouter(Router):
         is_fresh = left_seconds > self._request_timeout_seconds - _PRECISION_SECONDS
         return 0 if is_fresh and not is_lane else max(1, int(1000 * left_seconds))
 
-    def _wait_behind(self, outbound: OutboundBatch, now_seconds: float) -> None:
-        """Let the writes of other connections reach their deadline: their clients may resend."""
-        route = outbound.route
-        if now_seconds < route.busy_seconds + _PRECISION_SECONDS:
+    def _page_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
+        """Note for whom the leader works. Only that extends the deadline of a batch."""
+        route, slots, now_seconds = outbound.route, outbound.slots, self._now_seconds()
+        route.busy_seconds = outbound.sent_seconds = now_seconds
+        at = reply.start + max(0, len(reply.results) - 1)
+        slot = slots[at] if at < len(slots) else None
+        if slot is None or (isinstance(slot, Replies) and slot.is_shared()):
+            self.newest_answered = max(self.newest_answered, outbound.ticket)
             return
-        route.busy_seconds = now_seconds
-        writers = {slot.source for at, slot in enumerate(route.slots) if route.writes[at]}
-        if writers <= {slot.source for each in route.outstanding for slot in each.slots}:
-            route.restart_wait(now_seconds)
+        if route.main is None:
+            self._owners.add(route.lane, route, now_seconds)
+        elif reply.results or self.feature_level >= PROGRESS_LEVEL:
+            self._owners.add(slot.source, route, now_seconds)
+        else:
+            for each in slots:
+                self._owners.add(each.source, route, now_seconds)
+        super()._page_arrived(outbound, reply)
+
+    def _wait_behind(self, outbound: OutboundBatch, now_seconds: float) -> None:
+        """Keep all batches of the route in flight, since they would time out together."""
+        route = outbound.route
+        route.busy_seconds = outbound.sent_seconds = now_seconds
+        if route.main is not None or self._owners.has(route.lane):
+            for each in route.outstanding:
+                each.prolong(now_seconds, self._request_timeout_seconds)
+            if route.main is None:
+                route.restart_wait(now_seconds)
 
     def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
         if reply.status is ReplyStatus.RECALLED:

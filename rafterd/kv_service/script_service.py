@@ -64,6 +64,7 @@ class ScriptService(ScriptHooks):
         self._slices = slices
         self._new_number = environment.front_end.lanes.new_number
         self._fiber: Fiber | None = None
+        self._evaluating: tuple[Request, Evaluator] | None = None
         self._is_ticking = False
         # The EXECUTE requests in progress, by router and ticket.
         self._executing: dict[tuple[object, int], Request] = {}
@@ -88,7 +89,7 @@ class ScriptService(ScriptHooks):
             owns_slot=self._owns_slot if table is None else table.owner_test(self._replica.group),
             claim=claim,
             ahead_ms=self._service.time.ahead_ms,
-            is_full=not self._service.may_grow,
+            is_full=self._service.is_full(),
             free_bytes=self._service.free_bytes,
         )
 
@@ -133,12 +134,13 @@ class ScriptService(ScriptHooks):
                 is_certain = sessions.has_space(batch.session, batch.acknowledged_below, now_ms)
                 if batch.sequence == last + 1 or not is_certain:
                     last_sequences[batch.session] = batch.sequence
+                    self._evaluating = request, evaluator
                     request.replace(_evaluated(evaluator, batch, is_late))
                 else:  # a duplicate, or there is a gap before it
                     request.replace(_without_writes(batch))
         finally:
             overlay.close()
-            self.is_evaluating, self._fiber = False, None
+            self.is_evaluating, self._fiber, self._evaluating = False, None, None
         self._scheduler.mark(self._replica)
 
     def _pause_feed(self, stream: bytes) -> None:
@@ -227,7 +229,11 @@ class ScriptService(ScriptHooks):
         workspaces.tick(self.is_evaluating)
         service.keep_time()
         if self.is_evaluating or workspaces.has_long_script:
-            service.keep_waiting_alive()
+            service.locked_keys.long_script_ms = service.now_ms()
+        if self._evaluating is not None:
+            request, evaluator = self._evaluating
+            request.running = evaluator.position
+            service.report_queue(request)
         for request in self._executing.values():
             service.keep_alive(request)
         if self.is_evaluating or self._executing or not service.locked_keys.is_idle:

@@ -177,7 +177,7 @@ class Workspaces(LocalWorkspaces):
     def _answer_open(self, request: Request, workspace: _Workspace) -> None:
         service = self._service
         wall_ms = workspace.now_ms - service.time.ahead_ms
-        self._answer(request, [workspace.token, wall_ms, int(not service.may_grow)])
+        self._answer(request, [workspace.token, wall_ms, int(service.is_full())])
 
     def _claim(self, workspace: _Workspace, keys: Iterable[bytes] | None) -> bool:
         """Lock further keys unless that means waiting; then wait until they are up to date."""
@@ -387,8 +387,10 @@ class Workspaces(LocalWorkspaces):
             if workspace.call is None:
                 if workspace.heard_ms + LEASE_MILLISECONDS < now_ms:
                     self._unlock(workspace)
-            elif workspace.request is not None and (is_evaluating or not workspace.is_blocked):
+            elif workspace.request is not None and not workspace.is_blocked:
                 self._service.keep_alive(workspace.request)
+            elif workspace.request is not None and is_evaluating:
+                self._service.report_waiting(workspace.request)
 
     def kill(self, kind: int) -> int:
         """Refuse all further work for long-running scripts of a kind; return how many there are."""

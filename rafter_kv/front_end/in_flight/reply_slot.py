@@ -123,6 +123,10 @@ class Replies(Completion):
         """
         return False
 
+    def is_shared(self) -> bool:
+        """Return whether several clients wait for it, so that long work gets no more time."""
+        return False
+
     def deadline_seconds(self) -> float:
         """Return the deadline of a request on a lane, or 0 if it has a timeout of its own."""
         return 0.0

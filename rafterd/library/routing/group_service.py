@@ -530,9 +530,12 @@ class GroupService(ReplicaListener):
                 return end.value
             slices += 1
             if slices % SLICES_PER_KEEPALIVE == 0:
-                for request in requests:
-                    self.answer(request, ReplyStatus.DONE, [], start, is_last=False)
+                self._report_progress(requests, start)
             yield steps
+
+    def _report_progress(self, requests: list[Request], start: int) -> None:
+        for request in requests:
+            self.answer(request, ReplyStatus.DONE, [], start, is_last=False)
 
     def answer(
         self,
@@ -558,7 +561,7 @@ class GroupService(ReplicaListener):
 
     def keep_alive(self, request: Request) -> None:
         """Tell a router that its request is in progress, so that it neither resends nor fails."""
-        self.answer(request, ReplyStatus.DONE, [], 0, is_last=False)
+        self.answer(request, ReplyStatus.DONE, [], request.running, is_last=False)
 
     def now_ms(self) -> int:
         """Return the group's time."""

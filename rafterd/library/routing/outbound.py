@@ -15,6 +15,7 @@ class OutboundBatch:
         "attempt",
         "batch",
         "deadline_seconds",
+        "due_seconds",
         "epoch",
         "first_attempt",
         "first_page_seconds",
@@ -55,6 +56,8 @@ class OutboundBatch:
         self.slots = slots
         self.positions = positions
         self.deadline_seconds = deadline_seconds
+        self.due_seconds = deadline_seconds
+        """The deadline before any extension."""
         self.is_read = batch.write_positions == []
         self.is_unit = False
         self.is_local = False
@@ -138,10 +141,12 @@ class Route:
         "is_busy",
         "is_dirty",
         "is_held",
+        "lane",
         "leader",
         "locked_seconds",
         "main",
         "members",
+        "named_seconds",
         "needs_recall",
         "next_member",
         "others",
@@ -193,6 +198,7 @@ class Route:
         self.next_member = 0
         self.main: Route | None = None
         """The route that connections take by default; None for lanes. See `detours.py`."""
+        self.lane = 0
         self.detour = 0
         self.detours: dict[int, Route] = {}
         self.diverted: dict[object, Route] = {}
@@ -205,6 +211,8 @@ class Route:
         """When a batch was last known to wait for a lock."""
         self.busy_seconds = float("-inf")
         """When the leader was last known to work on a long batch."""
+        self.named_seconds = float("-inf")
+        """When that was last a batch of this route."""
         self.doubt_seconds = 0.0
         """A timed-out batch may remain queued at the leader until this time."""
         self.swept_seconds = 0.0

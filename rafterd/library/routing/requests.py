@@ -42,10 +42,12 @@ class ReplyStatus(IntEnum):
     DISK_FULL = 7  # not executed: the disk of the leader is full
     BLOCKED = 8  # no answer yet: it waits for a lock
     RECALLED = 9  # not executed: it waited for a lock, and its router has asked for it
+    LATE = 10  # not executed: its deadline is about to pass behind long work
 
 
 _STATUS_MAX: Final = max(ReplyStatus)
 _BLOCKED: Final = int(ReplyStatus.BLOCKED)
+_RECALLED: Final = int(ReplyStatus.RECALLED)
 
 
 class Request:
@@ -63,7 +65,8 @@ class Request:
     time after all of them began. They see the keys as of `admitted_ms`, when they were queued.
 
     `left_ms` is how much longer its router waits, or 0 for about the whole timeout. A write does
-    not start after `start_by_ms` on the leader's monotonic clock.
+    not start after `start_by_ms` on the leader's monotonic clock. `running` is the position of
+    the command that its keepalives name.
     """
 
     __slots__ = (
@@ -83,6 +86,7 @@ class Request:
         "prepares",
         "refusal",
         "reported_ms",
+        "running",
         "size_bytes",
         "start_by_ms",
         "ticket",
@@ -112,7 +116,7 @@ class Request:
         self.has_scripts = False
         self.timestamp_ms = 0
         self.admitted_ms = 0
-        self.left_ms = self.start_by_ms = 0
+        self.left_ms = self.start_by_ms = self.running = 0
         self.keys: dict[bytes, None] | None = None
         self.keys_batch: Batch | None = None
 
@@ -134,6 +138,9 @@ class Reply(NamedTuple):
     `results` belong at `start` onwards; the request is answered once `is_last` has come. `leader`
     and `term` are what the replica knows of its group's leadership. `table` is its packed slot
     table if the request had an older one: only then can results be MOVED.
+
+    A page without results is a keepalive. From level 4, its `start` is the position of the running
+    command, or the number of commands if the batch waits for the long work of others.
     """
 
     ticket: int
@@ -318,7 +325,7 @@ def decode_reply(item: Any) -> Reply:  # noqa: ANN401 - from the wire
         raise PayloadError(f"a reply has the unknown status {status}")
     if type(results) is not list or type(is_last) is not bool:
         raise PayloadError("a reply's results are an array, followed by a boolean")
-    if status >= _BLOCKED and (
+    if _BLOCKED <= status <= _RECALLED and (
         len(results) != 1 or not _are_numbers(results[0]) or len(results[0]) % 2
     ):
         raise PayloadError("a reply about locks has one result: pairs of position and transaction")

@@ -93,7 +93,7 @@ TOO_MANY_SESSIONS: Final = Outcome(
 )
 
 _REFUSALS: Final = {ReplyStatus.REFUSED: TOO_MANY_SESSIONS, ReplyStatus.DISK_FULL: DISK_FULL}
-_ENDS_SESSION: Final = (ReplyStatus.REFUSED, ReplyStatus.EXPIRED, ReplyStatus.DISK_FULL)
+_ENDS_SESSION: Final = (*_REFUSALS, ReplyStatus.EXPIRED, ReplyStatus.LATE)
 
 
 class Router:
@@ -494,7 +494,6 @@ class Router:
             if ticket is not None:
                 outbound.newest_ahead = outbound.newest_ahead or self.newest_ticket
                 if ticket <= outbound.newest_ahead:
-                    outbound.prolong(now_seconds, self._request_timeout_seconds)
                     self._wait_behind(outbound, now_seconds)
         self._arriving.clear()
 
@@ -538,6 +537,8 @@ class Router:
                 self._fail(waiting, UNKNOWN_OUTCOME)
             elif waiting is outbound and status in _REFUSALS:
                 self._fail(waiting, _REFUSALS[status])
+            elif waiting is outbound and status is ReplyStatus.LATE:
+                self._fail(waiting, self._unanswered(route))
             else:
                 route.sequence += 1
                 waiting.batch = _renumbered(waiting.batch, route.session, route.sequence)
@@ -676,7 +677,8 @@ class Router:
         return 0
 
     def _wait_behind(self, outbound: OutboundBatch, now_seconds: float) -> None:
-        """Give the unsent commands of a route more time, since its leader is working."""
+        """Give a batch and the commands after it more time, since its leader is working."""
+        outbound.prolong(now_seconds, self._request_timeout_seconds)
         outbound.route.restart_wait(now_seconds)
 
     def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:

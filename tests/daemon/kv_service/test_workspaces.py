@@ -261,7 +261,7 @@ def test_a_killed_script_can_neither_continue_nor_commit() -> None:
     assert bench.read("GET k") == [b"5"]
 
 
-def test_requests_get_keepalives_only_behind_a_long_script() -> None:
+def test_a_long_script_does_not_extend_the_deadlines_of_those_that_wait_for_its_locks() -> None:
     bench = incremented()
     bench.send("waiting", "INCR k")
     bench.wait(0.1)
@@ -269,4 +269,4 @@ def test_requests_get_keepalives_only_behind_a_long_script() -> None:
     assert bench.taken() == [report]
     bench.direct("renew", f"RAFTER.RENEW 7 {SCRIPT_KIND}")
     bench.wait(0.1)
-    assert bench.taken() == [("renew", DONE, [OK]), ("waiting", DONE, []), report]
+    assert bench.taken() == [("renew", DONE, [OK]), report]

@@ -74,9 +74,9 @@ def test_an_unreadable_batch_keeps_its_sequence_number() -> None:
 def test_the_writes_of_a_script_are_listed_and_the_expiry_limit_stays() -> None:
     effects = pack_effects(1, None, 1, [pack_commands([(b"DEL", b"k")])])
     payload = pack_payload(9, [Batch(1, 7, 1, 1, [effects])])
-    skipped, dropped = skip_last(with_trailer(payload, [5, [b"feed"], 4]))
+    skipped, dropped = skip_last(with_trailer(payload, [5, [b"feed"], 4, 512]))
     assert dropped[0].startswith("the writes of a script: DEL k")
-    assert unpack_payload(skipped)[2:] == (5, [b"feed"], 4)
+    assert unpack_payload(skipped)[2:] == (5, [b"feed"], 4, 512)
 
 
 def test_a_handover_that_the_target_has_committed_and_a_forced_table_are_never_skipped() -> None:
