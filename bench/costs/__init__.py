@@ -1,0 +1,1 @@
+"""The CPU time of every data command, compared with Redis."""

@@ -1,0 +1,164 @@
+"""Measures the cells of the cost matrix on two servers."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+import hiredis
+
+from bench.costs.data import KEYLESS, KINDS, Command, Placeholders, words
+from bench.costs.samples import IN_REDIS, PREPARATION, REFUSED, Sample, Work
+from bench.transactions import cpu_time
+
+RATIO_MAX = 15
+PIPELINE = 100
+CALLS_PER_SCRIPT = 10
+KEYS_MAX = 4000
+_ATTEMPTS = 3
+_SCRIPT = b"""local at = 1
+while at <= #ARGV do
+  local last = at + ARGV[at]
+  redis.call(unpack(ARGV, at + 1, last))
+  at = last + 1
+end"""
+
+
+class Server:
+    """A connection, and the processes that execute its commands."""
+
+    def __init__(self, port: int, pids: list[int], is_redis: bool = False) -> None:
+        self._socket = socket.create_connection(("127.0.0.1", port), timeout=600)
+        self._reader = hiredis.Reader()
+        self._pids = pids
+        self._is_redis = is_redis
+        self._dump = self._script = b""
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._socket.close()
+
+    def run(self, commands: Sequence[Command], may_fail: bool = False) -> list[Any]:
+        """Return the replies to a pipeline. Raises RuntimeError for an error reply."""
+        self._socket.sendall(b"".join([hiredis.pack_command(tuple(each)) for each in commands]))
+        replies: list[Any] = []
+        while len(replies) < len(commands):
+            reply = self._reader.gets()
+            if reply is not False:
+                replies.append(reply)
+            elif data := self._socket.recv(1 << 20):
+                self._reader.feed(data)
+            else:
+                raise RuntimeError("the server closed the connection")
+        for command, reply in zip(commands, replies, strict=True):
+            if isinstance(reply, hiredis.ReplyError) and not may_fail:
+                raise RuntimeError(f"{b' '.join(command)[:200]!r}: {reply}")
+        return replies
+
+    def fill(self, kind: str, size: int, key_count: int) -> None:
+        """Replace all data with equal values."""
+        lines = [line.replace("{k}", "key:0") for line in KINDS[kind](size)]
+        for begin in range(0, len(lines) + 1, PIPELINE):
+            first = [] if begin else ["FLUSHALL", *PREPARATION]
+            self.run([*map(words, first + lines[begin : begin + PIPELINE])])
+        source = "FUNCTION DUMP" if kind in KEYLESS else "DUMP key:0"
+        self._dump, self._script = self.run([words(source), [b"SCRIPT", b"LOAD", _SCRIPT]])
+        keys = [] if kind in KEYLESS else range(1, key_count)
+        step = max(1, 10_000 // size)
+        for begin in range(0, len(keys), step):
+            page = keys[begin : begin + step]
+            self.run([[b"RESTORE", b"key:%d" % key, b"0", self._dump] for key in page])
+
+    def seconds(self, sample: Sample, calls: list[dict[str, object]], is_script: bool) -> float:
+        """Return the CPU time of a pipeline of calls."""
+        lines = [IN_REDIS.get(line, line) if self._is_redis else line for line in sample.lines]
+        if sample.preparation:
+            self.run([self._command(sample.preparation, call) for call in calls])
+        commands = [self._command(line, call) for call in calls for line in lines]
+        if is_script:
+            counted = [[b"%d" % len(command), *command] for command in commands]
+            commands = [
+                sum(counted[at : at + CALLS_PER_SCRIPT], [b"EVALSHA", self._script, b"0"])
+                for at in range(0, len(counted), CALLS_PER_SCRIPT)
+            ]
+        before = cpu_time(self._pids)
+        self.run(commands, sample.name in REFUSED)
+        return cpu_time(self._pids) - before
+
+    def _command(self, line: str, call: dict[str, object]) -> Command:
+        command = words(line.format(dump="DUMPED", **call))
+        return [self._dump if word == b"DUMPED" else word for word in command]
+
+
+class Cell(NamedTuple):
+    """The CPU time of one command, in microseconds."""
+
+    sample: Sample
+    size: int
+    is_scattered: bool
+    is_script: bool
+    rafter: float
+    redis: float
+
+    @property
+    def ratio(self) -> float:
+        """How many times rafter takes longer."""
+        return self.rafter / self.redis
+
+    @property
+    def is_too_slow(self) -> bool:
+        """Whether it touches a few members, and exceeds RATIO_MAX."""
+        return self.ratio > RATIO_MAX and self.sample.work in (Work.FEW, Work.SEARCH)
+
+    @property
+    def access(self) -> str:
+        """Describes how the command is called."""
+        return ("scattered" if self.is_scattered else "hot") + ", script" * self.is_script
+
+
+class Matrix:
+    """Gives each cell `seconds` of rafter's CPU time. Scattered keys have `members` in all."""
+
+    def __init__(self, rafter: Server, redis: Server, seconds: float, members: int) -> None:
+        self._servers = rafter, redis
+        self._seconds = seconds
+        self._members = members
+
+    def cells(self, samples: list[Sample], size: int, is_plain: bool = False) -> Iterator[Cell]:
+        """Measure samples of one kind. With `is_plain`, only on a hot key and without scripts."""
+        kind = samples[0].kind
+        is_hot = is_plain or kind in KEYLESS
+        key_count = 2 if is_hot else min(max(2, self._members // size), KEYS_MAX)
+        for server in self._servers:
+            server.fill(kind, size, key_count)
+        values = Placeholders(size, key_count)
+        for sample in samples:
+            for is_scattered in (False, True)[: 1 if is_hot else 2]:
+                for is_script in (False, True)[: 1 if is_plain else 1 + sample.is_for_scripts]:
+                    cell = Cell(sample, size, is_scattered, is_script, 0, 0)
+                    yield self._best(cell, values, is_plain)
+
+    def _best(self, cell: Cell, values: Placeholders, is_repeated: bool) -> Cell:
+        """Repeat a bad measurement, since background work may have disturbed it."""
+        attempts = [self._measure(cell, values)]
+        while len(attempts) < _ATTEMPTS and (is_repeated or attempts[-1].is_too_slow):
+            attempts.append(self._measure(cell, values))
+        return min(attempts, key=lambda attempt: attempt.rafter)
+
+    def _measure(self, cell: Cell, values: Placeholders) -> Cell:
+        def spend(count: int) -> list[float]:
+            calls = [values.next(cell.is_scattered) for _ in range(count)]
+            return [each.seconds(cell.sample, calls, cell.is_script) for each in self._servers]
+
+        spent, count, length = spend(1), 1, len(cell.sample.lines)
+        while spent[0] < self._seconds and count < PIPELINE // length:  # also warms up
+            count = min(10 * count, PIPELINE // length)
+            spent = spend(count)
+        rounds = [spend(count)]
+        while sum(own for own, _ in rounds) < self._seconds:
+            rounds.append(spend(count))
+        own, other = (
+            sum(each) * 1e6 / (len(each) * count * length) for each in zip(*rounds, strict=True)
+        )
+        return cell._replace(rafter=own, redis=other)

@@ -1,0 +1,52 @@
+import os
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from bench.costs.__main__ import summary, too_fast_growing
+from bench.costs.data import KINDS, Placeholders
+from bench.costs.matrix import Cell, Matrix, Server
+from bench.costs.samples import SAMPLES, Sample, Work
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from tests.cluster.kit import running_cluster
+from tests.support.waiting import wait_for
+
+
+def test_every_data_command_has_a_sample() -> None:
+    names = {name.decode() for name in DATA_COMMANDS if not name.startswith(b"RAFTER.")}
+    assert {sample.name for sample in SAMPLES} == names
+
+
+def test_every_sample_runs_without_an_error(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, groups=1, shards=1) as cluster:
+        wait_for(cluster[1].has_all_commands)
+        with closing(Server(cluster[1].client_port, [os.getpid()])) as server:
+            for kind in KINDS:
+                server.fill(kind, 10, 2)
+                values = Placeholders(10, 2)
+                for sample in (sample for sample in SAMPLES if sample.kind == kind):
+                    for is_script in {False, sample.is_for_scripts}:
+                        assert server.seconds(sample, [values.next(True)], is_script) > 0
+            with pytest.raises(RuntimeError, match="wrong number"):
+                server.seconds(Sample("word", Work.FEW, "GET"), [{}], False)
+
+
+class LinearMatrix(Matrix):
+    def __init__(self) -> None:
+        pass
+
+    def cells(self, samples: list[Sample], size: int, is_plain: bool = False) -> Iterator[Cell]:
+        return (Cell(sample, size, not is_plain, False, size / 100, 1) for sample in samples)
+
+
+def test_linear_growth_and_high_ratios_are_reported() -> None:
+    samples = [Sample("hash", Work.FEW, "HLEN {k}"), Sample("hash", Work.BULK, "HKEYS {k}")]
+    assert [*too_fast_growing(LinearMatrix(), samples)] == [
+        "HLEN grows too fast: 100.0 µs at 10,000 members, 1000.0 µs at 100,000"
+    ]
+    cells = [cell for size in (100, 2000, 3000) for cell in LinearMatrix().cells(samples, size)]
+    assert [cell.is_too_slow for cell in cells] == [False, False, True, False, True, False]
+    assert "| HLEN | hash | 3,000 | scattered | 30.0 | 1.0 | 30 |" in summary(cells)
+    assert "2,000" not in summary(cells)
