@@ -11,6 +11,7 @@ import hiredis
 from bench.costs.data import KEYLESS, KINDS, Command, Placeholders, words
 from bench.costs.samples import IN_REDIS, PREPARATION, REFUSED, Sample, Work
 from bench.transactions import cpu_time
+from rafter_kv.client.connection import pack_command
 
 RATIO_MAX = 15
 PIPELINE = 100
@@ -41,7 +42,7 @@ class Server:
 
     def run(self, commands: Sequence[Command], may_fail: bool = False) -> list[Any]:
         """Return the replies to a pipeline. Raises RuntimeError for an error reply."""
-        self._socket.sendall(b"".join([hiredis.pack_command(tuple(each)) for each in commands]))
+        self._socket.sendall(b"".join(map(pack_command, commands)))
         replies: list[Any] = []
         while len(replies) < len(commands):
             reply = self._reader.gets()
