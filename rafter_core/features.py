@@ -41,3 +41,5 @@ TRACKING_LEVEL: Final = 3  # WRITER, REPORTS_READS, and invalidations between no
 
 ENTRY_RULES_LEVEL: Final = 4  # an entry names the level whose rules apply to it
 PROGRESS_LEVEL: Final = 4  # keepalives name the running command; the reply status LATE
+EVENT_TIME_LEVEL: Final = 4  # feeds record expirations by the timestamp of the transaction
+FEED_BYTES_LEVEL: Final = 4  # the definition of a feed may have MAXBYTES

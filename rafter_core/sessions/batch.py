@@ -28,8 +28,8 @@ from rafter_core.sessions.session import BatchStatus
 WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 17
 """Commands in one batch."""
-_DEFAULT_TRAILER: Final[list[Any]] = [1 << 61, (), 0, 0]
-_TRAILER_TYPES: Final = [int, list, int, int]
+_DEFAULT_TRAILER: Final[list[Any]] = [1 << 61, (), 0, 0, ()]
+_TRAILER_TYPES: Final = [int, list, int, int, list]
 _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
 
@@ -75,6 +75,8 @@ class Payload(NamedTuple):
     """The feature level whose rules apply to the entry, or 0 if that was below 4."""
     removals: int
     """How many expired keys the entry may remove; 0 for the fixed number of older levels."""
+    resumed: Sequence[bytes]
+    """The `paused` keys whose pause ends after the entry's commands, if all its batches ran."""
 
 
 class BatchOutcome(NamedTuple):
@@ -318,10 +320,10 @@ def unpack_payload(payload: bytes) -> Payload:
         raise PayloadError("an entry must hold a timestamp and batches")
     if [type(field) for field in rest] != _TRAILER_TYPES[: len(rest)]:
         raise PayloadError("an entry has unknown fields after its batches")
-    expiry_ms, paused, level, removals = rest + _DEFAULT_TRAILER[len(rest) :]
+    expiry_ms, paused, level, removals, resumed = rest + _DEFAULT_TRAILER[len(rest) :]
     if level > FEATURE_LEVEL:
         raise PayloadError(f"an entry needs feature level {level}: use a newer version")
-    return new_tuple(Payload, (timestamp_ms, items, expiry_ms, paused, level, removals))
+    return new_tuple(Payload, (timestamp_ms, items, expiry_ms, paused, level, removals, resumed))
 
 
 def _interleave(

@@ -7,21 +7,46 @@ from typing import Any
 
 from rafter_kv.backup.import_commands import Command, batches
 from rafter_kv.client.client import Client
-from rafter_kv.client.connection import RafterError
+from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.data_commands.stream_ids import id_text
+from rafter_kv.state.databases import DATABASES
 from rafter_kv.state.feed_set import Feed, FeedSet
 
 
+def _running_streams(client: Client) -> list[bytes]:
+    """Return the streams of the feeds in the client's database. Raises RafterError."""
+    feeds: Any = client.call(b"RAFTER.FEED", b"LIST", read_only=True)
+    return [each[b"stream"] for each in feeds]
+
+
+def live_streams(connect: Callable[[int], Client]) -> set[tuple[int, bytes]]:
+    """Return database and key of the streams that feeds are filling. Raises RafterError.
+
+    Overwriting one would remove the entries that report the restore.
+    """
+    found: set[tuple[int, bytes]] = set()
+    for database in range(DATABASES):
+        with connect(database) as client:
+            try:
+                streams = _running_streams(client)
+            except ServerError:  # the cluster has no feeds yet, or this user may not list them
+                break
+            found.update((database, key) for key in streams if client.call(b"EXISTS", key))
+    return found
+
+
 def restore_feeds(connect: Callable[[int], Client], of_groups: list[FeedSet]) -> None:
-    """Create the feeds without a TTL. Call it after the keys are restored. Raises RafterError."""
+    """Create the feeds without a TTL. Call it after the keys are restored. Raises RafterError.
+
+    A feed that is running has recorded the restore like any other writes, and stays as it is.
+    """
     feeds = [feed for each in of_groups for feed in each.feeds if not feed.definition.ttl_seconds]
     for feed in (each for each in feeds if each.is_home):
         for other in feeds:
             if other.token == feed.token and other is not feed:
                 feed.absorb(other)
         with connect(feed.database) as client:
-            existing: Any = client.call(b"RAFTER.FEED", b"LIST", read_only=True)
-            if all(each[b"stream"] != feed.stream for each in existing):
+            if feed.stream not in _running_streams(client):
                 _restore(client, feed)
 
 
@@ -31,11 +56,17 @@ def _restore(client: Client, feed: Feed) -> None:
             # An interrupted restore may have added some.
             if isinstance(reply, RafterError) and "equal or smaller" not in str(reply):
                 raise reply
+    # Consumers may have read beyond the backup. The time in microseconds is above all they saw.
+    now: Any = client.call(b"TIME", read_only=True)
+    sequence = max(feed.sequence + 2, int(now[0]) * 1_000_000 + int(now[1]))
+    fields = b"event", b"reset", b"key", b"", b"sequence", sequence
+    client.call(b"XADD", feed.stream, b"*", *fields)
     options = feed.definition
+    limit: list[bytes | int] = [b"MAXBYTES", options.maxbytes] if options.maxbytes else []
     client.call(
         b"RAFTER.FEED", b"CREATE", feed.stream, b"MATCH", options.pattern,
-        b"EVENTS", options.classes,
-        b"MAXLEN", options.maxlen, b"SEQUENCE", feed.sequence + 1, *[b"VALUES"] * feed.has_values,
+        b"EVENTS", options.classes, *limit,
+        b"MAXLEN", options.maxlen, b"SEQUENCE", sequence + 1, *[b"VALUES"] * feed.has_values,
     )  # fmt: skip
 
 

@@ -217,17 +217,19 @@ class _Restoring:
         self._importer = Importer(connect, replace=replace)
         self._progress = progress
         self._loaded: set[tuple[bytes, ...]] = set()
-        self._expired = 0
+        self._expired = self._kept = 0
+        self._replace = replace
         self._source = source
         self._matches = None if pattern is None else compile_pattern(pattern)
 
     def run(self) -> None:
         """Send all that is in a backup. Raises BackupError and RafterError."""
         from rafter_kv.backup.backup_entries import snapshot_content
-        from rafter_kv.backup.backup_feeds import restore_feeds
+        from rafter_kv.backup.backup_feeds import live_streams, restore_feeds
         from rafter_kv.state.feed_set import FeedSet
 
         keys, feeds = 0, []
+        streams = live_streams(self._connect) if self._replace else set()
         with self._importer as importer, eviction_check(self._connect) as evictions:
             for image in self._source.groups():
                 feeds.append(FeedSet())
@@ -241,6 +243,8 @@ class _Restoring:
                         continue
                     if found.expires_ms is not None and found.expires_ms <= time.time() * 1000:
                         self._expired += 1
+                    elif (found.database, found.key) in streams:
+                        self._kept += 1
                     else:
                         importer.add(found, found.database)
                         evictions.add(found, found.database)
@@ -259,18 +263,19 @@ class _Restoring:
     def report(self, settings: Settings, moment: str, seconds: float) -> None:
         """Print the summary, and end the process with an error if keys were refused."""
         outcome = self._importer.outcome
+        existing = outcome.existing + self._kept
         record = {
             "moment_ms": self._source.moment_ms,
             "restored": outcome.imported,
-            "existing": outcome.existing,
+            "existing": existing,
             "expired": self._expired,
             "failed": outcome.failed,
             "seconds": round(seconds, 3),
         }
         plain = f"{outcome.imported:,} keys of {moment} restored in {seconds:.1f} s"
         settings.output().fields(record, plain=plain)
-        if outcome.existing:
-            complain(f"{outcome.existing:,} existing keys were kept")
+        if existing:
+            complain(f"{existing:,} existing keys were kept")
         if self._expired:
             complain(f"{self._expired:,} keys have expired since the backup")
         for key, reason in outcome.failures:

@@ -22,6 +22,7 @@ from rafter_kv.terminal.printing import complain
 TTL_SECONDS: Final = 30
 RENEWAL_SECONDS: Final = 3.0
 PAGE_ENTRIES: Final = 256
+STREAM_BYTES_MAX: Final = 64 << 20
 
 
 @click.command()
@@ -41,7 +42,7 @@ def watch(settings: Settings, pattern: bytes, events: str, keys_only: bool) -> N
     options += [] if keys_only else ["VALUES"]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with settings.client() as client, contextlib.suppress(KeyboardInterrupt):
-        client.call(b"RAFTER.FEED", b"CREATE", stream, *options, read_only=True)  # idempotent
+        _create(client, stream, options)
         try:
             complain(f"Watching {escaped(pattern)}")
             for sequence, fields in _changes(client, stream, min(1, settings.timeout_seconds / 2)):
@@ -54,6 +55,16 @@ def watch(settings: Settings, pattern: bytes, events: str, keys_only: bool) -> N
             client.close()  # it may be in the middle of a command
             with contextlib.suppress(RafterError):
                 client.call(b"RAFTER.FEED", b"DROP", stream)
+
+
+def _create(client: Client, stream: str, options: list[bytes | str | int]) -> None:
+    create = b"RAFTER.FEED", b"CREATE", stream, *options
+    try:
+        client.call(*create, b"MAXBYTES", STREAM_BYTES_MAX, read_only=True)  # idempotent
+    except RafterError as error:
+        if "syntax error" not in str(error) and "MAXBYTES needs" not in str(error):
+            raise
+        client.call(*create, read_only=True)  # below feature level 4
 
 
 def _changes(

@@ -31,19 +31,21 @@ def can_append(databases: Databases, feed: Feed, now_ms: int) -> bool:
 
 
 class FeedWriter:
-    """Serves one entry. The `paused` streams must not change; `publish` also gets each event."""
+    """Serves one entry. See `Payload` for `paused` and `resumed`; `publish` also gets events."""
 
     def __init__(
         self,
         databases: Databases,
         now_ms: int,
         paused: Sequence[bytes],
+        resumed: Sequence[bytes],
         publish: Callable[[int, bytes, bytes], None] | None,
     ) -> None:
         self._databases = databases
         self._feeds = databases.feeds
         self._now_ms = now_ms
         self._paused = paused
+        self._resumed = resumed
         self._publish = publish
         self._copied_bytes = 0
         self._feeds.advance_clock(now_ms)
@@ -76,6 +78,12 @@ class FeedWriter:
                 return b"omitted", b"%d" % len(value)
             self._copied_bytes += len(value)
         return b"value", value if isinstance(value, bytes) else value.whole()
+
+    def resume(self) -> None:
+        """End the pauses for the transactions that the entry has finished."""
+        if self._resumed:
+            self._paused = [stream for stream in self._paused if stream not in self._resumed]
+            self._feeds.is_due = True
 
     def append_some(self) -> bool:
         """Append one slice of each outbox to its stream; return whether that was all."""

@@ -11,7 +11,7 @@ from typing import Any, Final
 from mypy_extensions import mypyc_attr
 
 from rafter_core.entries import new_tuple
-from rafter_core.features import NEWER_PAYLOADS_LEVEL, SORT_LIMIT_LEVEL
+from rafter_core.features import EVENT_TIME_LEVEL, NEWER_PAYLOADS_LEVEL, SORT_LIMIT_LEVEL
 from rafter_core.sessions.batch import (
     Batch,
     BatchError,
@@ -182,6 +182,9 @@ class KeyValueMachine(MachineState):
             else:
                 results = yield from self._run_batch(session, sequence, batch, blob, is_large)
                 outcomes.append(new_tuple(BatchOutcome, (status, results)))
+        writer = self._feed_writer
+        if writer is not None and all(each.status is BatchStatus.RUN for each in outcomes):
+            writer.resume()
         while not self._append_to_feeds():
             yield STEPS_PER_SLICE
         self._end_entry(batches)
@@ -189,7 +192,7 @@ class KeyValueMachine(MachineState):
 
     def _begin_entry(self, index: int, payload: Payload, batches: list[Batch] | None) -> list[Any]:
         """Advance the clock to an entry's timestamp, and return the fields of its batches."""
-        timestamp_ms, items, _, paused, level, _ = payload
+        timestamp_ms, items, _, paused, level, _, resumed = payload
         self._entry_level = level
         self.running_batch = self.running_command = 0
         self._is_mid_entry = True
@@ -203,7 +206,7 @@ class KeyValueMachine(MachineState):
             self._watch.begin_entry(self._databases)
         for keyspace in self._databases.used():
             keyspace.begin_entry(index)
-        self._begin_events(paused)
+        self._begin_events(paused, resumed)
         return items
 
     def _remove_expired(self, expiry_ms: int) -> bool:
@@ -219,14 +222,14 @@ class KeyValueMachine(MachineState):
         self.has_expired_data = deadline_ms is not None and deadline_ms <= expiry_ms
         return self.has_expired_data
 
-    def _begin_events(self, paused: Sequence[bytes]) -> None:
+    def _begin_events(self, paused: Sequence[bytes], resumed: Sequence[bytes]) -> None:
         """Direct the keyspace events of the entry to subscribers and feeds, if there are any."""
         databases, watch, now_ms = self._databases, self._watch, self._timestamp_ms
         deliver: Callable[[int, bytes, bytes], None] | None = None
         if watch is not None and watch.events is not None and self.scripts.is_heard:
             deliver = watch.events.publish
         if databases.feeds.feeds:
-            self._feed_writer = FeedWriter(databases, now_ms, paused, deliver)
+            self._feed_writer = FeedWriter(databases, now_ms, paused, resumed, deliver)
             deliver = self._feed_writer.record
         if deliver is None and not self._emits_events:
             return
@@ -235,6 +238,13 @@ class KeyValueMachine(MachineState):
         for keyspace in databases.used():
             keyspace.events = sink
 
+    def _time_events(self, now_ms: int) -> None:
+        """Have events judge expiration by the time of the commands that follow."""
+        sink = self._databases.first.events
+        is_replicated = self._feed_writer is not None
+        if sink is not None and (self._entry_level >= EVENT_TIME_LEVEL or not is_replicated):
+            sink.now_ms = now_ms
+
     def _append_to_feeds(self, before: Arguments | None = None) -> bool:
         """Append some recorded changes; return whether the next command may run.
 
@@ -242,7 +252,7 @@ class KeyValueMachine(MachineState):
         """
         writer, feeds = self._feed_writer, self._databases.feeds
         if writer is None and feeds.feeds:  # this entry has brought the first feed
-            self._begin_events(())
+            self._begin_events((), ())
         if writer is None or not feeds.is_due:
             return True
         is_set = before is not None and word_at(before, 0) == b"SET"
@@ -310,6 +320,7 @@ class KeyValueMachine(MachineState):
                 self._transactions, commands, self._timestamp_ms, self._databases
             )
             self._databases.repeat_reads(True)
+        self._time_events(self._transactions.timestamp_ms or self._timestamp_ms)
         results: list[Result] = []
         is_paged, has_yielded = is_large or is_huge, False
         while len(results) < len(waiting):

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from rafter_core.sessions.session import kept_bytes
-from rafter_kv.command_spec import CommandSpec, Routing
+from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data_commands.newer_payloads import RESTORING, permitted
 from rafter_kv.data_commands.scripts import LOW_MEMORY, RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.slot_scan import scan_now
@@ -88,6 +88,8 @@ class Evaluator(ScriptData):
         """Which command of its batch `rewrite` is evaluating."""
         self.reply_bytes = 0
         """The size of the results that `rewrite` has seen."""
+        self.on_keys: Callable[[list[bytes] | None], None] | None = None
+        """Receives the keys of each command that reads or writes data; None stands for all."""
 
     def rewrite(
         self,
@@ -195,6 +197,8 @@ class Evaluator(ScriptData):
 
     def _execute(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         overlay = self.overlay
+        if self.on_keys is not None and Trait.NO_DATA not in spec.traits:
+            self.on_keys(None if spec.is_keyless else spec.keys(command))
         if spec.name in RESTORING:
             command = permitted(command)
         elif spec.name == b"SORT_RO" and has_valid_options(command):
@@ -259,6 +263,8 @@ class Evaluator(ScriptData):
 
     def _scan(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         """Scan the only group, with cursors that stay valid when slots move."""
+        if self.on_keys is not None:
+            self.on_keys(None)
         return scan_now(
             self._environment.front_end.scan_walks,
             _ONE_GROUP,

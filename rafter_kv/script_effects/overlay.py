@@ -95,8 +95,6 @@ class AppliedState(Base):
         super().__init__(databases.scripts)
         self._databases = databases
         self.feeds = databases.feeds
-        self.pause_feed: Callable[[bytes], None] | None = None
-        """Called before the stream of a feed is cloned. It may suspend the fiber."""
 
     def read(self, database: int, command: Arguments, now_ms: int) -> Result:
         result = begin_command(self._databases.find(database), command, now_ms)
@@ -105,8 +103,6 @@ class AppliedState(Base):
         return result
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
-        if self.pause_feed is not None and key in self._databases.feeds.streams:
-            self.pause_feed(key)
         keyspace = self._databases.find(database)
         value = keyspace.look_at(key, now_ms)
         if not isinstance(value, Collection):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_core.features import FEEDS_LEVEL
+from rafter_core.features import FEED_BYTES_LEVEL, FEEDS_LEVEL
 from rafter_kv.algorithms.patterns import literal_prefix
 from rafter_kv.command_spec import Access, Trait
 from rafter_kv.data_commands.arguments import parse_integer
@@ -29,9 +29,10 @@ PATTERN_BYTES_MAX: Final = 1024
 _NUMBER_MAX: Final = 1 << 60
 _FLAGS: Final = ("admin", "noscript", "no_multi")
 _STREAM: Final = (2, 2, 1)
+_OPTIONS: Final = (b"MATCH", b"EVENTS", b"VALUES", b"MAXLEN", b"MAXBYTES", b"TTL", b"SEQUENCE")
 _HELP: Final = (
     "CREATE <stream> [MATCH <pattern>] [EVENTS <classes>] [VALUES] [MAXLEN <n>] [TTL <seconds>]",
-    "       [SEQUENCE <first>]",
+    "       [MAXBYTES <n>] [SEQUENCE <first>]",
     "    Append each change of matching keys in this database to a stream.",
     "DROP <stream>",
     "    End a feed. Its stream stays, unless the feed has a TTL.",
@@ -66,6 +67,8 @@ def _create(connection: ClientConnection, command: list[bytes]) -> Result:
     user, front_end = connection.user, connection.front_end
     if not any(_may_read(each, definition.pattern) for each in (user, *user.selectors)):
         return "-NOPERM A feed needs read access to all keys that its MATCH pattern can match"
+    if definition.maxbytes and front_end.feature_level < FEED_BYTES_LEVEL:
+        return f"-ERR MAXBYTES needs feature level {FEED_BYTES_LEVEL}: upgrade and start all nodes"
 
     def create(finish: Finish, found: Result) -> None:
         if found not in ("+none", "+stream"):
@@ -136,6 +139,7 @@ def _describe(database: int, of_groups: list[Any]) -> Result:
                 b"ttl": feed.ttl_seconds,
                 b"sequence": max(sequence, earlier.get(b"sequence", 0)),
                 b"pending": pending + earlier.get(b"pending", 0),
+                b"maxbytes": feed.maxbytes,
             }
     return [found[stream] for stream in sorted(found)]
 
@@ -147,8 +151,7 @@ def _parse(database: int, command: list[bytes]) -> tuple[FeedDefinition, int]:
     for word in words:
         name = word.upper()
         value = b"" if name == b"VALUES" else next(words, None)
-        is_known = name in (b"MATCH", b"EVENTS", b"VALUES", b"MAXLEN", b"TTL", b"SEQUENCE")
-        if value is None or name in options or not is_known:
+        if value is None or name in options or name not in _OPTIONS:
             raise CommandError(SYNTAX_ERROR)
         options[name] = value
 
@@ -166,7 +169,7 @@ def _parse(database: int, command: list[bytes]) -> tuple[FeedDefinition, int]:
     classes = canonical_classes(letters).rstrip("KE")
     if not classes or letters.strip(f"{CLASS_LETTERS}KE"):
         raise CommandError(f"-ERR Invalid event class character. Use '{CLASS_LETTERS}'.")
-    limits = number(b"MAXLEN", MAXLEN_DEFAULT), number(b"TTL", 0)
+    limits = number(b"MAXLEN", MAXLEN_DEFAULT), number(b"TTL", 0), number(b"MAXBYTES", 0)
     feed = FeedDefinition(database, command[2], pattern, classes, b"VALUES" in options, *limits)
     return feed, number(b"SEQUENCE", 1)
 

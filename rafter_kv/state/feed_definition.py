@@ -17,10 +17,13 @@ class FeedDefinition(msgspec.Struct, frozen=True, array_like=True):
     has_values: bool = False
     maxlen: int = MAXLEN_DEFAULT
     ttl_seconds: int = 0
+    maxbytes: int = 0
+    """From feature level 4 on. 0 stands for no limit, and is not stored."""
 
     def pack(self) -> bytes:
         """Return the form for log entries and snapshots."""
-        return msgspec.msgpack.encode(self)
+        fields = msgspec.structs.astuple(self)
+        return msgspec.msgpack.encode(fields if self.maxbytes else fields[:-1])
 
 
 def unpack_definition(packed: bytes) -> FeedDefinition:

@@ -1,56 +1,95 @@
-"""The leader's record of the feed streams that log entries must not append to.
+"""Orders the appends of change feeds with transactions, at the leader of a group.
 
-A script's writes are replayed from the log, and must then find a stream as the script saw it.
+An append is a write to the stream, which any entry may make. So a transaction that uses a stream in
+any way first waits for the entries in flight. From then until it ends, entries list the stream as
+paused, and changes wait in the outbox.
 """
 
+from collections.abc import Collection
 from typing import Final
 
-from rafter_kv.machine.effects import EFFECTS
 from rafter_kv.machine.feed_writer import can_append
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, TOGETHER, step_of
 from rafter_kv.slot_transfer.commands import prepared_handover
-from rafterd.kv_service.lock_admission import LockedKeys
+from rafterd.kv_service.lock_admission import LockedKeys, keys_of_request
+from rafterd.library.routing.requests import Request
 
-EVALUATION: Final = 0
-"""Stands for the scripts of this group alone, which have no transaction number."""
+UNLOCKED: Final = 0
+"""Stands for transactions that take no locks. They end with the entry that contains them."""
 
 
 class FeedPauses:
-    """Each pause lasts until its transaction has ended."""
+    """The streams that transactions use, by transaction number."""
 
     def __init__(self, machine: KeyValueMachine, locks: LockedKeys) -> None:
         self._machine = machine
         self._locks = locks
-        self._pauses: set[tuple[bytes, int]] = set()
+        self._pauses: dict[int, set[bytes]] = {}
 
-    def begin_term(self) -> None:
-        """Pause the streams of the scripts that earlier leaders have prepared."""
-        self._pauses.clear()
-        for stream in self._machine.databases.feeds.streams:
-            number = self._locks.holder_of([stream])
-            if number and any(each[0] == EFFECTS for each in self._machine.holds[number].commands):
-                self.add(stream, number)
+    def unpaused(self, transaction: int, keys: Collection[bytes] | None) -> list[bytes]:
+        """Return the streams among some keys that a transaction has not paused. None means all."""
+        streams, own = self._machine.databases.feeds.streams, self._pauses.get(transaction, ())
+        return [each for each in streams if each not in own and (keys is None or each in keys)]
 
-    def add(self, stream: bytes, transaction: int) -> None:
-        """Pause a stream in the entries that are proposed from now on."""
-        self._pauses.add((stream, transaction))
+    def add(self, transaction: int, keys: Collection[bytes] | None) -> None:
+        """Pause the streams among some keys, in the entries that are proposed from now on."""
+        if streams := self.unpaused(transaction, keys):
+            self._pauses.setdefault(transaction, set()).update(streams)
 
-    def streams(self, has_evaluated: bool) -> list[bytes]:
-        """Return the paused streams. `has_evaluated` tells whether effects await their entry."""
-        if prepared_handover(self._machine.holds):
-            return sorted(self._machine.databases.feeds.streams)
-        for stream, number in [*self._pauses]:
-            if not (has_evaluated if number == EVALUATION else self._locks.is_held(number)):
-                self._pauses.remove((stream, number))
-        return sorted({stream for stream, _ in self._pauses})
+    def admit(self, request: Request, is_next: bool) -> bool:
+        """Pause what a batch locks or watches; return False if it must wait until it `is_next`."""
+        commands = request.batch.commands
+        if commands[0][0] != TOGETHER:
+            return True
+        name, number = step_of(commands)
+        keys: Collection[bytes] | None = commands[0][2::3]
+        if name == HOLD:
+            keys = keys_of_request(request)
+        else:
+            number = UNLOCKED
+        if is_next:
+            self.add(number, keys)
+        return is_next or not self.unpaused(number, keys)
+
+    def of_entry(
+        self, writes: list[Request], has_evaluated: bool
+    ) -> tuple[list[bytes], list[bytes]]:
+        """Return the streams that are paused in an entry, and those that resume at its end.
+
+        `has_evaluated` tells whether the effects of scripts await a later entry.
+        """
+        steps = [step_of(request.batch.commands) for request in writes]
+        handover = prepared_handover(self._machine.holds)  # whose entry must change no key
+        ending = [each for name, each in steps if name in (DECIDE, FINISH) and each != handover]
+        paused = self._paused([])
+        staying = (
+            self._paused(ending if has_evaluated else [UNLOCKED, *ending]) if paused else paused
+        )
+        return sorted(paused), sorted(paused - staying)
+
+    def end_unlocked(self) -> None:
+        """Record that all transactions without locks are proposed."""
+        self._pauses.pop(UNLOCKED, None)
 
     def has_backlog(self, now_ms: int) -> bool:
-        """Return whether an empty entry would append changes. No evaluation may be pending."""
-        machine = self._machine
-        if machine.is_mid_entry:
+        """Return whether changes wait for a stream that is free. No evaluation may be pending."""
+        databases = self._machine.databases
+        if self._machine.is_mid_entry:
             return False
-        databases, paused = machine.databases, self.streams(False)
-        return any(
-            feed.stream not in paused and can_append(databases, feed, now_ms)
-            for feed in databases.feeds.feeds
-        )
+        due = [feed.stream for feed in databases.feeds.feeds if can_append(databases, feed, now_ms)]
+        return bool(due) and not self._paused([UNLOCKED]).issuperset(due)
+
+    def _paused(self, ignored: list[int]) -> set[bytes]:
+        paused: set[bytes] = set()
+        for number, streams in [*self._pauses.items()]:
+            if number != UNLOCKED and not self._locks.is_held(number):
+                del self._pauses[number]
+            elif number not in ignored:
+                paused |= streams
+        if self._machine.holds:  # including those that earlier leaders have prepared
+            for stream in self._machine.databases.feeds.streams:
+                holder = self._locks.holder_of([stream])
+                if holder and holder not in ignored:
+                    paused.add(stream)
+        return paused

@@ -96,6 +96,8 @@ class KvService(GroupService):
         self.feed_pauses = FeedPauses(machine, self.locked_keys)
         self.deliver_feeds: Callable[[], None] = _do_nothing
         """Set by the host: sends the outboxes of feeds to other groups."""
+        self.trim_feeds: Callable[[], None] = _do_nothing
+        """Set by the host: trims the streams of feeds that are too large."""
         self.claims = MemoryClaims(machine)
         self.waiting = WaitingList(machine, call_waiter, self.locked_keys.holder_of)
 
@@ -368,7 +370,6 @@ class KvService(GroupService):
         """Begin to serve: the entries of the leaders before are applied, which may lock keys."""
         self._is_settled = True
         self.locked_keys.begin(self.now_ms())
-        self.feed_pauses.begin_term()
         self._poll_feeds()
         waiting = [*self._queue]
         self._queue.clear()
@@ -432,7 +433,9 @@ class KvService(GroupService):
     def entry_applied(self, writes: list[Request]) -> None:
         """Wake blocked clients, and schedule the requests that waited for the entry."""
         self.waiting.poll()
-        self._poll_feeds()
+        if self.machine.databases.feeds.feeds:
+            self._poll_feeds()
+            self.trim_feeds()
         self._expiry_pace.entry_applied()
         self._may_expire_more = self.machine.has_expired_data or not writes
         if self._may_expire_more or self._barrier.waiting:
@@ -534,15 +537,20 @@ class KvService(GroupService):
         If the client of a transaction watches keys, all earlier entries have to be applied, and the
         writes must not touch these keys: only then is it known whether they have changed. If they
         have, it is refused in the log, since an earlier attempt may have been executed. `now_ms`
-        will be the timestamp of the entry.
+        will be the timestamp of the entry. For the streams of feeds, see `FeedPauses`.
         """
-        header = request.batch.commands[0]
-        if header[0] != TOGETHER or len(header) == 1 or request.timestamp_ms:
+        header, node = request.batch.commands[0], self.replica.node
+        if header[0] != TOGETHER or request.timestamp_ms:
             return True
-        if not self.machine.are_unchanged(header[1:], now_ms):
+        if len(header) > 1 and not self.machine.are_unchanged(header[1:], now_ms):
             refuse(request, CHANGED)
             return True
-        node = self.replica.node
+        if self.machine.databases.feeds.feeds:
+            is_next = node.applied == node.last_index and not writes
+            if not self.feed_pauses.admit(request, is_next):
+                return False
+        if len(header) == 1:
+            return True
         keys = self._entry_keys = self._entry_keys or EntryKeys()
         return node.applied == node.last_index and not keys.touch(writes, header[2::3])
 
@@ -563,20 +571,23 @@ class KvService(GroupService):
 
     def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:
         entry.expiry_ms = self._expiry_ms(now_ms)
-        paused = self._paused_streams(entry) if self.machine.databases.feeds.feeds else []
+        paused: list[bytes] = []
+        resumed: list[bytes] = []
+        if self.machine.databases.feeds.feeds:
+            paused, resumed = self.feed_pauses.of_entry(entry.writes, self._has_evaluated())
         level = self.machine.feature_level()
         if level >= ENTRY_RULES_LEVEL:
             removals = self._expiry_pace.removals(len(payload))
-            payload = with_trailer(payload, [entry.expiry_ms, paused, level, removals])
+            trailer: list[object] = [entry.expiry_ms, paused, level, removals]
+            payload = with_trailer(payload, [*trailer, resumed] if resumed else trailer)
         elif paused:
             payload = with_trailer(payload, [entry.expiry_ms, paused])
         elif entry.expiry_ms < now_ms:
             payload = with_trailer(payload, [entry.expiry_ms])
-        return super()._append(payload, entry, now_ms)
-
-    def _paused_streams(self, entry: ProposedEntry) -> list[bytes]:
-        is_evaluated = bool(entry.writes) and entry.writes[0].timestamp_ms > 0
-        return self.feed_pauses.streams(is_evaluated or self._has_evaluated())
+        is_proposed = super()._append(payload, entry, now_ms)
+        if paused and is_proposed and not self._has_evaluated():
+            self.feed_pauses.end_unlocked()
+        return is_proposed
 
     def _in_group_time(self, request: Request) -> Batch:
         # Evaluation converts the times.

@@ -12,6 +12,7 @@ from rafter_transport.payload import Channel
 from rafterd.kv_service.blocked_at_client import ClientKeyWaits
 from rafterd.kv_service.blocked_at_leader import WaiterId
 from rafterd.kv_service.feed_delivery import FeedDelivery
+from rafterd.kv_service.feed_trimming import FeedTrimming
 from rafterd.kv_service.follower_reads import FollowerReads
 from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.kv_group import KvService
@@ -58,6 +59,7 @@ class KvHost(GroupHost):
         self.router.follower_reads = self._reads
         self._in_doubt = InDoubtTransactions(self.lanes, self.services)
         self._feeds = FeedDelivery(self.lanes, self.rerouter, self.services)
+        self._trimming = FeedTrimming(self.lanes, self.services)
         self.key_waits = self._make_key_waits()
         self.exchanger.serve_channel(Channel.WAITING, self.key_waits.receive)
 
@@ -97,6 +99,7 @@ class KvHost(GroupHost):
             self._surroundings.environment.buggify,
         )
         service.deliver_feeds = partial(self._feeds.poll, group)
+        service.trim_feeds = partial(self._trimming.poll, group)
         if self.make_scripts is not None:
             service.scripts = self.make_scripts(service, replica)
         return service
@@ -117,6 +120,7 @@ class KvHost(GroupHost):
         self._reads.housekeep(is_sick=bool(condition_of(self._shared)))
         self._in_doubt.poll()
         self._feeds.housekeep()
+        self._trimming.housekeep()
         self._counters[Counter.TRANSACTIONS_HOLDING] = self._in_doubt.locking_count
         self._counters[Counter.WAITING_FOR_KEYS] = self._in_doubt.waiting_count
 
@@ -141,3 +145,20 @@ class KvHost(GroupHost):
     def _link_changed(self, node: int, shard: int, is_up: bool) -> None:
         super()._link_changed(node, shard, is_up)
         self.key_waits.link_changed(node, shard, is_up)
+
+    def trim_feeds(self, configured_bytes: int) -> None:
+        """Fit the feeds into the memory just measured, given the node's configured `maxmemory`."""
+        own, shared = self._counters, self._shared
+        limits = [
+            (
+                shared.total(Counter.MEMORY_USED_BYTES) - shared.total(Counter.WAL_TAIL_BYTES),
+                shared.maxmemory_bytes(configured_bytes) or own[Counter.MEMORY_SAFE_BYTES],
+            ),
+            (
+                own[Counter.MEMORY_USED_BYTES] - own[Counter.WAL_TAIL_BYTES],
+                own[Counter.MEMORY_SHARD_SAFE_BYTES],
+            ),
+        ]
+        limits = [each for each in limits if each[1]]
+        scarcest = max(limits, key=lambda each: each[0] / each[1], default=(0, 0))
+        self._trimming.follow_memory(*scarcest)

@@ -12,6 +12,7 @@ from typing import Final
 
 from rafter_core.sessions.batch import Batch
 from rafter_core.slices import Slices
+from rafter_kv.data_commands.feeds import CREATE
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import NOT_STARTED, TOGETHER, step_of
@@ -22,7 +23,7 @@ from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.script_effects.overlay import AppliedState, Overlay
 from rafter_kv.script_effects.script_run import ScriptEnvironment
 from rafter_kv.script_requests import EXECUTE, KILL, LOST
-from rafterd.kv_service.feed_pauses import EVALUATION
+from rafterd.kv_service.feed_pauses import UNLOCKED
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lock_admission import refuse
 from rafterd.kv_service.script_hooks import ScriptHooks
@@ -71,15 +72,8 @@ class ScriptService(ScriptHooks):
         self._workspaces = Workspaces(service, machine, slices, self._new_number)
         machine.run_read_only = self._run_read_only
 
-    def _evaluator(
-        self,
-        now_ms: int,
-        fiber: Fiber,
-        claim: Claim,
-        pause_feed: Callable[[bytes], None] | None = None,
-    ) -> Evaluator:
+    def _evaluator(self, now_ms: int, fiber: Fiber, claim: Claim) -> Evaluator:
         base = AppliedState(self._machine.databases)
-        base.pause_feed = pause_feed
         overlay = Overlay(base, now_ms, self._new_number(), fiber)
         overlay.lazy_free = self._slices.lazy_free
         table = self._machine.migration.table
@@ -114,9 +108,9 @@ class ScriptService(ScriptHooks):
 
     def _evaluate(self, requests: list[Request], now_ms: int, fiber: Fiber) -> None:
         """Evaluate batches while their sessions' decisions are predictable."""
-        evaluator = self._evaluator(
-            now_ms, fiber, self._service.locked_keys.are_free, self._pause_feed
-        )
+        evaluator = self._evaluator(now_ms, fiber, self._service.locked_keys.are_free)
+        if self._machine.databases.feeds.feeds:
+            evaluator.on_keys = partial(self._service.feed_pauses.add, UNLOCKED)
         overlay, sessions = evaluator.overlay, self._machine.sessions
         last_sequences: dict[int, int] = {}
         is_certain = True
@@ -142,9 +136,6 @@ class ScriptService(ScriptHooks):
             overlay.close()
             self.is_evaluating, self._fiber, self._evaluating = False, None, None
         self._scheduler.mark(self._replica)
-
-    def _pause_feed(self, stream: bytes) -> None:
-        self._service.feed_pauses.add(stream, EVALUATION)
 
     def _run_read_only(self, database: int, command: Arguments, now_ms: int) -> Result:
         """Run a script as a read, at its place between the entries."""
@@ -241,11 +232,12 @@ class ScriptService(ScriptHooks):
 
 
 def _may_follow(request: Request) -> bool:
-    """Return whether a batch can join an evaluation: the overlay knows neither WATCH nor steps."""
+    """Return whether a batch can join an evaluation: overlays know no WATCH, steps or new feeds."""
     commands = request.batch.commands
     if commands[0][0] == TOGETHER and (len(commands[0]) > 1 or step_of(commands)[0]):
         return False
-    return request.size_bytes <= ENTRY_BYTES_MAX
+    is_new_feed = commands[0][0] == TOGETHER and commands[-1][0] == CREATE
+    return request.size_bytes <= ENTRY_BYTES_MAX and not is_new_feed
 
 
 def _evaluated(evaluator: Evaluator, batch: Batch, is_late: Callable[[], bool]) -> Batch:

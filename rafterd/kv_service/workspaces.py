@@ -48,7 +48,7 @@ LEASE_MILLISECONDS: Final = 1000
 """A workspace whose coordinator is silent for this long is discarded."""
 _NEVER_MS: Final = (1 << 62) - 1
 
-MakeEvaluator = Callable[[int, Fiber, Claim, Callable[[bytes], None]], Evaluator]
+MakeEvaluator = Callable[[int, Fiber, Claim], Evaluator]
 
 
 class _Workspace:
@@ -196,16 +196,6 @@ class Workspaces(LocalWorkspaces):
         self._await_blockers(workspace)
         return True
 
-    def _pause_feed(self, workspace: _Workspace, stream: bytes) -> None:
-        """Wait until no entry in flight can append to a stream, and keep later ones from it."""
-        assert workspace.call is not None, "only calls wait"
-        service, fiber = self._service, workspace.call[1]
-        service.append_feed_backlog()  # or a series of transactions would starve the feed
-        service.feed_pauses.add(stream, workspace.number)
-        index = service.replica.node.last_index
-        while service.replica.node.applied < index:
-            fiber.wait()
-
     def _await_unexpired(self, workspace: _Workspace, keys: Collection[bytes] | None) -> bool:
         """Wait for the blockers; return whether no key has expired since the timestamp."""
         self._await_blockers(workspace)
@@ -218,8 +208,20 @@ class Workspaces(LocalWorkspaces):
         while True:
             workspace.is_blocked = self._is_blocked(workspace)
             if not workspace.is_blocked:
-                return
+                break
             fiber.wait()
+        if self._machine.databases.feeds.feeds:
+            self._pause_feeds(workspace, fiber)
+
+    def _pause_feeds(self, workspace: _Workspace, fiber: Fiber) -> None:
+        """Wait until no entry in flight can append to the locked keys, and stop later ones."""
+        service = self._service
+        if service.feed_pauses.unpaused(workspace.number, workspace.keys):
+            service.append_feed_backlog()  # or a series of transactions would starve the feed
+            service.feed_pauses.add(workspace.number, workspace.keys)
+            index = service.replica.node.last_index
+            while service.replica.node.applied < index:
+                fiber.wait()
 
     def _find_blockers(self, workspace: _Workspace, keys: Collection[bytes] | None) -> None:
         if keys is None or keys:
@@ -246,8 +248,7 @@ class Workspaces(LocalWorkspaces):
             opened_ms = workspace.now_ms
             workspace.now_ms = self._group_time(int(commands[0][4]), int(commands[0][5]))
             is_locked_late = bool(workspace.blockers) or workspace.now_ms < opened_ms
-            claim, pause = partial(self._claim, workspace), partial(self._pause_feed, workspace)
-            evaluator = make_evaluator(workspace.now_ms, fiber, claim, pause)
+            evaluator = make_evaluator(workspace.now_ms, fiber, partial(self._claim, workspace))
             workspace.evaluator = evaluator
         evaluator.overlay.fiber = fiber
         workspace.token += 1

@@ -15,6 +15,7 @@ from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.state.databases import with_database
 from rafter_kv.state.key_usage import NO_EVICTION, UsageRules
 from rafter_kv.state.victims import Victims
+from rafterd.kv_service.feed_trimming import stream_bytes
 from rafterd.kv_service.lanes import NO_CLIENT
 from rafterd.library.counters import Counter
 
@@ -161,6 +162,10 @@ class Evictor:
             pressed.hand,
             service.now_ms(),
         )
+        # The keys of this group alone must not pay for the streams of feeds, which all groups fill.
+        databases = machine.databases
+        feeds_bytes = sum([stream_bytes(databases, feed) for feed in databases.feeds.feeds])
+        wanted_bytes -= wanted_bytes * feeds_bytes // (used_bytes + 1)
         yield from victims.choose(min(wanted_bytes, used_bytes * 3 // 4))
         is_outrun = victims.is_capped and 0 < pressed.capped_at_bytes < used_bytes
         pressed.hand, pressed.falls_short = victims.hand, victims.is_exhausted or is_outrun

@@ -165,15 +165,76 @@ def test_wrong_definitions_are_refused(client, options, error):
         feed(client, "CREATE", *options.split())
 
 
-def test_a_restored_feed_continues_its_sequence(node, client, tmp_path):
-    feed(client, "CREATE", "s", "MATCH", "a*", "VALUES")
+def test_a_restored_feed_reports_the_restore_and_repeats_no_sequence(node, client, tmp_path):
+    feed(client, "CREATE", "s", "MATCH", "a*", "VALUES", "MAXBYTES", 1 << 20)
     client.set("a", 1)
     cli(node, "backup", str(tmp_path / "backup"))
+    client.set("a", "lost")
+    assert len(entries(client)) == 2
+    last_id = client.xrevrange("s", count=1)[0][0]
     feed(client, "DROP", "s")
     client.flushall()
     cli(node, "restore", str(tmp_path / "backup"))
     client.set("a", 2)
-    assert entries(client) == ["set a 1 1", "set a 2 2"]
+    found, reset = entries(client), int(client.xrange("s", f"({last_id}")[0][1]["sequence"])
+    assert found == ["set a 1 1", f"reset  {reset}", f"set a {reset + 1} 2"]
+    assert reset > 3
+    assert feeds(client)[0]["maxbytes"] == 1 << 20
+
+
+def test_a_restore_does_not_overwrite_the_stream_of_a_running_feed(node, client, tmp_path):
+    feed(client, "CREATE", "s", "MATCH", "a*")
+    client.set("a", 1)
+    entries(client)
+    cli(node, "backup", str(tmp_path / "backup"))
+    client.delete("a")
+    entries(client)
+    cli(node, "restore", "--replace", str(tmp_path / "backup"))
+    assert entries(client)[:2] == ["set a 1", "del a 2"]
+    assert entries(client)[-1].split()[1] == "a"
+
+
+def test_maxbytes_keeps_the_newest_entries(client):
+    feed(client, "CREATE", "s", "VALUES", "MAXBYTES", 100_000)
+    for _ in range(40):
+        client.set("a", "v" * 10_000)
+    entries(client)
+    wait_for(lambda: client.xlen("s") < 10, "the stream is trimmed")
+    sequences = [int(entry.split()[2]) for entry in entries(client)]
+    assert sequences in ([*range(32, 41)], [*range(33, 41)])
+    client.set("a", "v" * 200_000)
+    wait_for(lambda: client.xlen("s") == 1, "only the newest entry is left")
+
+
+@pytest.mark.parametrize(
+    ("policy", "options"),
+    [
+        ("allkeys-lru", ()),
+        pytest.param("noeviction", (), marks=pytest.mark.long),
+        pytest.param("allkeys-lru", ("TTL", 99), marks=pytest.mark.long),
+    ],
+)
+def test_a_feed_is_trimmed_before_keys_are_evicted_or_refused(client, policy, options):
+    keys, value = [f"k{number}" for number in range(50)], "v" * 100_000
+    client.mset(dict.fromkeys(keys, value))
+    client.config_set("maxmemory-policy", policy, "maxmemory", 32 << 20)
+    try:
+        feed(client, "CREATE", "s", "VALUES", *options)
+        for key in 8 * keys:
+            assert client.set(key, value)
+        assert client.exists(*keys) == len(keys)
+        assert int(entries(client)[-1].split()[2]) == 8 * len(keys)
+        assert 20 < client.xlen("s") < 300
+    finally:
+        client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)
+
+
+def test_a_transaction_with_a_script_that_reads_the_stream_appends_before_it_returns(client):
+    feed(client, "CREATE", "s")
+    for count in range(20):
+        block = client.pipeline().set("{s}a", 1).xlen("s")
+        block.eval("return redis.call('XLEN', KEYS[1])", 1, "s")
+        assert (block.execute(), client.xlen("s")) == ([True, count, count], count + 1)
 
 
 @pytest.mark.timeout(300)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.mutants import (
     patches_divergence,
     patches_elections,
+    patches_feeds,
     patches_log,
     patches_members,
     patches_migrations,
@@ -33,6 +34,7 @@ MODULES = (
     patches_order,
     patches_transactions,
     patches_scripts,
+    patches_feeds,
 )
 MUTANTS: dict[str, Mutant] = {
     mutant.name: mutant for module in MODULES for mutant in module.MUTANTS

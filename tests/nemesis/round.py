@@ -20,6 +20,7 @@ from tests.nemesis import judge
 from tests.nemesis.clients import Address, Ballast, Client, Recorder
 from tests.nemesis.cluster import Ground, running_ground
 from tests.nemesis.faults import FaultRecord, Nemesis
+from tests.nemesis.feed_audit import FeedAudit
 from tests.nemesis.judge import Check
 from tests.nemesis.plan import GROWTH_FAULTS, Plan
 from tests.nemesis.resharding import final_table
@@ -143,7 +144,10 @@ async def _run_clients(
     for client in clients[-TEAM_CLIENTS:]:
         client.pipeline_min = SPLIT_WORDS_MIN // 2
     watch = LeaderWatch(ground.addresses, random.Random(generator.random()))
+    draw = random.Random(f"{plan.seed}/{plan.number}/feed")
+    audit = FeedAudit(lambda: draw.choice(ground.addresses), draw, 5 * THINK_SECONDS)
     workers = [
+        audit.run,
         *(client.run for client in clients),
         Ballast(
             ground.addresses,
@@ -173,6 +177,8 @@ async def _run_clients(
     if {*plan.faults} & {*GROWTH_FAULTS}:
         result.checks.append(await judge.check_places(addresses))
     result.checks.append(await judge.check_alive(addresses, table))
+    await audit.check()
+    result.checks.append(Check("feed", f"{len(audit.entries)} entries", audit.problems))
     check, final = await judge.read_back(addresses, objects, recorder)
     result.checks.append(check)
     check, result.applied = await judge.check_replicas(addresses)

@@ -18,14 +18,14 @@ LOST = "no connection"
 
 @contextlib.contextmanager
 def scripted(
-    nodes: int = 3, shards: int = 1, replication: int = 0, seed: int = 1
+    nodes: int = 3, shards: int = 1, replication: int = 0, seed: int = 1, groups: int = 1
 ) -> Iterator[Cluster]:
-    """Run nodes with one group until they take all commands."""
+    """Run nodes until they take all commands."""
     world = World(seed)
     with determined_by(world):
         plan = dataclasses.replace(
-            make_plan(world.draw, ()), nodes=nodes, replication=replication or nodes, groups=1,
-            shards=shards,
+            make_plan(world.draw, ()), nodes=nodes, replication=replication or nodes,
+            groups=groups, shards=shards,
             starts_old=False, has_moves=False, buggify_chance=0.0, delay_seconds=(1e-4, 1e-3),
             sync_seconds=(1e-4, 1e-3), settings={"storage.segment_bytes": 64 << 10},
         )  # fmt: skip

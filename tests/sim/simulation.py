@@ -455,6 +455,8 @@ class Cluster:
                 self.world.violated("a command was never answered, and its connection never closed")
         if self._transactors is not None:
             self._transactors.finish(DRAIN_SECONDS)
+            if self._live_groups() == self._groups():
+                self._transactors.check_feed(10 * DRAIN_SECONDS)
         if self._pipelines is not None:
             self._pipelines.finish(2 * DRAIN_SECONDS)
         if self._census is not None:

@@ -1,8 +1,11 @@
 """Change feeds through crashes and slot migration."""
 
+import asyncio
+
 import pytest
 
 from rafterd.cluster_map.sharding_changes import table_of
+from tests.nemesis.feed_audit import FeedAudit
 from tests.nemesis.feed_mirror import FeedMirror
 from tests.sim.nodes import newest_map
 from tests.sim.plans import CLIENT_PORT
@@ -46,6 +49,25 @@ def test_a_consumer_rebuilds_a_prefix_through_crashes_and_resharding(seed):
         assert mirror.sequence > 300
         let_pass(cluster, 5)
         assert len({each.hash() for each in machines(cluster)}) == 1
+
+
+@pytest.mark.parametrize("seed", range(scaled(1, 10)))
+@pytest.mark.parametrize("groups", [3, pytest.param(1, marks=pytest.mark.long)])
+def test_entries_match_the_history_while_transactions_empty_the_stream(groups, seed):
+    with scripted(nodes=1, seed=seed, groups=groups) as cluster:
+        world, is_over = cluster.world, asyncio.Event()
+        audit = FeedAudit(lambda: (cluster.nodes[1].host, CLIENT_PORT), world.draw, 0.01)
+
+        async def work():
+            asyncio.get_running_loop().call_later(1.5, is_over.set)
+            await audit.run(is_over)
+            await audit.check()
+
+        task = cluster._make_loop("of the audit").create_task(work())
+        world.wait(60, task.done)
+        task.result()
+        assert audit.problems == []
+        assert len(audit.entries) > 200
 
 
 def machines(cluster):

@@ -10,7 +10,7 @@ from tests.nemesis import replies
 from tests.sim.plans import quick_with_transactions
 from tests.sim.scripts import SCRIPTS_EXECUTED
 from tests.sim.simulation import Simulation
-from tests.sim.transactors import EXECUTED, LEASES_ACQUIRED
+from tests.sim.transactors import AUDITED, EXECUTED, LEASES_ACQUIRED
 from tests.support.scale import scaled
 
 SEED = 3
@@ -22,6 +22,7 @@ def test_transactions_are_executed_under_faults_and_the_seed_determines_them() -
     assert first.tally[EXECUTED] > 0
     assert first.tally[SCRIPTS_EXECUTED] > 0
     assert first.tally[LEASES_ACQUIRED] > 1
+    assert first.tally[AUDITED] > 0
     assert again.digest == first.digest
 
 

@@ -1,7 +1,8 @@
 """Clients of a simulation that run transactions over several groups: those of the nemesis.
 
 They transfer between accounts, append to mirrored strings, count under WATCH, and set keys by MSET,
-COPY and scripts (`tests/nemesis/workload.py`). Others renew and observe a lease that expires.
+COPY and scripts (`tests/nemesis/workload.py`). Others renew and observe a lease that expires,
+or use the keys and the stream of a change feed (`tests/nemesis/feed_audit.py`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import NANOSECONDS, World
 from tests.linear.history import History, Outcome
 from tests.nemesis.clients import RETRY_SECONDS, Address, Client, Connection, LostError, Recorder
+from tests.nemesis.feed_audit import FeedAudit
 from tests.nemesis.judge import READERS_FROM, read_all
 from tests.nemesis.workload import LEASES, OF_SEVERAL_GROUPS, Object, Team, keys_of
 from tests.sim.nodes import SimNode
@@ -30,6 +32,8 @@ EXECUTED = "transactions executed"
 LEASE_THINK_SECONDS = 0.025
 LEASES_ACQUIRED = "leases acquired"
 """Nobody releases a lease, so all but the first follow an expiration."""
+FEED_THINK_SECONDS = 0.15
+AUDITED = "feed entries checked"
 
 
 class Transactors:
@@ -53,6 +57,7 @@ class Transactors:
         if plan.has_observers:
             self._team = Team(0, world.draw, ["spread"], at_a_time=1)
         self._recorder = Recorder(lambda: int(world.now * NANOSECONDS))
+        self._audit = FeedAudit(self._any_address, world.draw, FEED_THINK_SECONDS)
         self._tasks: list[asyncio.Task[None]] = []
 
     @property
@@ -71,6 +76,7 @@ class Transactors:
         leases = Team(self._team.database, draw, draw.sample(LEASES, len(LEASES)), at_a_time=1)
         self._start(leases, 2, LEASE_THINK_SECONDS)
         self._start(leases.observers(), 2, LEASE_THINK_SECONDS)
+        self._tasks.append(self._loop.create_task(self._work(self._audit)))
 
     def _start(self, team: Team, count: int, think_seconds: float) -> None:
         anywhere, first = [(host_of(1), CLIENT_PORT)], FIRST_CLIENT + len(self._tasks)
@@ -84,7 +90,7 @@ class Transactors:
     def _any_address(self) -> Address:
         return self._nodes[self._world.draw.choice(sorted(self._nodes))].host, CLIENT_PORT
 
-    async def _work(self, client: Client) -> None:
+    async def _work(self, client: Client | FeedAudit) -> None:
         """Run a client, but for the times in which all rest."""
         while self._world.now < self._plan.work_seconds:
             is_resting = asyncio.Event()
@@ -109,6 +115,13 @@ class Transactors:
             each.key in wide and each.outcome is Outcome.OK and each.kind in WRITES
             for each in self.history.operations
         )
+
+    def check_feed(self, seconds: float) -> None:
+        """Compare the entries of the feed with the history. All groups must be live."""
+        self._await(self._loop.create_task(self._audit.check()), seconds, "a feed cannot be read")
+        self._world.tally[AUDITED] += len(self._audit.entries)
+        for problem in self._audit.problems:
+            self._world.violated(f"a change feed is wrong: {problem}")
 
     def read_back(self, live: Collection[int], seconds: float) -> None:
         """Read each object whose groups are all `live`."""

@@ -3,9 +3,12 @@
 import lzma
 from pathlib import Path
 
-from rafter_core.sessions.batch import Batch
+import pytest
+
+from rafter_core.sessions.batch import Batch, with_trailer
 from rafter_kv.data_commands.event_scope import as_one_command
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.steps import FINISH, HOLD, TOGETHER, timing
 from rafter_kv.slot_table import initial_table
 from rafter_kv.state.feed_definition import FeedDefinition
 from rafter_kv.transactions.moves import restoring
@@ -54,3 +57,35 @@ def test_a_key_that_expires_during_a_cross_group_rename_reports_its_value_and_ex
         b"event rename_to key ab sequence 3 value 2",
         b"event expired key ab sequence 4",
     ]
+
+
+def with_fields(update, *trailer):
+    return update._replace(payload=with_trailer(update.payload, [*trailer]))
+
+
+@pytest.mark.parametrize(("level", "events"), [(4, [b"incrby"]), (0, [b"expired", b"incrby"])])
+def test_from_level_4_on_events_have_the_time_of_their_transaction(level, events):
+    machine, log = with_a_pending_change()
+    write(machine, log, 1000, b"DEL s", b"SET a 1 PX 10", b"DEL s")
+    hold = [[TOGETHER], [HOLD, b"1", b"2", b"0", b"0"], timing(), [b"INCR", b"a"]]
+    apply(machine, log.entry(1001, Batch(1, 1, 3, 1, hold)))
+    finish = Batch(1, 1, 4, 1, [[TOGETHER], [FINISH, b"1", b"1"], timing(1005)])
+    apply(machine, with_fields(log.entry(1020, finish), 1001, [], level))
+    assert [fields[1] for _, fields in read(machine, 1020, b"XRANGE s - +")[0]] == events
+
+
+@pytest.mark.parametrize(
+    ("resumed", "skipped", "length"), [([b"s"], 0, 2), ([b"s"], 1, 0), ([], 0, 0)]
+)
+def test_a_pause_ends_with_its_entry_only_if_all_batches_ran(resumed, skipped, length):
+    machine, log = with_a_pending_change()
+    apply(machine, with_fields(log.entry(1000, log.batch(b"DEL s")), 1000, [b"s"]))
+    log.sequence += skipped
+    entry = log.entry(1000, log.batch(b"SET a 3", b"XLEN s"))
+    (outcome,) = apply(machine, with_fields(entry, 1000, [b"s"], 4, 0, resumed))
+    assert outcome.results[1:] == ([] if skipped else [0])
+    assert read(machine, 1000, b"XLEN s") == [length]
+
+
+def test_a_definition_without_maxbytes_has_the_format_of_level_3():
+    assert FeedDefinition(0, b"s", maxlen=9).pack() == b"\x97\0\xc4\1s\xc4\1*\xa1A\xc2\x09\0"

@@ -1,0 +1,138 @@
+"""Trims the streams of change feeds to their MAXBYTES, and before they take the memory of keys.
+
+Each replica judges by the memory of its own node, and sends an ordinary XTRIM with MINID. It does
+no harm if several send one, or if one is late.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from rafter_kv.data_commands.stream_ids import id_text
+from rafter_kv.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
+from rafter_kv.machine.growth import UNLIMITED
+from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.results import Result
+from rafter_kv.state.databases import Databases, with_database
+from rafter_kv.state.feed_set import Feed
+from rafter_kv.values.id_table import ENTRY_BYTES, IdTable, SealedChunk
+from rafter_kv.values.stream import Stream
+from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.lanes import NO_CLIENT
+
+TRIM_PERCENT: Final = 90
+"""Streams grow until a node uses this share of its limit. Eviction begins above it."""
+RESERVED_PARTS: Final = 16
+"""All feeds without a TTL together may always use one such part of the limit."""
+TEMPORARY_PARTS: Final = 128
+"""The same for those with a TTL."""
+RESERVED_BYTES_MIN: Final = 64 << 10
+
+
+class FeedTrimming:
+    """Serves the replicas of one shard, on its loop."""
+
+    def __init__(self, lanes: TransactionLanes, services: Mapping[int, KvService]) -> None:
+        self._lanes = lanes
+        self._services = services
+        self._homes: set[int] = set()
+        self._limit_bytes = 0
+        # By token: the size to which a stream may grow, and whether an XTRIM is in flight.
+        self._allowed: dict[int, int] = {}
+        self._trimming: set[int] = set()
+
+    def housekeep(self) -> None:
+        """Find the streams at followers and in sleeping groups. Call it once a second."""
+        self._homes = {
+            group
+            for group, service in self._services.items()
+            if any(feed.is_home for feed in service.machine.databases.feeds.feeds)
+        }
+
+    def follow_memory(self, used_bytes: int, limit_bytes: int) -> None:
+        """Divide the memory that is left, just after it was measured. A limit of 0 is none."""
+        spare_bytes = limit_bytes * TRIM_PERCENT // 100 - used_bytes
+        self._limit_bytes, self._allowed = limit_bytes, {}
+        for group in sorted(self._homes & self._services.keys()):
+            databases = self._services[group].machine.databases
+            for feed in databases.feeds.feeds:
+                if feed.is_home and limit_bytes:
+                    # Keys and other streams grow too, until the next measurement.
+                    change_bytes = min(spare_bytes, spare_bytes // 2)
+                    self._allowed[feed.token] = stream_bytes(databases, feed) + change_bytes
+            self.poll(group)
+
+    def poll(self, group: int) -> None:
+        """Trim the streams of a group that are too large. A leader calls it after each entry."""
+        service = self._services.get(group)
+        if service is None or service.machine.is_mid_entry or service.replica.is_installing:
+            return
+        databases = service.machine.databases
+        for feed in databases.feeds.feeds:
+            if feed.is_home:
+                self._homes.add(group)
+                if feed.token not in self._trimming and (kept := self._first_kept(databases, feed)):
+                    self._trim(group, feed, kept)
+
+    def _first_kept(self, databases: Databases, feed: Feed) -> int:
+        """Return the ID below which entries must go, or 0 for none."""
+        size_bytes, own_bytes = stream_bytes(databases, feed), feed.definition.maxbytes or UNLIMITED
+        allowed_bytes = self._allowed.get(feed.token, UNLIMITED)
+        if size_bytes <= min(own_bytes, allowed_bytes):
+            return 0
+        reserved_bytes = self._reserved_bytes(feed, databases.feeds.feeds)
+        if size_bytes <= min(own_bytes, reserved_bytes):
+            return 0
+        stream = databases.find(feed.database).look_at(feed.stream, 0)
+        if not isinstance(stream, Stream):
+            return 0
+        entries = stream.entries
+        entries_bytes = ENTRY_BYTES * len(entries) + entries.size_bytes - entries.saved_bytes
+        allowed_bytes -= size_bytes - entries_bytes  # trimming does not free consumer groups
+        bytes_max = min(own_bytes, max(allowed_bytes, reserved_bytes))
+        if entries_bytes <= bytes_max or len(entries) < 2:
+            return 0
+        # An eighth more, or each log entry would be followed by an XTRIM.
+        return _id_after(entries, entries_bytes - bytes_max + bytes_max // 8)
+
+    def _reserved_bytes(self, feed: Feed, feeds: list[Feed]) -> int:
+        is_temporary = feed.definition.ttl_seconds > 0
+        count = len([each for each in feeds if (each.definition.ttl_seconds > 0) == is_temporary])
+        parts = TEMPORARY_PARTS if is_temporary else RESERVED_PARTS
+        return max(RESERVED_BYTES_MIN, self._limit_bytes // (parts * count))
+
+    def _trim(self, group: int, feed: Feed, first_id: int) -> None:
+        lane = self._lanes.take()
+        if not lane:
+            return
+
+        def ended(_group: int, _results: list[Result]) -> None:
+            self._lanes.give_back(lane)
+            self._trimming.remove(feed.token)
+
+        self._trimming.add(feed.token)
+        command = with_database(feed.database, [b"XTRIM", feed.stream, b"MINID", id_text(first_id)])
+        results = StepResults(NO_CLIENT, group, 2, ended)
+        self._lanes.submit(lane, group, [[TOGETHER], command], results)
+
+
+def stream_bytes(databases: Databases, feed: Feed) -> int:
+    """Return the memory of a feed's stream in one group."""
+    return databases.find(feed.database).bytes_of(feed.stream, 0) or 0
+
+
+def _id_after(entries: IdTable, size_bytes: int) -> int:
+    """Return an ID that follows the oldest entries of this size. The newest always stays."""
+    for chunk in entries.chunks:
+        chunk_bytes = ENTRY_BYTES * len(chunk) + chunk.size_bytes - chunk.saved_bytes
+        if chunk_bytes < size_bytes:
+            size_bytes -= chunk_bytes
+        elif isinstance(chunk, SealedChunk):  # opening it would need more memory
+            return min(chunk.last_id + 1, entries.last_id)
+        else:
+            for entry_id, fields in zip(chunk.ids, chunk.values, strict=True):
+                size_bytes -= ENTRY_BYTES + len(fields)
+                if size_bytes <= 0:
+                    return min(entry_id + 1, entries.last_id)
+    return entries.last_id
