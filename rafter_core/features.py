@@ -39,6 +39,7 @@ SERVER_ALIAS_LEVEL: Final = 3  # `server` in Lua libraries
 SORT_LIMIT_LEVEL: Final = 3  # SORT with STORE has a memory limit
 TRACKING_LEVEL: Final = 3  # WRITER, REPORTS_READS, and invalidations between nodes
 
+CLIENT_MEMORY_LEVEL: Final = 4  # CONFIG SET maxmemory-clients and tracking-table-max-keys
 ENTRY_RULES_LEVEL: Final = 4  # an entry names the level whose rules apply to it
 PROGRESS_LEVEL: Final = 4  # keepalives name the running command; the reply status LATE
 EVENT_TIME_LEVEL: Final = 4  # feeds record expirations by the timestamp of the transaction

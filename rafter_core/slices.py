@@ -36,9 +36,9 @@ class Slices:
         now_seconds: Callable[[], float] = _no_time,
     ) -> None:
         """`on_error` receives a job's exception. The state that it changed is then unreliable."""
-        self._now_seconds = now_seconds
+        self.now_seconds = now_seconds
         self._end_seconds = 0.0
-        self._call_soon = call_soon
+        self.call_soon = call_soon
         self._on_error = on_error
         self._works: deque[Work] = deque()
         self._waiting: list[Work] = []
@@ -72,11 +72,11 @@ class Slices:
 
     def give_time(self, seconds: float = TURN_SECONDS) -> None:
         """Set the time that is left for this turn."""
-        self._end_seconds = self._now_seconds() + seconds
+        self._end_seconds = self.now_seconds() + seconds
 
     def is_late(self) -> bool:
         """Return whether this loop iteration has used up its time budget."""
-        return self._now_seconds() >= self._end_seconds
+        return self.now_seconds() >= self._end_seconds
 
     def lazy_free(self, parts: Sequence[object]) -> None:
         """Free large objects part by part, since freeing a million objects takes long too.
@@ -128,7 +128,7 @@ class Slices:
     def _schedule(self) -> None:
         if not self._is_scheduled:
             self._is_scheduled = True
-            self._call_soon(self._turn)
+            self.call_soon(self._turn)
 
 
 def look_through_new_objects() -> None:

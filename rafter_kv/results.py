@@ -239,6 +239,13 @@ class PagedArray(LongResult):
         """Return what `freeing` frees one by one."""
         return [*self._nested, *self._pages]
 
+    def abandon(self) -> None:
+        """Prepare to drop the array unread. A lazy one releases its source only once begun."""
+        if self._lazy is not None:
+            next(self._lazy, None)
+        for each in self._nested:
+            each.abandon()
+
     def take_sources(self) -> list[object]:
         """Hand over the source collections, to which this may hold the last reference."""
         sources, self._source, self._lazy = [self._source], None, None

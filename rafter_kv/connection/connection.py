@@ -23,10 +23,11 @@ from rafter_kv.connection.flow_control import FlowControl
 from rafter_kv.connection.gone_client import GoneClient
 from rafter_kv.connection.queueing import queue_commands
 from rafter_kv.connection.refusals import refuse_long_keys, refuse_unread
-from rafter_kv.connection.reply_queue import ReplyQueue, free_replies
+from rafter_kv.connection.reply_queue import COMMAND_BYTES, ReplyQueue, free_replies
 from rafter_kv.connection.routes import ROUTES, find_route_before_login, find_route_while_subscribed
 from rafter_kv.connection.shown_commands import show_commands, show_waiting
 from rafter_kv.dispatch.other_database import OtherDatabase
+from rafter_kv.front_end.client_memory import LARGE_BYTES, NO_ROOM
 from rafter_kv.front_end.connection_state import Activity, Client, Event, Login, Stage
 from rafter_kv.front_end.front_end import SLOW_SECONDS_MAX, ClientConnection
 from rafter_kv.front_end.in_flight.reply_slot import Replies, ReplySlot
@@ -49,6 +50,9 @@ _CHUNK_BYTES: Final = 8 * 1024
 """A longer read is parsed in chunks, and the event loop runs in between."""
 _BYTES_BEFORE_LOGIN_MAX: Final = 16 * 1024
 """Limit of an incomplete request, and of unread replies, before the first login."""
+_UNMEASURED_BYTES_MAX: Final = 32 * 1024
+"""The memory of a connection is measured after this much traffic, and an eighth of its size."""
+_WATCHED_KEY_BYTES: Final = 256
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -72,6 +76,8 @@ class RespConnection(ClientConnection):
         "_parser",
         "_replies",
         "_send_away",
+        "_unmeasured_bytes",
+        "_watched_bytes",
         "restore",
     )
 
@@ -86,7 +92,10 @@ class RespConnection(ClientConnection):
         self._clients = front_end.clients
         self._replies = ReplyQueue(front_end)
         self._flow = FlowControl(self.state, self._replies, limits)
-        self._dispatcher = CommandDispatcher(self._replies, self._clients.statistics)
+        self._dispatcher = CommandDispatcher(
+            self._replies, self._clients.statistics, front_end.messages.turns
+        )
+        self._unmeasured_bytes = self._watched_bytes = 0
         self._loop: asyncio.AbstractEventLoop | None = None
         self._key_bytes_max = limits.key_bytes_max
         self.is_checked = front_end.feature_level < FEATURE_LEVEL
@@ -113,6 +122,60 @@ class RespConnection(ClientConnection):
     @property
     def is_reading_paused(self) -> bool:
         return self._flow.is_paused
+
+    # Memory -----------------------------------------------------------------------------------
+
+    @property
+    def waits_for_server(self) -> bool:
+        slots = self._replies.slots
+        is_executing = bool(slots) and slots[0].waiting > 0 and self.blocked is None
+        return is_executing or self._flow.lacks_memory
+
+    def memory_bytes(self) -> int:
+        flow, dispatcher = self._flow, self._dispatcher
+        if not self.watched:
+            self._watched_bytes = 0
+        return (
+            self._parser.retained_bytes
+            + len(flow.unparsed)
+            + dispatcher.held_bytes
+            + COMMAND_BYTES * len(dispatcher.held)
+            + self._replies.memory_bytes(self.has_large_replies)
+            + flow.unsent_bytes
+            + self._watched_bytes
+            + (0 if self.queued is None else self.queued.size_bytes)
+            + (0 if self.subscriptions is None else self.subscriptions.size_bytes)
+            + (0 if self.tracking is None else self.tracking.prefix_bytes)
+        )
+
+    def restrain(self, is_on: bool) -> None:
+        flow = self._flow
+        flow.restrain(is_on)
+        if flow.lacks_memory and (not is_on or self._clients.memory.may_read_on(self)):
+            flow.lacks_memory = False
+            flow.resume_if_free(part=1)
+
+    def cut_off(self, reason: str) -> None:
+        self.quit()
+        self._replies.pushes = None
+        self._replies.drop(self.front_end.slices)
+        self.front_end.report(self, reason)
+        self._flow.abort()
+
+    def _measure(self) -> None:
+        self._unmeasured_bytes = 0
+        if self._flow.transport is not None:
+            self._clients.memory.measure(self)
+
+    def _measure_input(self) -> None:
+        """Measure the memory, and let a large request wait if there is none."""
+        flow, memory = self._flow, self._clients.memory
+        self.progress_seconds = memory.now_seconds
+        self._measure()
+        is_large = flow.is_restrained and self._parser.retained_bytes >= LARGE_BYTES
+        if is_large and not memory.may_read_on(self):
+            flow.lacks_memory = True
+            flow.pause()
 
     # Events of the loop -----------------------------------------------------------------------
 
@@ -210,6 +273,11 @@ class RespConnection(ClientConnection):
                 self._answer_and_close(error)
         if state.is_stranger:
             self._restrain_before_login()
+        self._unmeasured_bytes += len(data) + COMMAND_BYTES * len(commands)
+        if self._unmeasured_bytes > _UNMEASURED_BYTES_MAX + (self.counted_bytes >> 3):
+            self._measure_input()
+        elif self.counted_bytes:
+            clients.memory.watch(self)
         flow.pause_if_full()
 
     def eof_received(self) -> bool:
@@ -261,12 +329,17 @@ class RespConnection(ClientConnection):
         state, dispatcher = self.state, self._dispatcher
         self._end_blocking()
         state.process(Event.RELEASE)
+        if dispatcher.postponed is not None:
+            state.process(Event.BARRIER)
+            dispatcher.advance(self)
+            return
         if state.stage is Stage.CLOSED or self._is_resuming:
             return
         commands, dispatcher.held = dispatcher.held, []
         if commands:
             self._is_resuming = True
-            dispatcher.dispatch_checked(self, commands, 0)
+            held_bytes, dispatcher.held_bytes = dispatcher.held_bytes, 0
+            dispatcher.dispatch_checked(self, commands, held_bytes)
             self._is_resuming = False
         if not state.is_held and self._held_error is not None:
             self._answer_and_close(self._held_error)
@@ -280,6 +353,7 @@ class RespConnection(ClientConnection):
         flow = self._flow
         is_begun = flow.has_backlog
         flow.unparsed += data
+        self._clients.memory.watch(self)
         if self.state.activity is not Activity.BLOCKED or len(flow.unparsed) > _CHUNK_BYTES:
             flow.pause()
         if not is_begun:
@@ -378,6 +452,10 @@ class RespConnection(ClientConnection):
         if self._flow.unread is not None:
             show_commands(self, slot, monotonic())
             self._flow.count_unread(slot)
+            self._clients.memory.watch(self)
+        if self.has_large_replies:
+            self.has_large_replies = replies.is_waiting()
+            self._measure()
         self._dispatcher.advance(self)
 
     def flush_replies(self) -> None:
@@ -389,6 +467,11 @@ class RespConnection(ClientConnection):
         data = self._replies.encode(self)
         if data:
             transport.write(data)
+            self._unmeasured_bytes += len(data)
+        if self._unmeasured_bytes > _UNMEASURED_BYTES_MAX + (self.counted_bytes >> 3):
+            self._measure()
+        elif self.counted_bytes:
+            self._clients.memory.watch(self)
         if self.state.stage is Stage.DRAINING and not slots:
             flow.close()
             return
@@ -409,7 +492,9 @@ class RespConnection(ClientConnection):
         if self.state.is_open:
             self._replies.push_queue().add(data)
             self.check_pushes()
-            if not self._is_push_scheduled and self._flow.unread is None:
+            if self._flow.unread is not None:
+                self._clients.memory.watch(self)
+            elif not self._is_push_scheduled:
                 self._is_push_scheduled = True
                 self.front_end.schedule_push(self)
 
@@ -427,12 +512,8 @@ class RespConnection(ClientConnection):
         if pushes is None or not (self.state.is_open and pushes.is_much(unsent_bytes)):
             return
         if pushes.is_too_slow(unsent_bytes):
-            self.quit()
-            self._replies.pushes = None
-            self._replies.drop(self.front_end.slices)
             self._clients.subscribers_cut_total += 1
-            self.front_end.report(self, "it is too slow for its subscriptions")
-            self._flow.abort()
+            self.cut_off("it is too slow for its subscriptions")
         elif not pushes.is_watched:
             pushes.is_watched = True
             self.call_later(SLOW_SECONDS_MAX, self._check_slow)
@@ -461,7 +542,14 @@ class RespConnection(ClientConnection):
         execute_alone(self, command, slot, position)
 
     def watch_keys(self, keys: list[bytes]) -> Result:
-        return watch_keys(self, keys)
+        before, size_bytes = len(self.watched), _WATCHED_KEY_BYTES * len(keys) + sum(map(len, keys))
+        if self._clients.memory.refuses(self, size_bytes):
+            self.watched[0, b""] = b"0"  # no leader gives this token, so EXEC fails
+            return NO_ROOM
+        result = watch_keys(self, keys)
+        added_bytes = size_bytes * (len(self.watched) - before) // len(keys)
+        self._watched_bytes = added_bytes + (self._watched_bytes if before else 0)
+        return result
 
     def execute_queued(self) -> Result:
         """See `ClientConnection`. The queued commands count as unanswered requests meanwhile."""

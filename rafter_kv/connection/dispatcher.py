@@ -12,6 +12,7 @@ from rafter_kv.command_spec import CommandSpec
 from rafter_kv.connection.command_order import CommandOrder, has_outage, is_ordered
 from rafter_kv.connection.deferred_messages import DeferredMessages, follows_others
 from rafter_kv.connection.execution import run_handler
+from rafter_kv.connection.postponed_reads import PostponedReads, discard_taken, take_back
 from rafter_kv.connection.queueing import queue_commands
 from rafter_kv.connection.refusals import (
     answer_unroutable,
@@ -31,6 +32,7 @@ from rafter_kv.front_end.connection_state import Activity, Event, Stage
 from rafter_kv.front_end.front_end import ClientConnection
 from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.front_end.monitoring.client_statistics import ClientStatistics
+from rafter_kv.front_end.turns import Turns
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.results import wrong_arity
 from rafter_kv.slots import slot_of
@@ -47,19 +49,26 @@ class CommandDispatcher:
         "_messages",
         "_replies",
         "_statistics",
+        "_turns",
         "get_route",
         "held",
+        "held_bytes",
         "level_polls",
         "order",
+        "postponed",
         "turn",
     )
 
-    def __init__(self, replies: ReplyQueue, statistics: ClientStatistics) -> None:
+    def __init__(self, replies: ReplyQueue, statistics: ClientStatistics, turns: Turns) -> None:
+        self._turns = turns
         self._replies = replies
         self._statistics = statistics
         self.get_route: Callable[[bytes], Route | None] = ROUTES.get
         self.held: list[list[bytes]] = []
         """The commands that wait while the connection is held."""
+        self.held_bytes = 0
+        """Their size, unless an earlier slot has counted it."""
+        self.postponed: PostponedReads | None = None
         self.level_polls = 0
         self.order: CommandOrder | None = None
         """Set while commands may go to several groups."""
@@ -74,7 +83,7 @@ class CommandDispatcher:
 
     def close(self) -> None:
         """Forget what waits, which refers to the connection."""
-        self.order = self._messages = self.turn = None
+        self.order = self._messages = self.turn = self.postponed = None
 
     def dispatch_checked(
         self, connection: ClientConnection, commands: list[list[bytes]], request_bytes: int
@@ -120,12 +129,17 @@ class CommandDispatcher:
             note_keys(connection, commands)
         only_group = self._choose_order(connection)
         while True:
+            if self._turns.is_over():
+                connection.hold()
+                self.held, self.held_bytes = commands, request_bytes
+                self._turns.wait(partial(_end_wait, connection))
+                return
             order = self.order
             is_alone = self._is_barrier(connection, commands[0])
             if is_alone and replies.is_waiting():
                 state.process(Event.BARRIER)
                 connection.hold()
-                self.held = commands
+                self.held, self.held_bytes = commands, request_bytes
                 return
             if is_alone and order is not None:
                 order.fence()
@@ -146,6 +160,10 @@ class CommandDispatcher:
         """Take a complete slot; return whether it waits again, for its deferred messages."""
         order, messages = self.order, self._messages
         slots = self._replies.slots
+        if slot.kept_count >= 0:
+            discard_taken(connection, self._replies, slot)
+        if connection.has_large_replies:
+            self._postpone(connection, slot)
         if connection.tracking is not None and slots and slots[-1] is slot:
             end_blocked_read(connection)
         if order is not None:
@@ -170,7 +188,51 @@ class CommandDispatcher:
         if self.turn is not None:
             self.take_turn()
         elif connection.state.activity is Activity.AT_BARRIER and not self._replies.is_waiting():
+            if self.postponed is None:
+                connection.release()
+            else:
+                self._end_step(connection, self.postponed)
+
+    def _postpone(self, connection: ClientConnection, slot: ReplySlot) -> None:
+        """Hold the reads of a slot whose replies have found no room, and all after them."""
+        postponed = self.postponed
+        if postponed is not None and postponed.is_final:
+            return
+        commands = take_back(connection, self._replies, slot)
+        if not commands:
+            return
+        if postponed is None:
+            now_seconds = connection.front_end.clients.memory.now_seconds
+            postponed = self.postponed = PostponedReads(now_seconds)
+        postponed.count += len(commands)
+        postponed.has_failed = True
+        self.held = commands + self.held
+        connection.state.process(Event.BARRIER)
+
+    def _end_step(self, connection: ClientConnection, postponed: PostponedReads) -> None:
+        memory = connection.front_end.clients.memory
+        if not postponed.count:
+            self.postponed = None
             connection.release()
+        elif postponed.end_step(memory.now_seconds) and memory.may_pass():
+            self._repeat(connection, False)
+        else:
+            memory.wait(partial(self._repeat, connection), postponed.since_seconds)
+
+    def _repeat(self, connection: ClientConnection, is_futile: bool) -> None:
+        """Dispatch the next of the postponed reads. The connection stays at its barrier."""
+        postponed, state = self.postponed, connection.state
+        if postponed is None or not state.is_open:
+            return
+        count = postponed.begin_step(is_futile)
+        commands, rest, rest_bytes = self.held[:count], self.held[count:], self.held_bytes
+        self.held = []
+        state.process(Event.RELEASE)
+        self.dispatch_checked(connection, commands, 0)
+        postponed.count += len(self.held)
+        self.held, self.held_bytes = self.held + rest, rest_bytes
+        state.process(Event.BARRIER)
+        self.advance(connection)
 
     def take_turn(self) -> None:
         """Call `turn` if only the last slot lacks replies."""
@@ -232,6 +294,7 @@ class CommandDispatcher:
             if position and (
                 self._is_barrier(connection, command)
                 or needs_own_slot(groups, spec, command, ahead)
+                or (spec.handler is not None and self._turns.is_over())
             ):
                 return position, answered
             sample_command(sampler, connection, command, commands)

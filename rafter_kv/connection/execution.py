@@ -209,10 +209,13 @@ class _Execution(ReplySlot):
             reply: Result = [NO_ARRAY] if outcome.status is Status.WATCH_FAILED else outcome
             deliver((self._slot,), (self._position,), (reply,))
         elif self._messages:
-            connection.front_end.slices.begin(self._end_with_messages(self._messages))
+            connection.front_end.slices.begin(self._end_in_slices(self._own, self._messages))
             return
         else:
-            for position in self._own:
+            for at, position in enumerate(self._own):
+                if connection.front_end.messages.turns.is_over():
+                    connection.front_end.slices.begin_soon(self._end_in_slices(self._own[at:], {}))
+                    return
                 self._answer_own(position)
             self._count_end()
         if self._holds and is_in_handler:
@@ -220,12 +223,13 @@ class _Execution(ReplySlot):
         elif self._holds:
             connection.release()
 
-    def _end_with_messages(self, messages: dict[int, list[list[bytes]]]) -> Work:
-        """Send the messages of each script between the commands around it."""
+    def _end_in_slices(self, own: list[int], messages: dict[int, list[list[bytes]]]) -> Work:
+        """Run the connection's own commands, with the messages of each script in between."""
         hub = self._client.front_end.messages
-        for position in sorted([*self._own, *messages]):
+        for position in sorted([*own, *messages]):
             if position not in messages:
                 self._answer_own(position)
+                yield 1
                 continue
             for name, channel, message in messages.pop(position):
                 hub.tell(channel, message, CHANNEL_KINDS[name])

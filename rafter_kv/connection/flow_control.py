@@ -7,6 +7,7 @@ import asyncio
 from rafter_kv.connection.client_watch import ClientWatch
 from rafter_kv.connection.reply_queue import ReplyQueue
 from rafter_kv.connection.unread_replies import UnreadReplies
+from rafter_kv.front_end.client_memory import LARGE_BYTES
 from rafter_kv.front_end.connection_state import Client, ConnectionState, Event, Login, Stage
 from rafter_kv.front_end.front_end import ClientLimits
 from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
@@ -27,6 +28,8 @@ class FlowControl:
         "_replies",
         "_state",
         "is_paused",
+        "is_restrained",
+        "lacks_memory",
         "transport",
         "unparsed",
         "unread",
@@ -45,6 +48,9 @@ class FlowControl:
         self.unread: UnreadReplies | None = None
         """Set while the write buffer is full."""
         self.is_paused = False
+        self.is_restrained = False
+        self.lacks_memory = False
+        """Whether the rest of a large request has to wait."""
 
     @property
     def has_backlog(self) -> bool:
@@ -59,6 +65,22 @@ class FlowControl:
         pushes = self._replies.pushes
         waiting_bytes = 0 if pushes is None else pushes.waiting_bytes
         return self.transport.get_write_buffer_size() + waiting_bytes
+
+    def restrain(self, is_on: bool) -> None:
+        """Lower the limits of requests and of the write buffer to a minimum, or restore them."""
+        transport, limits = self.transport, self._limits
+        if is_on == self.is_restrained or transport is None or transport.is_closing():
+            return
+        if self._state.is_stranger or self._state.client is Client.GONE:
+            return
+        self.is_restrained = is_on
+        self._bytes_max, high = limits.unanswered_bytes_max, limits.write_buffer_bytes_max
+        if is_on:
+            self._bytes_max, high = min(self._bytes_max, LARGE_BYTES), min(high, LARGE_BYTES)
+        if self.unread is not None:
+            self.unread.is_restrained = is_on
+        transport.set_write_buffer_limits(high=high)
+        self.resume_if_free()
 
     def pause_if_full(self) -> None:
         """Stop reading if too many requests are unanswered."""
@@ -77,7 +99,7 @@ class FlowControl:
         if (
             self.is_paused
             and self._state.login is not Login.DELAYED
-            and not self.has_backlog
+            and not (self.has_backlog or self.lacks_memory)
             and self._replies.commands <= self._commands_max // part
             and self._replies.request_bytes <= self._bytes_max // part
             and not (self.unread is not None and self.unread.is_full)
@@ -94,6 +116,7 @@ class FlowControl:
     def writing_paused(self) -> None:
         """Let replies wait: the write buffer is full."""
         self.unread = UnreadReplies(self._limits.write_buffer_bytes_max)
+        self.unread.is_restrained = self.is_restrained
         for slot in self._replies.slots:
             if not slot.waiting:
                 self.count_unread(slot)

@@ -8,6 +8,7 @@ from rafter_core.features import FEATURE_LEVEL, TRANSACTIONS_LEVEL
 from rafter_kv.command_spec import Trait
 from rafter_kv.connection.refusals import level_refusal, refuse_forbidden
 from rafter_kv.connection.routes import ROUTES, find_route
+from rafter_kv.front_end.client_memory import LARGE_BYTES, NO_ROOM
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.results import wrong_arity
 from rafter_kv.server_commands.local_command import find_subcommand
@@ -38,6 +39,7 @@ def queue_commands(connection: ClientConnection, commands: list[list[bytes]], fi
     front_end = connection.front_end
     knows_all = front_end.feature_level >= FEATURE_LEVEL
     get_route = ROUTES.get
+    is_full = queued.size_bytes >= LARGE_BYTES and front_end.clients.memory.refuses(connection)
     for position in range(first, len(commands)):
         command = commands[position]
         route = get_route(command[0]) or find_route(command[0])
@@ -64,7 +66,7 @@ def queue_commands(connection: ClientConnection, commands: list[list[bytes]], fi
         error = None if key_position and knows_all else _check(front_end, spec, command)
         if error is None and not queued.is_refused:
             command[0] = name
-            error = queued.add(command)
+            error = NO_ROOM if is_full else queued.add(command)
         if error is None:
             commands[position] = _QUEUED
         else:

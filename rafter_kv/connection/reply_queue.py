@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from time import monotonic
+from typing import Final
 
 from rafter_core.slices import Slices
 from rafter_kv.connection.push_queue import PushQueue
@@ -11,8 +12,11 @@ from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.front_end.connection_state import Event
 from rafter_kv.front_end.front_end import ClientConnection, FrontEnd, silent_slot
 from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.resp.reply_encoding import CHUNK_BYTES, ERRORS, encode_into
+from rafter_kv.resp.reply_encoding import CHUNK_BYTES, ERRORS, encode_into, memory_bytes
 from rafter_kv.results import LongResult
+
+COMMAND_BYTES: Final = 256
+"""The memory of a parsed command and its place in a slot, besides its bytes."""
 
 
 class ReplyQueue:
@@ -40,6 +44,18 @@ class ReplyQueue:
     def is_waiting(self, besides: ReplySlot | None = None) -> bool:
         """Tell whether a slot lacks replies."""
         return any(slot.waiting and slot is not besides for slot in self.slots)
+
+    def memory_bytes(self, has_large_replies: bool) -> int:
+        """Estimate the memory of the slots. Incomplete ones count only with large replies."""
+        total = self.request_bytes + COMMAND_BYTES * self.commands
+        for slot in self.slots:
+            if slot.held_bytes < 0 and not slot.waiting:
+                slot.held_bytes = _distinct_bytes(slot)
+            if not slot.waiting:
+                total += slot.held_bytes
+            elif has_large_replies:
+                total += _distinct_bytes(slot)
+        return total
 
     def begin_slot(
         self, connection: ClientConnection, requests: list[list[bytes]], request_bytes: int
@@ -89,6 +105,8 @@ class ReplyQueue:
                 slot.has_errors = True
             if done < len(replies):
                 slot.sent_up_to(done)
+                if slot.held_bytes > 0:
+                    slot.held_bytes = max(0, slot.held_bytes - sum(map(len, parts)))
                 break
             slots.popleft()
             if pushes is not None:
@@ -110,6 +128,11 @@ class ReplyQueue:
         """Forget all replies."""
         while self.slots:
             free_replies(self.slots.pop(), slices)
+
+
+def _distinct_bytes(slot: ReplySlot) -> int:
+    """Measure the replies of a slot. Reads of a local key all return the same object."""
+    return memory_bytes([*{id(reply): reply for reply in slot.replies}.values()])
 
 
 def free_replies(slot: ReplySlot, slices: Slices) -> None:

@@ -21,19 +21,29 @@ class UnreadReplies:
     limit.
     """
 
-    __slots__ = ("_bytes_max", "_waiting_bytes", "is_refusing", "write_buffer_bytes_max")
+    __slots__ = (
+        "_bytes_max",
+        "_waiting_bytes",
+        "is_refusing",
+        "is_restrained",
+        "write_buffer_bytes_max",
+    )
 
     def __init__(self, write_buffer_bytes_max: int) -> None:
         self.write_buffer_bytes_max = write_buffer_bytes_max
         self.is_refusing = False
         """Whether the limit is reached and further requests are refused."""
+        self.is_restrained = False
+        """Whether the node has no memory for further replies."""
         self._bytes_max = _FACTOR * write_buffer_bytes_max
         self._waiting_bytes = 0
 
     @property
     def is_full(self) -> bool:
         """Whether further requests should only be refused."""
-        return self._waiting_bytes > self._bytes_max and not self.is_refusing
+        return (
+            self.is_restrained or self._waiting_bytes > self._bytes_max
+        ) and not self.is_refusing
 
     def add(self, slot: ReplySlot) -> None:
         """Count the replies of a complete slot that were not sent."""

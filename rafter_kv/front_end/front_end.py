@@ -13,14 +13,14 @@ from mypy_extensions import mypyc_attr
 
 from rafter_kv.front_end.acl.user import DEFAULT_USER, EVERYTHING, INTERNAL, User
 from rafter_kv.front_end.acl.user_list import UserList
+from rafter_kv.front_end.client_memory import ClientMemory, MemoryHolder
 from rafter_kv.front_end.client_pause import ClientPause
-from rafter_kv.front_end.connection_state import ConnectionState, Event
+from rafter_kv.front_end.connection_state import Event
 from rafter_kv.front_end.discovery.sentinel_view import SentinelView
 from rafter_kv.front_end.discovery.topology import own_groups
 from rafter_kv.front_end.in_flight.key_waiter import KeyWaiter
 from rafter_kv.front_end.in_flight.reply_slot import SilentSlot
 from rafter_kv.front_end.in_flight.scan_walks import slots_of_groups
-from rafter_kv.front_end.message_hub import Subscriber
 from rafter_kv.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.front_end.monitoring.command_watch import CommandWatch, WatchSettings
 
@@ -76,7 +76,7 @@ class ClientLimits(NamedTuple):
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class ClientConnection(Subscriber):
+class ClientConnection(MemoryHolder):
     """A client connection, as seen by commands and the front end.
 
     Commands read and set its attributes: HELLO sets `protocol` and `name`, MULTI `queued`. While a
@@ -106,7 +106,6 @@ class ClientConnection(Subscriber):
         "queued",
         "readonly",
         "silent_count",
-        "state",
         "user",
         "watched",
     )
@@ -136,7 +135,6 @@ class ClientConnection(Subscriber):
         """The commands since MULTI."""
         self.watched: dict[tuple[int, bytes], bytes] = {}
         """The tokens of the keys that WATCH has named, by database and key."""
-        self.state = ConnectionState()
         self.is_killed = False
         self.failed_logins = 0
         self.note_topology()
@@ -146,16 +144,6 @@ class ClientConnection(Subscriber):
         if self.answers_for_shard:
             table = self.front_end.table
             self.listed_slots = slots_of_groups(table, own_groups(self.front_end.cluster_view()))
-
-    @property
-    def retained_bytes(self) -> int:
-        """Bytes of a request that has not arrived completely."""
-        raise NotImplementedError
-
-    @property
-    def write_buffer_bytes(self) -> int:
-        """Reply bytes that the client has not read yet."""
-        raise NotImplementedError
 
     @property
     def unanswered_commands(self) -> int:
@@ -289,6 +277,7 @@ class ClientRegistry:
         "connections_max",
         "connections_total",
         "is_shut_out",
+        "memory",
         "pause",
         "protocol_errors_total",
         "rejected_total",
@@ -311,6 +300,7 @@ class ClientRegistry:
         self.protocol_errors_total = 0
         self.subscribers_cut_total = 0
         self.statistics = ClientStatistics()
+        self.memory = ClientMemory()
         self.users: Mapping[bytes, User] = {}
         """By name, with `default` unless that is EVERYTHING with `FrontEnd.password`."""
         self.user_list = UserList()
@@ -364,6 +354,7 @@ class ClientRegistry:
         connection = self.connections.pop(client_id, None)
         if connection is not None:
             self.watch.end_monitor(connection)
+            self.memory.forget(connection)
 
 
 class Groups(Protocol):

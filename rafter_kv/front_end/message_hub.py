@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from mypy_extensions import mypyc_attr
 
 from rafter_kv.front_end.in_flight.reply_slot import CommandSource
+from rafter_kv.front_end.turns import Turns
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.caching.client_tracking import ClientTracking
@@ -28,13 +29,19 @@ CHANNEL_KINDS: Final = {b"PUBLISH": CHANNEL, b"SPUBLISH": SHARD_CHANNEL}
 KINDS: Final = 3
 
 
+def subscription_bytes(kind: int, count: int, name_bytes: int) -> int:
+    """Estimate the memory of subscriptions. A compiled pattern has a token for each byte."""
+    return 900 * count + 12 * name_bytes if kind == PATTERN else 400 * count + name_bytes
+
+
 class ClientSubscriptions:
     """The subscriptions of one connection: by kind, the names in the order of subscription."""
 
-    __slots__ = ("names",)
+    __slots__ = ("names", "size_bytes")
 
     def __init__(self) -> None:
         self.names: list[dict[bytes, None]] = [{} for _ in range(KINDS)]
+        self.size_bytes = 0
 
     @property
     def total(self) -> int:
@@ -82,7 +89,11 @@ class MessageHub:
     it fills that position of the slot later.
     """
 
-    __slots__ = ()
+    __slots__ = ("turns",)
+
+    def __init__(self, turns: Turns) -> None:
+        self.turns = turns
+        """The time that messages share with the commands of the shard's connections."""
 
     def subscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
         """Subscribe a connection to a name. Idempotent."""

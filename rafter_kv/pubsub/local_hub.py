@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
@@ -10,7 +12,13 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.front_end.in_flight.reply_slot import PENDING
-from rafter_kv.front_end.message_hub import CHANNEL, ClientSubscriptions, MessageHub
+from rafter_kv.front_end.message_hub import (
+    CHANNEL,
+    ClientSubscriptions,
+    MessageHub,
+    subscription_bytes,
+)
+from rafter_kv.front_end.turns import Turns
 from rafter_kv.pubsub.subscriptions import Subscriptions
 
 if TYPE_CHECKING:
@@ -22,25 +30,33 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
 
 NAMES_PER_PAGE: Final = STEPS_PER_SLICE
+BACKLOG_BYTES_MAX: Final = 32 << 20
+"""Beyond this, messages that no connection of this shard waits for are dropped."""
+_MESSAGE_BYTES: Final = 400
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class LocalHub(MessageHub):
     """Pub/Sub within a single shard.
 
-    A subclass that reaches other shards overrides `name_added` and `name_removed`.
+    A subclass that reaches other shards overrides `name_added`, `name_removed` and `*_now`.
+    Messages that find the turn over wait in a backlog, and all later ones behind them.
     """
 
-    __slots__ = ("slices", "subscriptions")
+    __slots__ = ("_backlog", "_dropped_total", "backlog_bytes", "slices", "subscriptions")
 
     def __init__(self, slices: Slices) -> None:
+        super().__init__(Turns(slices))
+        self._backlog: deque[tuple[Callable[[], None], int]] = deque()
+        self._dropped_total = 0
+        self.backlog_bytes = 0
         self.slices = slices
         self.subscriptions = Subscriptions()
 
     @property
     def dropped_total(self) -> int:
-        """The number of messages that could not be delivered to another shard."""
-        return 0
+        """The number of messages that were dropped because a queue was full."""
+        return self._dropped_total
 
     def name_added(self, kind: int, name: bytes) -> None:
         """Handle a name that got its first subscriber."""
@@ -55,6 +71,7 @@ class LocalHub(MessageHub):
         if name in own.names[kind]:
             return
         own.names[kind][name] = None
+        own.size_bytes += subscription_bytes(kind, 1, len(name))
         if self.subscriptions.add(kind, name, connection):
             self.name_added(kind, name)
 
@@ -63,6 +80,7 @@ class LocalHub(MessageHub):
         if own is None or name not in own.names[kind]:
             return
         del own.names[kind][name]
+        own.size_bytes -= subscription_bytes(kind, 1, len(name))
         self._remove(connection, kind, name)
 
     def forget(self, connection: Subscriber) -> None:
@@ -76,9 +94,60 @@ class LocalHub(MessageHub):
         return reply
 
     def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
-        self.subscriptions.deliver(kind, channel, message)
+        if self.must_wait():
+            size_bytes = 1 + len(channel) + len(message)
+            self.defer(partial(self.tell_now, channel, message, kind), size_bytes)
+        else:
+            self.tell_now(channel, message, kind)
 
     def publish(
+        self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
+    ) -> Result:
+        if not self.must_wait():
+            return self.publish_now(kind, channel, message, slot, position)
+        # The connection counts and limits its unanswered commands.
+        self.defer(partial(self._publish_late, kind, channel, message, slot, position), 0)
+        return PENDING
+
+    def _publish_late(
+        self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
+    ) -> None:
+        result = self.publish_now(kind, channel, message, slot, position)
+        if result is not PENDING:
+            deliver((slot,), (position,), (result,))
+
+    def must_wait(self) -> bool:
+        """Return whether a message has to be deferred. Without subscribers it costs little."""
+        return bool(self._backlog) or (not self.subscriptions.is_empty and self.turns.is_over())
+
+    def defer(self, send: Callable[[], None], size_bytes: int) -> None:
+        """Call `send` after the earlier messages. One with a size is dropped at the limit."""
+        if size_bytes:
+            if self.backlog_bytes > BACKLOG_BYTES_MAX:
+                self._dropped_total += 1
+                return
+            size_bytes += _MESSAGE_BYTES
+        if not self._backlog:
+            self.turns.wait(self._send_backlog)
+        self._backlog.append((send, size_bytes))
+        self.backlog_bytes += size_bytes
+
+    def _send_backlog(self) -> None:
+        backlog = self._backlog
+        while backlog:
+            send, size_bytes = backlog[0]
+            send()  # what it causes queues behind it
+            backlog.popleft()
+            self.backlog_bytes -= size_bytes
+            if backlog and self.turns.is_over():
+                self.turns.wait(self._send_backlog)
+                return
+
+    def tell_now(self, channel: bytes, message: bytes, kind: int) -> None:
+        """Send a message without counting its receivers."""
+        self.subscriptions.deliver(kind, channel, message)
+
+    def publish_now(
         self, kind: int, channel: bytes, message: bytes, _slot: Replies, _position: int
     ) -> Result:
         """Send a message to the connections of this shard; answer how many these are."""

@@ -22,6 +22,11 @@ class Subscriptions:
         self._clients: list[dict[bytes, dict[Subscriber, None]]] = [{} for _ in range(KINDS)]
         self._matchers: dict[bytes, Matcher] = {}
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is no subscription of any kind."""
+        return not any(self._clients)
+
     def add(self, kind: int, name: bytes, connection: Subscriber) -> bool:
         """Enter a connection; return whether the name had no subscriber before."""
         clients = self._clients[kind].get(name)

@@ -16,6 +16,7 @@ CHUNK_BYTES: Final = 512 << 10
 """The budget of one write to a client. A longer reply is encoded as the client reads it."""
 VALUE_BYTES: Final = 64
 """The overhead of one array element."""
+_OBJECT_BYTES: Final = 40
 _SAMPLE: Final = 256
 """Values of a plain list that `held_bytes` measures."""
 _NOT_BEGUN: Final = -1
@@ -224,15 +225,23 @@ class Encoder(LongResult):
         self._suspend(array, index, pairs)
 
 
-def held_bytes(replies: list[Any]) -> int:
-    """Estimate the memory use of replies."""
+def memory_bytes(replies: list[Any]) -> int:
+    """Estimate the memory of replies, including the objects that their arrays consist of."""
+    return held_bytes(replies, _OBJECT_BYTES)
+
+
+def held_bytes(replies: list[Any], element_bytes: int = 0) -> int:
+    """Estimate the size of the values in replies, and add some bytes for each array element."""
     total = 0
     for reply in replies:
         if isinstance(reply, bytes):
             total += len(reply)
         elif isinstance(reply, list) and reply:
             sample = reply[:: len(reply) // _SAMPLE | 1]  # odd, to see both halves of pairs
-            total += held_bytes(sample) * len(reply) // len(sample)
+            total += held_bytes(sample, element_bytes) * len(reply) // len(sample)
+            total += element_bytes * len(reply)
+        elif isinstance(reply, PagedArray):
+            total += reply.size_bytes() + element_bytes * reply.count
         elif isinstance(reply, LongResult):
             total += reply.size_bytes()
     return total

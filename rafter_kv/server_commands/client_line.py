@@ -39,7 +39,7 @@ def client_line(client: ClientConnection, now: float, command: bytes | None) -> 
         (b"obl", 0),
         (b"oll", client.unanswered_commands),
         (b"omem", client.write_buffer_bytes),
-        (b"tot-mem", client.retained_bytes + client.write_buffer_bytes),
+        (b"tot-mem", max(client.counted_bytes, client.retained_bytes + client.write_buffer_bytes)),
         (b"events", b"r"),
         (b"cmd", printable),
         (b"user", client.user.name),
@@ -73,6 +73,8 @@ def _flags(client: ClientConnection) -> bytes:
         flags += b"U"
     if client.readonly:
         flags += b"r"
+    if client.is_protected:
+        flags += b"e"
     return flags or b"N"
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import CLIENT_MEMORY_LEVEL
 from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_NODE
@@ -34,6 +35,10 @@ WATCH_FIELDS: Final = {
 }
 """The fields of `WatchSettings`, in order. Below feature level 2 only these can be changed."""
 _ALIASES: Final = {**OLD_NAMES, "lua-time-limit": "busy-reply-threshold"}
+_LEVELS: Final = dict.fromkeys(
+    ("maxmemory-clients", "tracking-table-max-keys"), CLIENT_MEMORY_LEVEL
+)
+"""The parameters that older nodes would not apply."""
 
 local: Final = server_commands(group="server")
 
@@ -94,6 +99,9 @@ def _config_set(connection: ClientConnection, command: list[bytes]) -> Result:
             return _refusal(word, "settings are changed in the configuration file of rafterd")
         if name in values:
             return _refusal(word, "duplicate parameter")
+        level, front_end = _LEVELS.get(name, 0), connection.front_end
+        if level > front_end.feature_level and front_end.nodes_below(level):
+            return _refusal(word, f"it needs feature level {level}: upgrade and start all nodes")
         is_reset = cluster is not None and name != "requirepass" and text.lower() == b"default"
         parse = parsers.get(name, partial(parse_ignored, name))
         try:

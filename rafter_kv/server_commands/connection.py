@@ -226,10 +226,17 @@ def _client_unblock(connection: ClientConnection, command: list[bytes]) -> Resul
     return ask_shards(connection, [UNBLOCK_CLIENT, number, reason == b"ERROR"], sum)
 
 
-@local(b"CLIENT|NO-EVICT", 3, ADMIN, "7.0.0", "Accepted for compatibility.")
+@local(b"CLIENT|NO-EVICT", 3, ADMIN, "7.0.0", "Exempts the connection from client eviction.")
+def _client_no_evict(connection: ClientConnection, command: list[bytes]) -> Result:
+    if command[2].lower() not in (b"on", b"off"):
+        return SYNTAX_ERROR
+    connection.is_protected = command[2].lower() == b"on"
+    return OK
+
+
 @local(b"CLIENT|NO-TOUCH", 3, NO_SCRIPT, "7.2.0", "Accepted for compatibility.")
 def _client_switch(_connection: ClientConnection, command: list[bytes]) -> Result:
-    """CLIENT NO-EVICT and NO-TOUCH: accepted without effect."""
+    """CLIENT NO-TOUCH: accepted without effect."""
     return OK if command[2].lower() in (b"on", b"off") else SYNTAX_ERROR
 
 

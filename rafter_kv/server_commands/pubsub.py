@@ -13,9 +13,16 @@ from typing import TYPE_CHECKING, Final, cast
 from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import EACH, ONE
+from rafter_kv.front_end.client_memory import NO_ROOM
 from rafter_kv.front_end.connection_state import Stage
 from rafter_kv.front_end.in_flight.reply_slot import PENDING, Gather, SilentSlot
-from rafter_kv.front_end.message_hub import CHANNEL, CHANNEL_KINDS, PATTERN, SHARD_CHANNEL
+from rafter_kv.front_end.message_hub import (
+    CHANNEL,
+    CHANNEL_KINDS,
+    PATTERN,
+    SHARD_CHANNEL,
+    subscription_bytes,
+)
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.push_encoding import encode_push
 from rafter_kv.results import unfit_subcommand
@@ -155,6 +162,9 @@ def _refuse(connection: ClientConnection, kind: int, names: list[bytes]) -> str 
     limits, own = connection.front_end.limits, connection.subscriptions
     if max(map(len, names)) > limits.key_bytes_max:
         return f"-ERR channel exceeds the limit of {limits.key_bytes_max} bytes"
+    size_bytes = subscription_bytes(kind, len(names), sum(map(len, names)))
+    if connection.front_end.clients.memory.refuses(connection, size_bytes):
+        return NO_ROOM
     total = 0 if own is None else own.total
     if total + len(names) <= limits.subscriptions_max:
         return None

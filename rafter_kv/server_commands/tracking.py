@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 from functools import partial
-from itertools import pairwise
-from typing import TYPE_CHECKING, Final
+from heapq import merge
+from itertools import count as numbers
+from itertools import islice
+from typing import TYPE_CHECKING, Final, TypeAlias
 
+from rafter_core.slices import STEPS_PER_SLICE, Work
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.front_end.caching.client_tracking import OPT_IN, OPT_OUT, ClientTracking
 from rafter_kv.front_end.caching.redirect import LocalRedirect, Redirect
+from rafter_kv.front_end.client_memory import NO_ROOM
 from rafter_kv.front_end.cluster_settings import reply_later
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR
-from rafter_kv.server_commands.local_command import NO_SCRIPT, quoted, server_commands
+from rafter_kv.results import finish as finish_work
+from rafter_kv.server_commands.local_command import NO_SCRIPT, UNLIMITED, quoted, server_commands
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from rafter_kv.costs import Incremental
     from rafter_kv.front_end.acl.user_list import Finish
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
@@ -23,37 +31,59 @@ _OTHER_MODE: Final = (
     "before disabling tracking for this client, and then re-enabling it with a different mode."
 )
 _NO_TARGET: Final = "-ERR The client ID you want redirect to does not exist"
-PREFIXES_MAX: Final = 32_768
-_TOO_MANY: Final = f"-ERR A client can track at most {PREFIXES_MAX} prefixes; use shorter ones"
+_INLINE_WORDS_MAX: Final = 1024
+"""A command with more arguments and present prefixes runs incrementally."""
+_PREFIX_BYTES: Final = 48
+
+_Request: TypeAlias = tuple[ClientTracking | None, int | None]
+"""The new options, or None for OFF, and the id after REDIRECT."""
 
 local: Final = server_commands(group="connection")
 
 
 @local(b"CLIENT|TRACKING", -3, NO_SCRIPT, "6.0.0", "Turns client-side caching on or off.",
        differs="The target of `REDIRECT` must be connected to the same node.",
-       arguments_max=2 * PREFIXES_MAX + 8)  # fmt: skip
+       arguments_max=UNLIMITED)  # fmt: skip
 def _tracking(connection: ClientConnection, command: list[bytes]) -> Result:
-    switch = command[2].lower()
-    if switch not in (b"on", b"off"):
-        return SYNTAX_ERROR
-    parsed = _options(command)
-    if isinstance(parsed, str):
-        return parsed
-    options, target_id = parsed
-    tracked_keys = connection.front_end.tracked_keys
-    if switch == b"off":
+    present = connection.tracking
+    if len(command) + (0 if present is None else len(present.prefixes)) > _INLINE_WORDS_MAX:
+        return reply_later(connection, partial(_begin_work, connection, command))
+    outcome = _apply(connection, finish_work(_request(present, command)))
+    return outcome if isinstance(outcome, str) else reply_later(connection, outcome)
+
+
+def _begin_work(connection: ClientConnection, command: list[bytes], finish: Finish) -> None:
+    def work() -> Work:
+        request = yield from _request(connection.tracking, command)
+        is_there = connection.client_id in connection.front_end.clients.connections
+        outcome = _apply(connection, request) if is_there else OK
+        if isinstance(outcome, str):
+            finish(outcome)
+        else:
+            outcome(finish)
+
+    connection.front_end.slices.begin_soon(work())
+
+
+def _apply(connection: ClientConnection, request: _Request | str) -> str | Callable[[Finish], None]:
+    """Return the reply, or what begins tracking if that has to wait."""
+    if isinstance(request, str):
+        return request
+    options, target_id = request
+    front_end = connection.front_end
+    tracked_keys, connections = front_end.tracked_keys, front_end.clients.connections
+    if options is None:
         tracked_keys.end(connection.client_id, connection)
         return OK
-    error = _refuse(connection.tracking, options)
-    if error is not None:
-        return error
-    present = [] if connection.tracking is None else connection.tracking.prefixes
-    options.prefixes = sorted(present + options.prefixes)
-    connections = connection.front_end.clients.connections
+    before_bytes = 0 if connection.tracking is None else connection.tracking.prefix_bytes
+    added_bytes = options.prefix_bytes
+    if added_bytes and front_end.clients.memory.refuses(connection, added_bytes):
+        return NO_ROOM
+    options.prefix_bytes += before_bytes
     if target_id is not None and target_id in connections and connections[target_id].pin():
         options.redirect, target_id = LocalRedirect(target_id, connections), None
     if target_id is not None or not tracked_keys.subscribe(None):
-        return reply_later(connection, partial(_begin_later, connection, options, target_id))
+        return partial(_begin_later, connection, options, target_id)
     tracked_keys.begin(connection.client_id, connection, options)
     return OK
 
@@ -87,13 +117,35 @@ def _begin_later(
     connection.call_later(0.0, subscribe)
 
 
-def _options(command: list[bytes]) -> tuple[ClientTracking, int | None] | str:
+def _request(present: ClientTracking | None, command: list[bytes]) -> Incremental[_Request | str]:
+    """Return what CLIENT TRACKING asks for, or an error."""
+    switch = command[2].lower()
+    if switch not in (b"on", b"off"):
+        return SYNTAX_ERROR
+    parsed = yield from _options(command)
+    if isinstance(parsed, str):
+        return parsed
+    if switch == b"off":
+        return None, None
+    wanted = parsed[0]
+    if present is not None:
+        if present.is_broadcast != wanted.is_broadcast:
+            return f"-ERR You can't switch BCAST mode on/off {_OTHER_MODE}"
+        if present.mode and wanted.mode and present.mode != wanted.mode:
+            return f"-ERR You can't switch OPTIN/OPTOUT mode {_OTHER_MODE}"
+    error = yield from _add_prefixes(wanted, [] if present is None else present.prefixes)
+    return error or parsed
+
+
+def _options(command: list[bytes]) -> Incremental[tuple[ClientTracking, int | None] | str]:
     """Return the options of CLIENT TRACKING and the id after REDIRECT, or an error."""
     target_id: int | None = None
     prefixes: list[bytes] = []
     flags = set()
-    words = iter(command[3:])
-    for word in words:
+    words = islice(command, 3, None)
+    for number, word in enumerate(words, 1):
+        if not number % STEPS_PER_SLICE:
+            yield STEPS_PER_SLICE
         option = word.upper()
         if option in (b"BCAST", b"OPTIN", b"OPTOUT", b"NOLOOP"):
             flags.add(option)
@@ -121,24 +173,31 @@ def _options(command: list[bytes]) -> tuple[ClientTracking, int | None] | str:
     return tracking, target_id
 
 
-def _refuse(present: ClientTracking | None, wanted: ClientTracking) -> str | None:
-    """Return why a tracking client cannot switch to other options, if so."""
-    if present is not None:
-        if present.is_broadcast != wanted.is_broadcast:
-            return f"-ERR You can't switch BCAST mode on/off {_OTHER_MODE}"
-        if present.mode and wanted.mode and present.mode != wanted.mode:
-            return f"-ERR You can't switch OPTIN/OPTOUT mode {_OTHER_MODE}"
-    prefixes = wanted.prefixes + ([] if present is None else present.prefixes)
-    if len(prefixes) > PREFIXES_MAX:
-        return _TOO_MANY
-    for shorter, longer in pairwise(sorted(range(len(prefixes)), key=prefixes.__getitem__)):
-        if prefixes[longer].startswith(prefixes[shorter]):
-            first, second = sorted((shorter, longer))
-            kind = "another provided" if second < len(wanted.prefixes) else "an existing"
+def _add_prefixes(wanted: ClientTracking, present: list[bytes]) -> Incremental[str | None]:
+    """Sort the new prefixes among the present ones, or return which two overlap."""
+    count = len(wanted.prefixes)
+    runs: list[Iterable[tuple[bytes, int]]] = [zip(present, numbers(count), strict=False)]
+    for first in range(0, count, _INLINE_WORDS_MAX):
+        page = wanted.prefixes[first : first + _INLINE_WORDS_MAX]
+        order = sorted(range(len(page)), key=page.__getitem__)
+        runs.append(zip([page[at] for at in order], [first + at for at in order], strict=True))
+        wanted.prefix_bytes += _PREFIX_BYTES * len(page) + sum(map(len, page))
+        yield len(page)
+    merged: list[bytes] = []
+    last = 0
+    for prefix, at in merge(*runs):
+        if merged and prefix.startswith(merged[-1]):
+            (_, one), (other_at, other) = sorted([(last, merged[-1]), (at, prefix)])
+            kind = "another provided" if other_at < count else "an existing"
             return (
-                f"-ERR Prefix '{quoted(prefixes[first])}' overlaps with {kind} prefix "
-                f"'{quoted(prefixes[second])}'. Prefixes for a single client must not overlap."
+                f"-ERR Prefix '{quoted(one)}' overlaps with {kind} prefix "
+                f"'{quoted(other)}'. Prefixes for a single client must not overlap."
             )
+        merged.append(prefix)
+        last = at
+        if not len(merged) % STEPS_PER_SLICE:
+            yield STEPS_PER_SLICE
+    wanted.prefixes = merged
     return None
 
 

@@ -76,6 +76,14 @@ def _parse_maxmemory(text: str) -> int:
     return 0 if text.lower() == "off" else parse_size(text)
 
 
+def _parse_client_memory(text: str) -> int | str:
+    if not text.endswith("%"):
+        return parse_size(text)
+    if text != "0%" and not _PERCENTAGE.fullmatch(text):
+        raise ValueError("percentage argument must be less or equal to 100")
+    return 0 if text == "0%" else text
+
+
 def _parse_events(text: str) -> str:
     if text.strip("KEAg$lshzxetdn"):
         raise ValueError("Invalid event class character. Use 'Ag$lshzxeKEtdn'.")
@@ -85,6 +93,9 @@ def _parse_events(text: str) -> str:
 _MEMORY = Form(
     '"off", a size such as "500mb" or "4gb", or a percentage such as "75%"',
     lambda text: _PERCENTAGE.fullmatch(text) or _parse_maxmemory(text),
+)
+_CLIENT_MEMORY = Form(
+    '0, a size such as "500mb", or a percentage such as "5%"', _parse_client_memory
 )
 _Policy = Literal[
     "volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
@@ -101,6 +112,11 @@ class NodeSection(HostNode, frozen=True):
     maxmemory: Annotated[int | str, _MEMORY, Redis("maxmemory", parse=_parse_maxmemory)] = "off"
     """Memory limit for the data of all shards. A percentage refers to the memory of the machine or
     cgroup, less 64 MiB per shard. With `off`, writes are refused at 75%, without eviction."""
+    maxmemory_clients: Annotated[
+        int | str, _CLIENT_MEMORY, Redis("maxmemory-clients", parse=_parse_client_memory)
+    ] = 0
+    """Memory limit for all clients of the node. A percentage refers to the memory limit. With 0,
+    they may use what the data leaves, and at least an eighth of the limit or 16 MiB."""
     maxmemory_policy: Annotated[_Policy, Redis("maxmemory-policy")] = "noeviction"
     """Eviction policy. With `noeviction`, writes that need memory fail with `OOM` at the limit."""
     maxmemory_samples: Annotated[int, Meta(ge=1, le=64), Redis("maxmemory-samples")] = 5
@@ -180,6 +196,11 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     """Disconnect a subscriber whose backlog reaches this size, or a quarter of it for a minute."""
     subscriptions_max: Count = 65_536
     """Limit on channels and patterns per connection."""
+    tracked_keys_max: Annotated[int, Meta(ge=0, le=1 << 40), Redis("tracking-table-max-keys")] = (
+        1_000_000
+    )
+    """Keys that the node tracks for client-side caching before it invalidates the oldest. With 0,
+    only `node.maxmemory_clients` limits them."""
     pipeline_commands_max: Count = 16_384
     """Limit on unanswered commands per connection."""
     pipeline_order: Annotated[Literal["connection", "group"], Redis("pipeline-order")] = (

@@ -26,7 +26,8 @@ from rafterd.kv_service.detours import (
 )
 from rafterd.kv_service.follower_reads import FollowerReads
 from rafterd.kv_service.inquiry import take_over
-from rafterd.kv_service.long_answers import take_page, whole_results
+from rafterd.kv_service.long_answers import is_page, take_page, whole_results
+from rafterd.kv_service.reply_memory import ArrivingReplies
 from rafterd.library.counters import Counter
 from rafterd.library.routing.batch_forming import (
     NO_WRITES,
@@ -61,6 +62,12 @@ class KvRouter(Router):
         self.refused: list[OutboundBatch] = []
         self.is_draining = False
         self.follower_reads: FollowerReads | None = None
+        self.arriving = ArrivingReplies()
+
+    def has_room_for_replies(self) -> bool:
+        memory = self.arriving.memory
+        memory.leaving_bytes = self.leaving_bytes()
+        return memory.has_room()
 
     def set_members(self, group: int, members: tuple[int, ...]) -> None:
         """Update the members in all routes of a group."""
@@ -79,6 +86,8 @@ class KvRouter(Router):
                 return_idle(route, now_seconds)
             if has_owners and route.main is not None:
                 self._answer_bystanders(route, now_seconds)
+        if self.arriving.sizes:
+            self.arriving.keep_only(self._tickets)
         super().tick()
 
     def _answer_bystanders(self, route: Route, now_seconds: float) -> None:
@@ -244,6 +253,10 @@ class KvRouter(Router):
 
     def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
         if not (outbound.is_local and reply.attempt == 1 and reply.results):
+            may_be_large = reply.start > 0 or not reply.is_last or self.arriving.memory.is_full
+            if may_be_large and not is_page(reply):
+                is_local = outbound.target == (self._node, self._shard)
+                self.arriving.take_results(outbound, reply.results, reply.start, is_local)
             super()._take_results(outbound, reply)
         elif self.follower_reads is not None:
             self.follower_reads.take_index(outbound, reply)
@@ -253,6 +266,8 @@ class KvRouter(Router):
         route = outbound.route
         if results:
             self._counters[Counter.FOLLOWER_READS_TOTAL] += len(results)
+            if self.arriving.memory.is_full:
+                self.arriving.take_results(outbound, results, 0, True)
             self._finish(outbound, results)
         else:
             outbound.target, outbound.first_attempt = None, outbound.attempt + 1
@@ -315,12 +330,17 @@ class KvRouter(Router):
             outbound.route.needs_recall = True
 
     def _take_page(self, outbound: OutboundBatch, reply: Reply) -> bool:
-        return take_page(outbound, reply)
+        if not take_page(outbound, reply):
+            return False
+        self.arriving.take_page(outbound, reply)
+        return True
 
     def _joined_results(self, outbound: OutboundBatch) -> list[Any]:
         return whole_results(outbound)
 
     def _deliver(self, outbound: OutboundBatch, results: list[Any]) -> None:
+        if self.arriving.sizes:
+            self.arriving.release(outbound.ticket)
         if outbound.route.detour:
             return_idle(outbound.route, self._now_seconds())
         if not outbound.moved:

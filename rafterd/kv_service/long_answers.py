@@ -3,9 +3,12 @@
 from typing import Any
 
 from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
+from rafter_kv.front_end.client_memory import NO_ROOM
 from rafter_kv.front_end.in_flight.reply_slot import Replies
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.results import PAGE, LongCommand, LongResult, PagedArray
+from rafterd.kv_service.reply_memory import DROPPED_BYTES_MIN, may_drop
 from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.outbound import OutboundBatch
 from rafterd.library.routing.requests import Reply, ReplyStatus, Request
@@ -60,12 +63,21 @@ def _read_rest(
         end, steps = slice_end(commands, begin)
         results = machine.look_up_some(commands[begin:end], request.admitted_ms)
         is_last = begin + len(results) == len(commands)
+        if begin and not service.has_room_for_replies():
+            _drop_large_lists(request, results, begin)
         if take_long_results(machine):
             yield from answer_in_pages(service, machine, request, results, begin, is_last)
         else:
             service.answer(request, ReplyStatus.DONE, results, begin, is_last)
         begin += len(results)
         yield steps
+
+
+def _drop_large_lists(request: Request, results: list[Any], start: int) -> None:
+    for at, result in enumerate(results):
+        is_large = type(result) is list and memory_bytes([result]) >= DROPPED_BYTES_MIN
+        if is_large and may_drop(request.batch, start + at):
+            results[at] = NO_ROOM
 
 
 def answer_in_pages(
@@ -77,7 +89,7 @@ def answer_in_pages(
     is_last: bool = True,
     status: ReplyStatus = ReplyStatus.DONE,
 ) -> Work:
-    """Like `answer`, but send long arrays in pages."""
+    """Like `answer`, but send long arrays in pages, or NO_ROOM: see `reply_memory`."""
     done = 0
     for at, found in enumerate(results):
         if not isinstance(found, LongResult):
@@ -90,6 +102,12 @@ def answer_in_pages(
             result = yield from service.with_keepalives(found.executed(), [request], start + at)
         if not isinstance(result, PagedArray):
             service.answer(request, status, [result], start + at, is_last=False)
+            continue
+        if not service.has_room_for_replies() and may_drop(request.batch, start + at):
+            service.answer(request, status, [NO_ROOM], start + at, is_last=False)
+            result.abandon()
+            machine.lazy_free_source(result)
+            yield STEPS_PER_SLICE
             continue
         page = [PAGE, result.mark, 0, []]
         service.answer(request, status, [page], start + at, is_last=False)
@@ -108,12 +126,17 @@ def take_long_results(machine: KeyValueMachine) -> bool:
     return has_long_results
 
 
+def is_page(reply: Reply) -> bool:
+    """Return whether a partial reply is a page of one result."""
+    page = reply.results[0] if len(reply.results) == 1 else None
+    return type(page) is list and len(page) > 0 and page[0] == PAGE
+
+
 def take_page(outbound: OutboundBatch, reply: Reply) -> bool:
     """Consume a partial reply if it is a page of one result; return whether it was."""
-    page = reply.results[0] if len(reply.results) == 1 else None
-    if type(page) is not list or not page or page[0] != PAGE:
+    if not is_page(reply):
         return False
-    _, mark, position, values = page
+    _, mark, position, values = reply.results[0]
     results = outbound.results
     if not position:
         if not reply.start:

@@ -115,8 +115,16 @@ class Counter(IntEnum):
     CHECKS_FAILED_TOTAL = 101
     CHECKSUM_FAILURES_TOTAL = 102
     INTEGRITY_ALARMS = 103
+    MEMORY_CLIENTS_BYTES = 104
+    """What clients hold, including tracked keys. MEMORY_USED_BYTES leaves it out."""
+    CLIENT_BUDGET_BYTES = 105
+    TRACKING_BYTES = 106
+    TRACKED_KEYS = 107
+    TRACKED_ITEMS = 108
+    CLIENTS_EVICTED_TOTAL = 109
     SETTINGS_VERSION = 110
     """The version of the cluster's users and settings that the shard has applied."""
+    REPLIES_DROPPED_TOTAL = 111
     FORMER_PEER = 115
     """Shard 0: a node that has called as a member, although this cluster has never grown."""
     NODES_DOWN = 116

@@ -8,11 +8,12 @@ connection gets it at most once, and messages of one connection to one channel k
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from rafter_core.slices import Slices
 from rafter_kv.front_end.in_flight.reply_slot import Replies
-from rafter_kv.front_end.message_hub import CHANNEL, KINDS
+from rafter_kv.front_end.message_hub import KINDS
 from rafter_kv.pubsub.local_hub import LocalHub, counted_names
 from rafter_kv.results import Result
 from rafter_kv.slot_table import SlotTable
@@ -58,8 +59,8 @@ class MessageExchange(LocalHub):
 
     @property
     def dropped_total(self) -> int:
-        """The number of messages dropped because a link was full."""
-        return self._publications.dropped_total
+        """The number of messages dropped because a link or the backlog was full."""
+        return super().dropped_total + self._publications.dropped_total
 
     def is_delivering(self) -> bool:
         """Return whether a message may still be in flight after its PUBLISH was answered."""
@@ -78,7 +79,7 @@ class MessageExchange(LocalHub):
     def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
         return self._announcements.confirm(reply, slot, position)
 
-    def publish(
+    def publish_now(
         self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
     ) -> Result:
         count = self.subscriptions.deliver(kind, channel, message)
@@ -87,8 +88,8 @@ class MessageExchange(LocalHub):
             return count
         return self._publications.publish(peers, (kind, channel, message), count, slot, position)
 
-    def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
-        super().tell(channel, message, kind)
+    def tell_now(self, channel: bytes, message: bytes, kind: int) -> None:
+        super().tell_now(channel, message, kind)
         for peer in self._others.listeners(kind, channel):
             self._publications.send(peer, [Item.MESSAGE, UNCOUNTED, kind, channel, message])
 
@@ -127,6 +128,10 @@ class MessageExchange(LocalHub):
                 case [Item.MESSAGE, int(number), int(kind), bytes(channel), bytes(message)] if (
                     0 <= kind < KINDS
                 ):
+                    if self.must_wait():
+                        send = partial(self._deliver_late, peer, number, kind, channel, message)
+                        self.defer(send, 1 + len(channel) + len(message))
+                        continue
                     count = self.subscriptions.deliver(kind, channel, message)
                     if number != UNCOUNTED:
                         receivers += (number, count)
@@ -136,6 +141,13 @@ class MessageExchange(LocalHub):
                     self._receive_other(peer, item)
         if len(receivers) > 1:
             self._peers.post(peer, receivers)
+
+    def _deliver_late(
+        self, peer: Peer, number: int, kind: int, channel: bytes, message: bytes
+    ) -> None:
+        count = self.subscriptions.deliver(kind, channel, message)
+        if number != UNCOUNTED:
+            self._peers.post(peer, [Item.RECEIVERS, number, count])
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         peer = node, shard

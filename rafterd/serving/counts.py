@@ -10,7 +10,7 @@ words for its name, and one for the number of replies.
 """
 
 from array import array
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from rafter_kv.front_end.front_end import ClientRegistry
 from rafter_kv.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
@@ -47,6 +47,11 @@ _RATES = (
     (Counter.CLIENT_BYTES_RECEIVED_TOTAL, Counter.CLIENT_BYTES_RECEIVED_PER_SECOND),
     (Counter.CLIENT_BYTES_SENT_TOTAL, Counter.CLIENT_BYTES_SENT_PER_SECOND),
 )
+
+
+def used_bytes(shared: SharedState) -> int:
+    """Return `used_memory`: the data and the clients of all shards."""
+    return shared.total(Counter.MEMORY_USED_BYTES) + shared.total(Counter.MEMORY_CLIENTS_BYTES)
 
 
 class CountReader:
@@ -120,6 +125,7 @@ class ClientCounts(CountReader):
         self._published_changes = 0
         self._sampled_seconds = 0.0
         self._sampled = [0] * len(_RATES)
+        self.on_sample: Callable[[float], None] = lambda _now_seconds: None
 
     def publish(self) -> None:
         """Write the current counts of this shard to the shared memory."""
@@ -146,6 +152,7 @@ class ClientCounts(CountReader):
 
     def sample(self, now_seconds: float) -> None:
         """Update the rates if `SAMPLE_SECONDS` have passed. Call it after `publish`."""
+        self.on_sample(now_seconds)
         seconds = now_seconds - self._sampled_seconds
         if seconds < SAMPLE_SECONDS:
             return
@@ -155,7 +162,7 @@ class ClientCounts(CountReader):
             counters[rate] = round((counters[total] - self._sampled[number]) / seconds)
             self._sampled[number] = counters[total]
         if self._shard == 0:
-            memory_bytes = self._shared.total(Counter.MEMORY_USED_BYTES)
+            memory_bytes = used_bytes(self._shared)
             counters[Counter.MEMORY_BYTES_MAX] = max(
                 counters[Counter.MEMORY_BYTES_MAX], memory_bytes
             )

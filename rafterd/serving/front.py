@@ -45,6 +45,7 @@ from rafterd.kv_service.rerouter import Rerouter
 from rafterd.library.counters import Counter
 from rafterd.library.leaders.moves import LeaderMoves
 from rafterd.library.shared import SharedState
+from rafterd.serving.client_budget import ClientBudget
 from rafterd.serving.counts import ClientCounts
 from rafterd.serving.information import node_information
 from rafterd.serving.node_status import StatusGatherer
@@ -163,9 +164,9 @@ class ClientFront:
         self.node_users = NodeUsers(config, shared.user_text)
         self.settings = parameter_values(config)
         """The settings in force, by their names in CONFIG GET. Replaced when one changes."""
+        self._budget = self._make_budget(router)
         self.watch = self._make_watch(links, call_later)
-        self.client_number = 0
-        self._places = places
+        self.client_number, self._places = 0, places
 
     def use_table(self, table: SlotTable) -> None:
         """Route commands by the new table of the rerouter."""
@@ -174,6 +175,7 @@ class ClientFront:
     def use_settings(self, values: Mapping[str, str], replicated: Collection[str]) -> None:
         """Apply values of CONFIG SET. Those not `replicated` are from the node's configuration."""
         self.settings = {**self.settings, **values}
+        self._budget.configure(self.settings)
         is_ordered = values["pipeline-order"] == "connection"
         self.limits = self.limits._replace(orders_across_groups=is_ordered)
         self.coordinator.environment.cpu_seconds_max = int(values["busy-reply-threshold"]) / 1000
@@ -185,6 +187,14 @@ class ClientFront:
             self.limits = self.limits._replace(idle_seconds=int(values["timeout"]))
             for connection in self.clients.connections.values():
                 connection.limits_changed()
+
+    def _make_budget(self, router: KvRouter) -> ClientBudget:
+        budget = ClientBudget(
+            self._shared, self._shard, self.clients.memory, router, self.tracked_keys, self.messages
+        )
+        budget.configure(self.settings)
+        self.counts.on_sample = budget.poll
+        return budget
 
     def _make_watch(self, links: ShardLinks, call_later: Callable[..., Any]) -> NodeWatch:
         watch = self.clients.watch = NodeWatch(
@@ -324,6 +334,7 @@ class ClientFront:
     ) -> Mapping[str, Mapping[str, object]]:
         """Return the fields of INFO. Keys are counted in `groups`, or in all groups of the node."""
         self.counts.publish()
+        self._budget.publish()
         return node_information(self._config, self._shared, self._shard, self.counts, groups)
 
     def command_rows(self) -> Mapping[str, list[int]]:

@@ -20,7 +20,7 @@ from rafter_kv.state.databases import DATABASES
 from rafterd.config.schema import Config
 from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.shared import TERM_BITS, SharedState
-from rafterd.serving.counts import CountReader
+from rafterd.serving.counts import CountReader, used_bytes
 from rafterd.serving.saves import save_information
 
 _TOTALS = {
@@ -31,6 +31,7 @@ _TOTALS = {
     "rejected_connections": Counter.REJECTED_TOTAL,
     "expired_keys": Counter.EXPIRED_KEYS_TOTAL,
     "evicted_keys": Counter.EVICTED_KEYS_TOTAL,
+    "evicted_clients": Counter.CLIENTS_EVICTED_TOTAL,
     "keyspace_hits": Counter.KEYSPACE_HITS_TOTAL,
     "keyspace_misses": Counter.KEYSPACE_MISSES_TOTAL,
     "total_reads_processed": Counter.CLIENT_READS_TOTAL,
@@ -62,7 +63,7 @@ def node_information(
             "maxclients": config.client.connections_max * shared.shards,
             "tracking_clients": shared.total(Counter.TRACKING_CLIENTS),
         },
-        "Memory": _memory(config, shared),
+        "Memory": _memory(config, shared, shard),
         "Persistence": save_information(shared),
         "Stats": {
             **{name: counts.total(counter) for name, counter in _TOTALS.items()},
@@ -75,6 +76,8 @@ def node_information(
             "pubsub_channels": shared.total(Counter.CHANNELS),
             "pubsub_patterns": shared.total(Counter.PATTERNS),
             "pubsubshard_channels": shared.total(Counter.SHARD_CHANNELS),
+            "tracking_total_keys": shared.total(Counter.TRACKED_KEYS),
+            "tracking_total_items": shared.total(Counter.TRACKED_ITEMS),
         },
         "CPU": _processor_seconds(shared),
         "Commandstats": {f"cmdstat_{name}": _command_text(row) for name, row in rows},
@@ -102,20 +105,25 @@ def _server(config: Config, shared: SharedState) -> dict[str, object]:
     }
 
 
-def _memory(config: Config, shared: SharedState) -> dict[str, object]:
+def _memory(config: Config, shared: SharedState, shard: int) -> dict[str, object]:
     resident_bytes = shared.total(Counter.MEMORY_BYTES)
-    used_bytes = shared.total(Counter.MEMORY_USED_BYTES)
-    peak_bytes = max(used_bytes, shared.total(Counter.MEMORY_BYTES_MAX))
+    total_bytes, client_bytes = used_bytes(shared), shared.total(Counter.MEMORY_CLIENTS_BYTES)
+    tracking_bytes = shared.total(Counter.TRACKING_BYTES)
+    peak_bytes = max(total_bytes, shared.total(Counter.MEMORY_BYTES_MAX))
     bytes_max = shared.maxmemory_bytes(config.node.maxmemory_bytes)
     return {
-        "used_memory": used_bytes,
-        "used_memory_human": _human(used_bytes),
+        "used_memory": total_bytes,
+        "used_memory_human": _human(total_bytes),
         "used_memory_rss": resident_bytes,
         "used_memory_rss_human": _human(resident_bytes),
         "used_memory_peak": peak_bytes,
         "used_memory_peak_human": _human(peak_bytes),
         "maxmemory": bytes_max,
         "maxmemory_human": _human(bytes_max),
+        "maxmemory_clients": shared.get(shard, Counter.CLIENT_BUDGET_BYTES),
+        "mem_not_counted_for_evict": client_bytes,
+        "mem_clients_normal": max(0, client_bytes - tracking_bytes),
+        "mem_tracking_table": tracking_bytes,
     }
 
 

@@ -4,6 +4,8 @@ A process cannot return all the memory that it frees. So usage is the smaller of
 the data with caches and buffers. It is never less than the data: keys may share memory that they
 will not share after a restart.
 
+What clients hold is left out. It has a budget of its own: see `rafterd.serving.client_budget`.
+
 Without `maxmemory`, the machine or cgroup sets the limit. The address space always sets one.
 
 The limit is for the whole node, so the sum over its shards counts. A group may grow only while
@@ -156,15 +158,18 @@ class ShardMemory:
         counters = self._counters
         slack_bytes, data_bytes = SLACK_BYTES, self._data_bytes * 21 // 20
         self._peak_bytes = max(self._peak_bytes, data_bytes)
+        growth_bytes = (
+            counters[Counter.MEMORY_GROWTH_BYTES] - counters[Counter.MEMORY_CLIENTS_BYTES]
+        )
         if self._bytes_max:
-            beyond_bytes = max(0, counters[Counter.MEMORY_GROWTH_BYTES] - self._peak_bytes)
+            beyond_bytes = max(0, growth_bytes - self._peak_bytes)
             slack_bytes = min(
                 slack_bytes, beyond_bytes, self._bytes_max // (4 * self._shared.shards)
             )
         if (cache_bytes := self.cache_bytes_max()) < UNLIMITED:
             counters[Counter.WAL_TAIL_BYTES] = self._shrink_tails(cache_bytes)
         known_bytes = data_bytes + counters[Counter.WAL_TAIL_BYTES] + slack_bytes
-        resident_bytes = min(counters[Counter.MEMORY_GROWTH_BYTES], known_bytes)
+        resident_bytes = min(growth_bytes, known_bytes)
         counters[Counter.MEMORY_DATA_BYTES] = self._data_bytes
         counters[Counter.MEMORY_USED_BYTES] = max(resident_bytes, self._data_bytes)
         for group in [*self._claims]:

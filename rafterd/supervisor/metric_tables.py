@@ -74,12 +74,22 @@ SHARD_COUNTERS = (
     ShardMetric(
         "rafter_messages_dropped",
         Counter.MESSAGES_DROPPED_TOTAL,
-        "Pub/Sub messages dropped because the link to another shard was full.",
+        "Pub/Sub messages dropped because a link or the backlog of a shard was full.",
     ),
     ShardMetric(
         "rafter_subscribers_cut",
         Counter.SUBSCRIBERS_CUT_TOTAL,
         "Subscribers disconnected for reading too slowly.",
+    ),
+    ShardMetric(
+        "rafter_clients_evicted",
+        Counter.CLIENTS_EVICTED_TOTAL,
+        "Clients disconnected because the client memory budget was exceeded.",
+    ),
+    ShardMetric(
+        "rafter_replies_dropped",
+        Counter.REPLIES_DROPPED_TOTAL,
+        "Large replies that found no client memory. The read was repeated or refused.",
     ),
     ShardMetric(
         "rafter_keyspace_hits",
@@ -321,7 +331,28 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_memory_used_bytes",
         Counter.MEMORY_USED_BYTES,
-        "Memory in use; node.maxmemory limits the sum over all shards.",
+        "Memory in use, without that of clients; node.maxmemory limits the sum over all shards.",
+    ),
+    ShardMetric(
+        "rafter_client_memory_bytes",
+        Counter.MEMORY_CLIENTS_BYTES,
+        "Memory for requests, replies, transactions, subscriptions and tracked keys.",
+    ),
+    ShardMetric(
+        "rafter_client_memory_limit_bytes",
+        Counter.CLIENT_BUDGET_BYTES,
+        "Limit on the sum of rafter_client_memory_bytes over all shards.",
+    ),
+    ShardMetric(
+        "rafter_tracked_keys", Counter.TRACKED_KEYS, "Keys tracked for client-side caching."
+    ),
+    ShardMetric(
+        "rafter_tracked_items", Counter.TRACKED_ITEMS, "Pairs of a tracked key and a client."
+    ),
+    ShardMetric(
+        "rafter_tracking_bytes",
+        Counter.TRACKING_BYTES,
+        "The part of rafter_client_memory_bytes for tracked keys.",
     ),
     ShardMetric(
         "rafter_wal_tail_bytes",

@@ -150,6 +150,9 @@ class Endpoint:
         """Whether items can be posted."""
         return (self.place, (node, shard)) in self.fabric.up
 
+    def pending_bytes(self, _node: int, _shard: int, /) -> int:
+        return 0
+
     def has_pending(self, _node: int, _shard: int) -> bool:
         """Whether items wait to leave: what is posted here is on its way at once."""
         return False

@@ -24,6 +24,7 @@ class ClientTracking:
         "has_chosen",
         "is_broadcast",
         "mode",
+        "prefix_bytes",
         "prefixes",
         "redirect",
         "writer",
@@ -39,6 +40,7 @@ class ClientTracking:
         self._chosen: object = None
         self.prefixes: list[bytes] = []
         """Sorted, and none begins with another. Empty for all keys."""
+        self.prefix_bytes = 0
         self.redirect: Redirect | None = None
         self.blocked_keys: list[bytes] | None = None
         """The keys of a blocking read, which are tracked when it ends."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.front_end.client_memory import UNLIMITED
 from rafter_kv.resp.push_encoding import encode_push
 
 if TYPE_CHECKING:
@@ -14,21 +15,31 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.message_hub import Subscriber
 
 KEYS_MAX: Final = 1_000_000
-"""Above this, the key that was tracked first is invalidated."""
+"""The default of `TrackedKeys.keys_max`."""
 READ_KEYS_MAX: Final = 16_384
 """A command that reads more keys is followed by an invalidation of all keys."""
 _RECENT_KEYS_MAX: Final = 65_536
 _SWEPT_KEYS_MAX: Final = 8192
+_KEY_BYTES: Final = 300
+_ITEM_BYTES: Final = 180
+"""The memory for one client of a key, besides the client's copy of its name."""
 
 
 class _Cache:
     """The keys of one client. `client` is None once they no longer matter."""
 
-    __slots__ = ("client", "keys")
+    __slots__ = ("client", "keys", "removed")
 
     def __init__(self, client: Subscriber) -> None:
         self.client: Subscriber | None = client
         self.keys: set[bytes] = set()
+        self.removed = 0
+
+    def discard(self, key: bytes) -> None:
+        self.keys.discard(key)
+        self.removed += 1
+        if self.removed > 64 + 4 * len(self.keys):  # a set does not shrink by itself
+            self.keys, self.removed = self.keys.copy(), 0
 
 
 def _is_subscribed(_then: Callable[[], None] | None) -> bool:
@@ -36,7 +47,10 @@ def _is_subscribed(_then: Callable[[], None] | None) -> bool:
 
 
 class TrackedKeys:
-    """Maps keys to the clients that have read them since their last change."""
+    """Maps keys to the clients that have read them since their last change.
+
+    Above `keys_max` or `bytes_max`, the keys that were tracked first are invalidated.
+    """
 
     __slots__ = (
         "_broadcast",
@@ -48,12 +62,21 @@ class TrackedKeys:
         "_recent",
         "_recent_after",
         "_retired",
+        "bytes_max",
+        "item_count",
+        "keys_max",
+        "size_bytes",
         "subscribe",
     )
 
     def __init__(self, on_count: Callable[[int], None]) -> None:
         """`on_count` receives the number of tracking clients."""
         self._on_count = on_count
+        self.keys_max = KEYS_MAX
+        self.bytes_max = UNLIMITED
+        self.item_count = 0
+        """The number of pairs of a key and a client."""
+        self.size_bytes = 0
         self.subscribe: Callable[[Callable[[], None] | None], bool] = _is_subscribed
         """Asks for the changes of all groups, and returns whether they arrive already. If not,
         its argument is called when they do, or after a short time."""
@@ -101,10 +124,11 @@ class TrackedKeys:
             self._on_count(len(self._caches))
 
     def sweep(self) -> None:
-        """Free some of the keys that clients no longer track. Call it on each tick."""
+        """Free some keys that are no longer tracked, or beyond a limit. Call it on each tick."""
         retired = self._retired
         for _ in range(_SWEPT_KEYS_MAX):
             if not retired:
+                self._shrink(_SWEPT_KEYS_MAX // 4)
                 return
             cache = retired[0]
             if not cache.keys:
@@ -113,8 +137,33 @@ class TrackedKeys:
             key = cache.keys.pop()
             caches = self._by_key[key]
             del caches[cache]
+            self._count(key, 0 if caches else -1, -1)
             if not caches:
                 del self._by_key[key]
+
+    def _count(self, key: bytes, keys: int, items: int) -> None:
+        self.item_count += items
+        self.size_bytes += keys * _KEY_BYTES + items * (_ITEM_BYTES + len(key))
+
+    def _shrink(self, steps: int) -> None:
+        """Invalidate the oldest keys beyond the limits, for about this many clients in sum."""
+        by_key = self._by_key
+        while steps > 0 and len(by_key) > self.keys_max:
+            key = next(iter(by_key))
+            steps -= len(by_key[key])
+            self._invalidate(key, b"")
+        if self.size_bytes <= self.bytes_max:
+            return
+        dropped: dict[_Cache, list[bytes]] = {}  # memory is short, so one message for each client
+        while steps > 0 and self.size_bytes > self.bytes_max:
+            key, caches = by_key.popitem(last=False)
+            self._count(key, -1, -len(caches))
+            steps -= len(caches)
+            for cache in caches:
+                cache.discard(key)
+                dropped.setdefault(cache, []).append(key)
+        for cache, keys in dropped.items():
+            _send(cache.client, keys)
 
     # Reads. The caller holds the client's pushes until the reply is sent. ---------------------
 
@@ -125,14 +174,16 @@ class TrackedKeys:
             _send(cache.client, None)
             return
         for key in keys:
+            if key in cache.keys:
+                continue
             cache.keys.add(key)
             caches = by_key.get(key)
+            self._count(key, 1 if caches is None else 0, 1)
             if caches is None:
                 by_key[key] = {cache: None}
             else:
                 caches[cache] = None
-        while len(by_key) > KEYS_MAX:
-            self._invalidate(next(iter(by_key)), b"")
+        self._shrink(3 * len(keys))
 
     def begin_read(self, client_id: int) -> None:
         """Record changes until `end_read`, for a read whose keys or time are not known yet."""
@@ -196,11 +247,14 @@ class TrackedKeys:
             self._retired.append(cache)
 
     def _invalidate(self, key: bytes, writer: bytes) -> None:
-        for cache in self._by_key.pop(key):
+        caches = self._by_key.pop(key)
+        self._count(key, -1, -len(caches))
+        for cache in caches:
             if _is_own(cache.client, writer):
                 self._by_key[key] = {cache: None}  # it may have read the key again since
+                self._count(key, 1, 1)
             else:
-                cache.keys.discard(key)
+                cache.discard(key)
                 _send(cache.client, [key])
 
 

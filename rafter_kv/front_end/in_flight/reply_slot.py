@@ -48,6 +48,7 @@ class CommandSource:
     __slots__ = (
         "answers_for_shard",
         "expected_slots",
+        "has_large_replies",
         "is_checked",
         "is_transaction",
         "listed_slots",
@@ -56,6 +57,8 @@ class CommandSource:
 
     def __init__(self, answers_for_shard: bool) -> None:
         self.answers_for_shard = answers_for_shard
+        self.has_large_replies = False
+        """Set by the router when replies are large, or have found no room."""
         self.is_checked = False
         self.is_transaction = False
         self.listed_slots: Slots = ()
@@ -156,7 +159,10 @@ class ReplySlot(Replies):
         "commands",
         "database",
         "has_errors",
+        "held_bytes",
         "is_last",
+        "is_shortened",
+        "kept_count",
         "replies_sent",
         "request_bytes",
         "requests",
@@ -173,6 +179,11 @@ class ReplySlot(Replies):
         self.requests: list[list[bytes]] = []
         self.database = 0
         self.has_errors = False
+        self.is_shortened = False
+        self.held_bytes = -1
+        """The size of the unsent replies, once it is complete and was measured."""
+        self.kept_count = -1
+        """Unless negative, the commands from here on are repeated later, in another slot."""
 
     def note(self, position: int, command: bytes) -> None:
         """Remember the name of a command; needless while it is the one in `command`."""
@@ -189,11 +200,12 @@ class ReplySlot(Replies):
     def shorten(self, position: int) -> None:
         """Keep only the logged form of a large command, so that it can be freed incrementally."""
         self.requests[position] = shortened(self.requests[position])
+        self.is_shortened = True
 
     def sent_up_to(self, end: int) -> None:
-        """Mark replies as sent and free their arrays now, to avoid one long pause later."""
+        """Mark replies as sent and free them now, to avoid one long pause later."""
         for position in range(self.replies_sent, end):
-            if type(self.replies[position]) is list:
+            if not isinstance(self.replies[position], str):  # errors are counted at the end
                 self.replies[position] = None
         self.replies_sent = end
 

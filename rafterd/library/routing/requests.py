@@ -167,6 +167,10 @@ class ReplyWriter:
         """Send `reply`, or a page of it, to the router that made `request`."""
         raise NotImplementedError
 
+    def has_room(self) -> bool:
+        """Return whether the node has memory for another large reply."""
+        return True
+
 
 def not_executed(request: Request, status: ReplyStatus, leader: int, term: int) -> Reply:
     """Return the reply to a request that this process has not executed."""

@@ -134,6 +134,8 @@ class Router:
         for group, members in routes.items():
             self.add_group(group, members)
         self._boundary: Boundary = _anywhere
+        self.leaving_bytes: Callable[[], int] = int
+        """Set by the `ReplySender`: returns the size of the replies that wait for a link."""
         self._dirty: list[Route] = []
         # Groups with commands that wait or are in flight, and some that had them lately.
         self._busy: list[Route] = []
@@ -655,6 +657,10 @@ class Router:
         deliver(slots, positions, [error] * len(slots))
 
     # Extension points -------------------------------------------------------------------------
+
+    def has_room_for_replies(self) -> bool:
+        """Return whether the node has memory for another large reply."""
+        return True
 
     def _revisit(self, route: Route) -> None:
         """Handle the batches in flight before forming new ones."""

@@ -131,6 +131,7 @@ def test_all_wrong_keys_are_reported_at_once_with_their_lines(write: Write) -> N
         f"{path}:3: node.shards: found 65; allowed: an integer from 0 to 64",
         (
             f"{path}:4: node.foo: unknown key; known: id, data_dir, shards, zone, maxmemory, "
+            "maxmemory_clients, "
             "maxmemory_policy, maxmemory_samples, lfu_log_factor, lfu_decay_time, "
             "idle_time_keys_max, shard_links, drain_seconds, watchdog_seconds, start_seconds_max"
         ),

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
+from rafter_core.slices import Slices
 from rafter_kv.front_end.message_hub import PATTERN, SHARD_CHANNEL
+from rafter_kv.front_end.turns import Turns
 from rafter_transport.payload import PayloadError
 from rafterd.pubsub.peers import Item
 from tests.daemon.pubsub.kit import NODES, Listener, World, message
@@ -19,6 +23,20 @@ def test_a_message_reaches_all_shards_of_all_nodes() -> None:
         assert world.result(shard.publish(b"news", b"from %d.%d" % place)) == len(clients)
     for client in clients.values():
         assert client.pushed == [message(b"news", b"from %d.%d" % place) for place in clients]
+
+
+def test_messages_of_another_shard_wait_for_a_later_turn_in_order_and_are_counted() -> None:
+    world, client = World(NODES), Listener()
+    receiver = world.shards[2, 0]
+    world.result(receiver.subscribe(client, b"news"))
+    # Each look at the clock takes 4 ms.
+    slices = Slices(world.call_soon, world.errors.append, count(1.0, 0.004).__next__)
+    receiver.hub.turns = Turns(slices)
+    results = [world.shards[1, 0].publish(b"news", b"%d" % number) for number in range(20)]
+    world.run(until=lambda: client.pushed)
+    assert len(client.pushed) < 10
+    assert [world.result(result) for result in results] == [1] * 20
+    assert client.pushed == [message(b"news", b"%d" % number) for number in range(20)]
 
 
 def test_patterns_work_across_nodes_and_shard_channels_are_separate() -> None:

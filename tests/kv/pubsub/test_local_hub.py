@@ -12,8 +12,8 @@ from tests.kv.pubsub.test_subscriptions import Listener
 
 class Noted(LocalHub):
     def __init__(self) -> None:
-        self.turns: deque[Callable[[], None]] = deque()
-        super().__init__(Slices(self.turns.append, lambda _: None))
+        self.callbacks: deque[Callable[[], None]] = deque()
+        super().__init__(Slices(self.callbacks.append, lambda _: None))
         self.noted: list[str] = []
 
     def name_added(self, kind: int, name: bytes) -> None:
@@ -46,8 +46,8 @@ def test_a_connection_with_many_subscriptions_is_forgotten_in_slices() -> None:
     assert 0 < left < 2 * STEPS_PER_TURN
     last = b"%d" % (2 * STEPS_PER_TURN - 1)
     hub.subscribe(client, CHANNEL, last)  # again, after a RESET
-    while hub.turns:
-        hub.turns.popleft()()
+    while hub.callbacks:
+        hub.callbacks.popleft()()
     assert hub.subscriptions.names(CHANNEL) == [last]
 
 
@@ -59,7 +59,7 @@ def test_many_names_are_searched_in_slices_and_encoded_as_the_client_takes_them(
     slot = ReplySlot(Listener(), 2, 0)  # the second reply never comes
     hub.find_names(CHANNEL, b"*", slot, 0)
     assert slot.waiting == 2
-    while hub.turns:
-        hub.turns.popleft()()
+    while hub.callbacks:
+        hub.callbacks.popleft()()
     assert slot.waiting == 1
     assert slot.replies[0] == names

@@ -59,12 +59,16 @@ def test_a_client_that_leaves_tracks_nothing(server: FakeServer) -> None:
     wait_for(lambda: server.front_end.tracking_clients == 0)
 
 
-def test_thirty_thousand_prefixes_work_and_more_than_the_limit_are_refused(server):
-    words = [word for number in range(30_000) for word in (b"PREFIX", b"%d:" % number)]
+def test_any_number_of_prefixes_works_and_is_checked_incrementally(server):
+    words = [word for number in range(40_000) for word in (b"PREFIX", b"%d:" % number)]
     start = b"CLIENT", b"TRACKING", b"ON", b"BCAST", b"PREFIX", b"a"
     with RawClient(server.port) as client:
         client.command(b"HELLO", b"3")
         assert client.command(*start, *words) == OK
-        assert b"at most 32768 prefixes" in client.command(*start, *words)
+        assert server.front_end.slice_turns > 50
+        assert b"'17' overlaps with an existing prefix '17000:'" in client.command(
+            *start[:-1], b"17"
+        )
+        assert client.command(*start[:-1], b"b") == OK
         server.call(lambda: server.front_end.tracked_keys.changed([b"a", b"17"]))
         assert client.reply() == FORGET_A

@@ -37,6 +37,9 @@ class Links:
     def is_up(self, node: int, shard: int) -> bool:
         return (node, shard) in self.up
 
+    def pending_bytes(self, _node: int, _shard: int, /) -> int:
+        return 0
+
     def has_pending(self, node: int, shard: int) -> bool:
         return self.is_full
 

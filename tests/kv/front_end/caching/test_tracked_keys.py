@@ -1,8 +1,7 @@
 """Which clients get an invalidation for which key."""
 
-import pytest
+import re
 
-from rafter_kv.front_end.caching import tracked_keys
 from rafter_kv.front_end.caching.client_tracking import ClientTracking
 from rafter_kv.front_end.caching.tracked_keys import TrackedKeys
 from tests.kv.pubsub.test_subscriptions import Listener
@@ -104,12 +103,27 @@ def test_a_flush_invalidates_all_keys() -> None:
     assert client.pushed == [b">2\r\n$10\r\ninvalidate\r\n_\r\n"]
 
 
-@pytest.mark.interpreted
-def test_the_oldest_keys_are_forgotten_when_there_are_too_many(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(tracked_keys, "KEYS_MAX", 2)
+def test_tracked_keys_stay_within_their_bytes_and_are_counted_down_to_nothing():
+    bench, keys = Bench(), [b"%04d" % number for number in range(1000)]
+    bench.table.bytes_max = 100_000
+    clients = [bench.client(number) for number in range(3)]
+    for number in range(3):
+        bench.table.remember(number, keys)
+        assert 50_000 < bench.table.size_bytes <= 100_000
+    bench.table.bytes_max = 10_000
+    bench.table.sweep()
+    assert 0 < bench.table.size_bytes <= 10_000
+    bench.table.changed(keys[:-3], clients[2].tracking.writer)
+    bench.table.end(0, clients[0])
+    bench.table.sweep()
+    bench.table.changed(keys)
+    assert sorted(re.findall(rb"\n([0-9]{4})\r", b"".join(clients[2].pushed))) == keys
+    assert (bench.table.size_bytes, bench.table.item_count, bench.table.key_count) == (0, 0, 0)
+
+
+def test_the_oldest_keys_are_forgotten_when_there_are_too_many() -> None:
     bench = Bench()
+    bench.table.keys_max = 2
     client = bench.client(1)
     bench.table.remember(1, [b"a", b"b", b"c", b"d"])
     assert client.pushed == [forget(b"a"), forget(b"b")]

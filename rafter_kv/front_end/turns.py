@@ -1,0 +1,52 @@
+"""Limits the time that the commands and messages of all clients take in one loop iteration."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from rafter_core.slices import Slices
+
+TURN_SECONDS: Final = 0.01
+"""An iteration may hold the end of one turn and all of the next."""
+
+
+class Turns:
+    """Work that finds the turn over waits for a later iteration, first come, first served."""
+
+    __slots__ = ("_end_seconds", "_has_iterated", "_now_seconds", "_slices", "_waiting")
+
+    def __init__(self, slices: Slices) -> None:
+        """Use the clock and the event loop of `slices`."""
+        self._slices = slices
+        self._now_seconds = slices.now_seconds
+        self._end_seconds = 0.0
+        self._has_iterated = True  # since the turn began
+        self._waiting: deque[Callable[[], None]] = deque()
+
+    def is_over(self) -> bool:
+        """Return whether further work has to `wait`."""
+        if self._now_seconds() <= self._end_seconds:
+            return False
+        if not self._has_iterated:
+            return True
+        self._begin()
+        return False
+
+    def wait(self, action: Callable[[], None]) -> None:
+        """Call `action` in a later turn. Only after `is_over` has returned True."""
+        self._waiting.append(action)
+
+    def _begin(self) -> None:
+        self._end_seconds = self._now_seconds() + TURN_SECONDS
+        self._has_iterated = False
+        self._slices.call_soon(self._iterated)
+
+    def _iterated(self) -> None:
+        self._has_iterated = True
+        waiting = self._waiting
+        if waiting:
+            self._begin()
+        while waiting and not self.is_over():
+            waiting.popleft()()
