@@ -108,7 +108,9 @@ class ClusterData(ScriptData):
             return self.dispatcher.execute(database, spec, command)
         if self._values is None:
             guesses = self._prediction is Prediction.NEW_KEYS
-            self._values = SmallValues(self.participants, self.dispatcher, database, guesses)
+            self._values = SmallValues(
+                self.participants, self.dispatcher, database, guesses, self.seed()
+            )
         return self._values.execute(database, spec, command)
 
     def publish(self, command: list[bytes]) -> None:

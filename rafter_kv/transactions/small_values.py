@@ -45,16 +45,23 @@ class SmallValues:
     """The copies of one attempt, in one database.
 
     If it `guesses`, an undeclared key that a script first uses to add data is taken for new.
+    `seed` decides the random picks of reads.
     """
 
     def __init__(
-        self, participants: Participants, dispatcher: Dispatcher, database: int, guesses: bool
+        self,
+        participants: Participants,
+        dispatcher: Dispatcher,
+        database: int,
+        guesses: bool,
+        seed: int,
     ) -> None:
         self._participants = participants
         self._dispatcher = dispatcher
         self._database = database
         self._guesses = guesses
         self._keyspace = KeySpace()
+        self._keyspace.begin_entry(seed)
         self._has_copy: dict[bytes, bool] = {}
         self._times: dict[int, int] = {}
         """The timestamp of each group's workspace, once it has sent a value."""

@@ -1,4 +1,4 @@
-"""Mutants of scripts: stale overlays, and locks that are lost in an election."""
+"""Mutants of scripts: stale overlays, locks that are lost in an election, and fixed picks."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from tests.sim.plans import quick_with_transactions
 
 SERVICE = "tests/daemon/kv_service/test_script_service.py::"
 WORKSPACES = "tests/daemon/kv_service/test_workspaces.py::"
+PICKS = "tests/differential/test_random_picks.py::"
 SLOW_COMMITS = Sim(("slow disk",), change=quick_with_transactions)
 ELECTIONS = Sim(("leader transfer",), change=quick_with_transactions)
 
@@ -84,5 +85,17 @@ MUTANTS = (
             ),
         ),
         Script((WORKSPACES + "test_a_transaction_that_lost_its_locks_cannot_prepare",)),
+    ),
+    Mutant(
+        "copies-without-seed",
+        "a cross-group script picks the same random member of a small value in every run",
+        (
+            Change(
+                "rafter_kv.transactions.small_values:SmallValues.__init__",
+                "begin_entry(seed)",
+                "begin_entry(0)",
+            ),
+        ),
+        Script((PICKS + "test_picks_are_spread_evenly[cross-group script, small values]",)),
     ),
 )
