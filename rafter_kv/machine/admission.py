@@ -14,28 +14,33 @@ from rafter_kv.data_commands.expansion import EXPANDED_BYTES_MAX
 from rafter_kv.data_commands.newer_payloads import permitted
 from rafter_kv.data_commands.sort import MAX_BYTES, stores_lookups
 from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
-from rafter_kv.machine.batch_rules import REFUSED, refuse_all
+from rafter_kv.machine.batch_rules import REFUSED, TRANSACTION_WITHOUT_MEMORY, refuse_all
 from rafter_kv.machine.growth import COPYING, EXPANDING, Allowance, Growth
-from rafter_kv.machine.steps import FINISH, TOGETHER, TRANSACTION, step_of
-from rafter_kv.results import Arguments, CommandError, printable
+from rafter_kv.machine.growth_bound import MAY_EXPAND
+from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, OTHER, TOGETHER, TRANSACTION, step_of
+from rafter_kv.results import OUT_OF_MEMORY, Arguments, CommandError, printable
 from rafter_kv.state.databases import DATABASE_PREFIXES, Databases, split_database
 from rafter_kv.state.feed_set import FeedSet
 
 STREAM_REPEATS_MAX: Final = 16
 PATTERN_BYTES_MAX: Final = 4096
 _SORT_BYTES_MIN: Final = 64 << 10
+_UNCHECKED_COMMANDS_MAX: Final = 1024
+"""In a longer transaction, even the overhead of new keys adds up."""
 
 _STREAM_READS: Final = names_with(Trait.STREAM_READ)
 _FIRST_PATTERN: Final = {
     name: spec.first_glob for name, spec in DATA_COMMANDS.items() if spec.first_glob
 }
 _GROWING: Final = COPYING | EXPANDING
-_CHECKED: Final = _GROWING | _STREAM_READS | frozenset(_FIRST_PATTERN)
+_CHECKED: Final = MAY_EXPAND | _STREAM_READS | frozenset(_FIRST_PATTERN)
 _CHECKED_OR_MARK: Final = _CHECKED | frozenset(DATABASE_PREFIXES[1:])
 
 
 def needs_check(batch: Batch) -> bool:
-    """Return whether `admitted` could refuse anything. Called for every write batch."""
+    """Return whether `admitted` or a dry run could refuse anything. Called for all writes."""
+    if len(batch.commands) > _UNCHECKED_COMMANDS_MAX and batch.commands[0][0] == TOGETHER:
+        return step_of(batch.commands)[0] in (b"", HOLD, DECIDE)
     for command in batch.commands:
         name = command[0]
         if name not in _CHECKED_OR_MARK:
@@ -74,7 +79,28 @@ def admitted(
                 return refuse_all(batch, _discarded(error.line))
             errors[position] = error.line
     allowance.taken_bytes += growth.total_bytes
-    return _with_refusals(batch, errors) if errors else batch
+    return batch.with_commands(_with_refusals(batch.commands, errors)) if errors else batch
+
+
+def without_expansion(commands: Sequence[Arguments], first: int) -> list[Arguments]:
+    """Refuse the commands from `first` on that may add much, and the transactions with them."""
+    if commands[0][0] == TOGETHER:
+        return [(REFUSED, TRANSACTION_WITHOUT_MEMORY.encode())] * len(commands)
+    names = [split_database(command)[1][0] for command in commands]
+    found = [at for at in range(first, len(names)) if names[at] in MAY_EXPAND]
+    return _with_refusals(commands, dict.fromkeys(found, OUT_OF_MEMORY))
+
+
+def data_writes(commands: Sequence[Arguments]) -> list[int]:
+    """Return the positions of the writes to this group's keys, without scripts."""
+    positions: list[int] = []
+    for at, marked in enumerate(commands):
+        if marked[0] == OTHER:
+            break
+        spec = DATA_COMMANDS.get(split_database(marked)[1][0])
+        if spec is not None and spec.is_write and spec.group != "scripting":
+            positions.append(at)
+    return positions
 
 
 def full_feed_error(feeds: FeedSet, database: int, command: Arguments) -> str:
@@ -101,7 +127,7 @@ def within_feed_limits(batch: Batch, feeds: FeedSet) -> Batch:
     errors = {position: error for position, error in enumerate(found) if error}
     if errors and batch.commands[0][0] == TOGETHER:
         return refuse_all(batch, _discarded(min(errors.values())))
-    return _with_refusals(batch, errors) if errors else batch
+    return batch.with_commands(_with_refusals(batch.commands, errors)) if errors else batch
 
 
 def with_bounded_sorts(batch: Batch, allowance: Allowance) -> Batch:
@@ -142,18 +168,18 @@ def _check_arguments(command: Arguments) -> None:
                 )
 
 
-def _with_refusals(batch: Batch, errors: dict[int, str]) -> Batch:
+def _with_refusals(originals: Sequence[Arguments], errors: dict[int, str]) -> list[Arguments]:
     """Replace commands by position. A small transaction is refused as a whole."""
-    commands = [*batch.commands]
+    commands = [*originals]
     begin = end = 0
-    for position, command in enumerate(batch.commands):
+    for position, command in enumerate(originals):
         if command[0] == TRANSACTION:
             begin, end = position, min(position + 1 + int(command[1]), len(commands))
         elif position in errors and position < end:
             commands[begin:end] = [(REFUSED, _discarded(errors[position]).encode())] * (end - begin)
         elif position in errors:
             commands[position] = (REFUSED, errors[position].encode())
-    return batch.with_commands(commands)
+    return commands
 
 
 def _discarded(error: str) -> str:

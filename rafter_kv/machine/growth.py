@@ -1,7 +1,7 @@
 """Estimates the memory that the short commands of a batch add, before the leader proposes it.
 
 The estimate is not part of the state machine, so it may change without affecting how logs replay.
-Where it is too low, `rafter_kv.machine.store_budget` applies.
+Where it may be too low, see `rafter_kv.machine.growth_bound` and `rafter_kv.machine.store_budget`.
 """
 
 from typing import Final
@@ -17,6 +17,8 @@ GROWTH_BYTES_MAX: Final = 1 << 30
 """Once a batch has added this much, its further commands may add only _SMALL_BYTES each."""
 UNLIMITED: Final = 1 << 60
 _SMALL_BYTES: Final = 4 << 10
+_TINY_BYTES: Final = 256
+"""Like any plain write, a command may add this and its own size without free memory."""
 _MEMBER_BYTES: Final = 64
 _SELECTED_MEMBER_BYTES: Final = 1024
 
@@ -79,14 +81,14 @@ class Growth:
         """Account for the next command. Raises CommandError if it has to be refused."""
         name = command[0]
         if name in EXPANDING:
-            self._grow(database, command[1], expanded_bytes(command))
+            self._grow(database, command[1], expanded_bytes(command), command)
             return
         spec = DATA_COMMANDS.get(name)
         keys = spec.keys(command) if spec is not None and spec.is_write else []
         if name in COPYING:
             if len(keys) > 1:
                 target = take_destination(name, keys)
-                self._grow(database, target, self._copied_bytes(command, keys))
+                self._grow(database, target, self._copied_bytes(command, keys), command)
                 if name == b"COPY" and len(command) > 4:  # to another database
                     self._counted[database, target] = (0, 0)
         elif name in _DELETING:
@@ -106,7 +108,7 @@ class Growth:
             return self._sizes[key]
         return max([each.bytes_of(key, self._now_ms) or 0 for each in self._databases.used()])
 
-    def _grow(self, database: int, key: bytes, size_bytes: int) -> None:
+    def _grow(self, database: int, key: bytes, size_bytes: int, command: Arguments) -> None:
         stored_bytes = self._databases.find(database).bytes_of(key, self._now_ms) or 0
         counted_bytes, in_total = self._counted.get((database, key), (stored_bytes, 0))
         added = size_bytes - counted_bytes
@@ -114,7 +116,8 @@ class Growth:
             return
         if added > _SMALL_BYTES and self.total_bytes >= GROWTH_BYTES_MAX:
             raise CommandError(_TOO_MUCH)
-        if added > _SMALL_BYTES and self.total_bytes + added > self.free_bytes:
+        is_short = self.total_bytes + added > self.free_bytes
+        if is_short and added > min(_TINY_BYTES + sum(map(len, command)), _SMALL_BYTES):
             raise CommandError(OUT_OF_MEMORY)
         self.total_bytes += added
         self._counted[database, key] = (size_bytes, in_total + added)

@@ -1,10 +1,21 @@
-"""Reserves memory for the admitted batches of a group until they are applied. On its leader."""
+"""Reserves memory for what a group's leader has admitted or evaluated, until it is applied."""
 
 from collections.abc import Callable
+from typing import Final
 
 from rafter_kv.machine.growth import UNLIMITED, Allowance
+from rafter_kv.machine.growth_bound import SMALL_BYTES, GrowthBound
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.steps import keys_of
+from rafter_kv.script_effects.overlay import Overlay
+from rafterd.kv_service.lock_admission import KEYS_MAX, LockedKeys
 from rafterd.library.routing.requests import Request
+
+_UNMEASURED_SHARE: Final = 8
+"""Batches run unmeasured while their bounds stay below the free memory divided by this.
+
+Bounds are not reserved, so that they refuse nothing, and other groups may count on the same memory.
+"""
 
 
 def _without_limit(_claimed_bytes: int) -> int:
@@ -18,14 +29,41 @@ class MemoryClaims:
         self.claim: Callable[[int], int] = _without_limit
         """Takes the group's size including reservations, and returns the node's free memory."""
         self._machine = machine
-        self._reserved: list[tuple[Request, int]] = []
+        self._reserved: dict[Request, int] = {}
+        self._overlays: list[Overlay] = []
 
-    def free_bytes(self, pending: list[Request]) -> int:
-        """Return the bytes that the group may still add, after its pending requests."""
+    @property
+    def overlay_bytes(self) -> int:
+        """The growth of the overlays that were given to `free_bytes`, until they are closed."""
+        size_bytes = 0
+        for overlay in self._overlays:
+            size_bytes += max(0, overlay.grown_bytes)
+        return size_bytes
+
+    def free_bytes(self, pending: list[Request], overlay: Overlay | None = None) -> int:
+        """Return the bytes that the group may still add, after its pending requests and overlays.
+
+        `overlay` counts from now on.
+        """
         if self._reserved:
-            unapplied = set(pending)
-            self._reserved = [each for each in self._reserved if each[0] in unapplied]
-        return self.claim(self._machine.used_bytes + sum(size for _, size in self._reserved))
+            unapplied, holds = set(pending), self._machine.holds
+            self._reserved = {
+                request: size_bytes
+                for request, size_bytes in self._reserved.items()
+                if request in unapplied or request.prepares in holds
+            }
+        self._overlays = [x for x in self._overlays if x.grown_bytes > 0 and x is not overlay]
+        if overlay is not None:
+            self._overlays.append(overlay)
+        reserved_bytes = sum(self._reserved.values()) + self.overlay_bytes
+        return self.claim(self._machine.used_bytes + reserved_bytes)
+
+    def reserve(self, request: Request, size_bytes: int) -> None:
+        """Set what a request adds once it is applied, or its transaction has committed."""
+        if size_bytes > SMALL_BYTES:
+            self._reserved[request] = size_bytes
+        else:
+            self._reserved.pop(request, None)
 
     def admit(self, request: Request, pending: list[Request]) -> None:
         """Replace the commands of a request that cost too much, and reserve memory for the rest."""
@@ -33,5 +71,26 @@ class MemoryClaims:
         batches = [earlier.batch for earlier in pending]
         request.replace(self._machine.admit(request.batch, batches, allowance))
         if allowance.taken_bytes:
-            self._reserved.append((request, allowance.taken_bytes))
+            self._reserved[request] = allowance.taken_bytes
             self.free_bytes([*pending, request])
+
+    def needs_dry_run(self, request: Request, pending: list[Request], locks: LockedKeys) -> bool:
+        """Return whether an admitted request may add more than is free, despite its estimate."""
+        bound, writes = GrowthBound(self._machine.databases), request.batch.writes()
+        for command in writes:
+            bound.add(command)
+        own_bytes = bound.total_bytes + self._reserved.get(request, 0)
+        if own_bytes <= SMALL_BYTES and not bound.has_sources:
+            return False
+        # While it waits, its reservation ends and its sources may grow.
+        if not locks.is_idle and (
+            locks.waiting_count or not locks.are_free(keys_of(writes, KEYS_MAX))
+        ):
+            return True
+        if pending:
+            bound = GrowthBound(self._machine.databases)
+            for each in [*pending, request]:
+                for command in each.batch.writes():
+                    bound.add(command)
+        free_bytes = self.free_bytes([*pending, request])
+        return bound.total_bytes > max(SMALL_BYTES, free_bytes // _UNMEASURED_SHARE)

@@ -1,0 +1,136 @@
+"""An upper bound of the memory that commands add beyond the estimate of `growth`.
+
+The estimate refuses commands, so it must not be much too high. The bound refuses nothing: if it
+does not fit into the free memory, the leader runs the batch in an overlay, and measures.
+"""
+
+from typing import Final
+
+from rafter_kv.command_spec import Stores, Trait
+from rafter_kv.data_commands.newer_payloads import RESTORING
+from rafter_kv.data_commands.sort import stores_lookups
+from rafter_kv.data_commands.stream_reading import ReadRequest
+from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
+from rafter_kv.machine.effects import EFFECTS
+from rafter_kv.machine.growth import (
+    COPYING,
+    EXPANDING,
+    UNLIMITED,
+    expanded_bytes,
+    take_destination,
+)
+from rafter_kv.rdb.inflation import glance_at
+from rafter_kv.results import Arguments, CommandError
+from rafter_kv.script_requests import RUN
+from rafter_kv.state.databases import Databases, split_database
+from rafter_kv.values.consumer_group import PENDING_BYTES
+from rafter_kv.values.stream import Stream
+
+MAY_EXPAND: Final = COPYING | EXPANDING | frozenset((b"PFMERGE", b"XREADGROUP"))
+"""Commands that can add far more than their own size."""
+SMALL_BYTES: Final = 64 << 10
+"""Growth up to this is like that of a plain write: it is neither measured nor reserved."""
+
+_FIXED_BYTES: Final = {
+    b"PFMERGE": 13 << 10,
+    b"XGROUP|CREATE": 3 << 10,
+    b"XGROUP|CREATECONSUMER": 1 << 10,
+}
+_MEMBER_BYTES: Final = 200
+"""The overhead of a member in a collection that is too small to be compact."""
+_LOOSE_BYTES_MAX: Final = 2048 * _MEMBER_BYTES
+_LOOSE_GROWTH: Final = 64
+_CONVERSION_GROWTH: Final = 4
+"""From the most compact type to the least: a set that is stored as a sorted set."""
+_RENAMING: Final = names_with(Trait.RENAMES)
+_LIST_MOVES: Final = names_with(Trait.LIST_MOVE)
+
+
+class GrowthBound:
+    """Follows the largest possible sizes of keys through commands, without executing them."""
+
+    def __init__(self, databases: Databases) -> None:
+        self._databases = databases
+        self.total_bytes = 0
+        self.has_sources = False
+        """Whether the total depends on the sizes of keys."""
+        self._follows_script = False
+        # By key name, in any database: what commands may have added.
+        self._added: dict[bytes, int] = {}
+
+    def add(self, marked: Arguments) -> None:
+        """Account for the next command."""
+        command = split_database(marked)[1]
+        name = command[0]
+        spec = DATA_COMMANDS.get(name)
+        if spec is None or not spec.is_write:
+            self._follows_script = self._follows_script or name in (RUN, EFFECTS)
+            return
+        keys = spec.keys(command)
+        try:
+            if name in MAY_EXPAND:
+                self._expand(command, keys)
+            elif name in _RENAMING or name in _LIST_MOVES:
+                self._added[keys[1]] = max(self._added.get(keys[1], 0), self._size(keys[0]))
+            elif keys:
+                size_bytes = _MEMBER_BYTES * len(command)
+                for word in command:
+                    size_bytes += len(word)
+                for key in keys:
+                    self._added[key] = self._added.get(key, 0) + size_bytes
+        except CommandError:
+            return  # it will fail
+        self.total_bytes += _FIXED_BYTES.get(name, 0)
+
+    def _expand(self, command: Arguments, keys: list[bytes]) -> None:
+        name = command[0]
+        if name in RESTORING:
+            inflation = glance_at(command[3])
+            self._store(keys[0], inflation.memory_bytes_max)
+            self.total_bytes += inflation.memory_bytes_max - inflation.size_bytes
+        elif name in EXPANDING:  # strings, whose estimate is exact
+            self._store(keys[0], expanded_bytes(command))
+        elif name == b"PFMERGE":
+            self._store(keys[0], _FIXED_BYTES[name])
+        elif name == b"XREADGROUP":
+            request = ReadRequest(command)
+            for key in [] if request.is_noack else keys:
+                size_bytes = request.count * PENDING_BYTES or self._converted(self._source(key))
+                self._added[key] = self._added.get(key, 0) + size_bytes
+                self.total_bytes += size_bytes
+        elif len(keys) > 1:
+            destination = take_destination(name, keys)
+            size_bytes = self._stored(command, [self._source(key) for key in dict.fromkeys(keys)])
+            self._store(destination, size_bytes)
+            self.total_bytes += size_bytes
+
+    def _stored(self, command: Arguments, sizes: list[int]) -> int:
+        stores = DATA_COMMANDS[command[0]].stores
+        if stores_lookups(command):
+            return UNLIMITED
+        if stores is Stores.LARGEST:
+            return max(sizes)
+        if stores is Stores.UNION:
+            return self._converted(sum(sizes))
+        return self._converted(min(sizes) if stores is Stores.INTERSECTION else sizes[0])
+
+    def _converted(self, size_bytes: int) -> int:
+        """Return the most memory that members of this size take in another value."""
+        loose_bytes = min(_LOOSE_GROWTH * size_bytes, _LOOSE_BYTES_MAX)
+        return min(_CONVERSION_GROWTH * size_bytes + loose_bytes, UNLIMITED)
+
+    def _store(self, key: bytes, size_bytes: int) -> None:
+        self._added[key] = max(self._added.get(key, 0), size_bytes)
+
+    def _source(self, key: bytes) -> int:
+        self.has_sources = True
+        return UNLIMITED if self._follows_script else self._size(key)
+
+    def _size(self, key: bytes) -> int:
+        size_bytes = 0
+        for keyspace in self._databases.used():
+            value = keyspace.table.get_object(key)
+            if isinstance(value, Stream):  # its memory is that of compressed entries
+                size_bytes = max(size_bytes, value.size_bytes)
+            size_bytes = max(size_bytes, keyspace.table.bytes_of(key))
+        return min(size_bytes + self._added.get(key, 0), UNLIMITED)
