@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.costs import CHANGE_COST, Incremental
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.front_end.acl.user import DEFAULT_USER
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.client_queries import CLIENT_TYPES, KILL_CLIENTS
 from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands
+from rafter_kv.server_commands.long_handlers import incremental
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -21,7 +23,8 @@ local: Final = server_commands(group="connection")
 @local(b"CLIENT|KILL", -3, ADMIN, "2.4.0", "Closes connections.",
        "O(N) where N is the number of client connections.",
        differs="Commands that were already received are still answered.")  # fmt: skip
-def _client_kill(connection: ClientConnection, command: list[bytes]) -> Result:
+@incremental
+def _client_kill(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     """CLIENT KILL address, or CLIENT KILL with filters, all of which must fit."""
     if len(command) == 3:
         query = [KILL_CLIENTS, connection.client_id, False, [(b"ADDR", command[2])]]
@@ -30,9 +33,10 @@ def _client_kill(connection: ClientConnection, command: list[bytes]) -> Result:
         )
     if len(command) % 2:
         return SYNTAX_ERROR
-    filters = []
+    wanted: dict[bytes, dict[bytes, None]] = {}
     skips_own = True
     for word, value in zip(command[2::2], command[3::2], strict=True):
+        yield CHANGE_COST
         option = word.upper()
         if option == b"SKIPME" and value.lower() in (b"yes", b"no"):
             skips_own = value.lower() == b"yes"
@@ -42,7 +46,12 @@ def _client_kill(connection: ClientConnection, command: list[bytes]) -> Result:
         error = _refuse(connection, option, value)
         if error is not None:
             return error
-        filters.append((option, value))
+        values = wanted.setdefault(option, {})
+        if option == b"MAXAGE":
+            wanted[option] = {max([value, *values], key=int): None}
+        elif len(values) < 2:  # no client fits two values
+            values[value.lower() if option == b"TYPE" else value] = None
+    filters = [(option, value) for option, values in wanted.items() for value in values]
     return ask_shards(connection, [KILL_CLIENTS, connection.client_id, skips_own, filters], sum)
 
 

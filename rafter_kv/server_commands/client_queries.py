@@ -73,12 +73,16 @@ def client_answers(front_end: FrontEnd) -> dict[str, Callable[[list[Any]], Any]]
 
 def _choose(front_end: FrontEnd, filters: list[Any]) -> list[ClientConnection]:
     clients = [each for each in front_end.clients.connections.values() if not each.is_killed]
-    return [client for client in clients if all(_fits(client, *each) for each in filters)]
+    for option, value in filters:
+        if option == b"ID":
+            wanted = {b"%d" % client.client_id for client in clients}.intersection(value.split())
+            clients = [client for client in clients if b"%d" % client.client_id in wanted]
+        else:
+            clients = [client for client in clients if _fits(client, option, value)]
+    return clients
 
 
 def _fits(client: ClientConnection, option: bytes, value: bytes) -> bool:
-    if option == b"ID":
-        return b" %d " % client.client_id in b" %b " % value
     if option == b"TYPE":
         return client.is_subscribed is CLIENT_TYPES[value.lower()]
     if option == b"MAXAGE":

@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.command_spec import CommandSpec
+from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
 from rafter_kv.data_commands.declare import VARIES_IN_ORDER
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import SYNTAX_ERROR
-from rafter_kv.server_commands.local_command import ANYTIME, MANY, REGISTRY, server_commands
+from rafter_kv.server_commands.local_command import ANYTIME, REGISTRY, server_commands
+from rafter_kv.server_commands.long_handlers import incremental
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -153,21 +155,31 @@ def _count(_connection: ClientConnection, _command: list[bytes]) -> Result:
 
 @local(b"COMMAND|INFO", -2, ANYTIME, "2.8.13", "Returns information about commands.", _PER_COMMAND,
        tips=VARIES_IN_ORDER)  # fmt: skip
-def _info(connection: ClientConnection, command: list[bytes]) -> Result:
+@incremental
+def _info(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     if len(command) == 2:
         return _all(connection, command)
-    specs = {name.upper(): find(REGISTRY, name) for name in command[2:]}
-    found = {name: describe(spec) for name, spec in specs.items() if spec is not None}
-    return [found.get(name.upper()) for name in command[2:]]
+    specs = yield from _find_all(command[2:])
+    names = {spec.name: spec for spec in specs if spec is not None}
+    described = {name: describe(spec) for name, spec in names.items()}
+    return [None if spec is None else described[spec.name] for spec in specs]
+
+
+def _find_all(names: list[bytes]) -> Incremental[list[CommandSpec | None]]:
+    specs: list[CommandSpec | None] = []
+    for page in pages_of(names, CHANGE_COST):
+        specs += [find(REGISTRY, name) for name in page]
+        yield CHANGE_COST * len(page)
+    return specs
 
 
 @local(b"COMMAND|DOCS", -2, ANYTIME, "7.0.0", "Returns documentary information about commands.",
        _PER_COMMAND, tips=VARIES_IN_ORDER)  # fmt: skip
-def _docs(_connection: ClientConnection, command: list[bytes]) -> Result:
-    if len(command) == 2:
-        return {_name(spec): document(spec) for spec in REGISTRY.values()}
-    found = (find(REGISTRY, name) for name in command[2:])
-    return {_name(spec): document(spec) for spec in found if spec is not None}
+@incremental
+def _docs(_connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
+    specs = (yield from _find_all(command[2:])) if len(command) > 2 else REGISTRY.values()
+    names = {spec.name: spec for spec in specs if spec is not None}
+    return {_name(spec): document(spec) for spec in names.values()}
 
 
 @local(b"COMMAND|LIST", -2, ANYTIME, "7.0.0", "Returns a list of command names.", _PER_COMMAND,
@@ -193,7 +205,7 @@ def _list_names(_connection: ClientConnection, command: list[bytes]) -> Result:
 
 @local(b"COMMAND|GETKEYS", -3, ANYTIME, "2.8.13",
        "Extracts the key names from an arbitrary command.",
-       "O(N) where N is the number of arguments to the command", arguments_max=MANY)  # fmt: skip
+       "O(N) where N is the number of arguments to the command")  # fmt: skip
 def _get_keys(_connection: ClientConnection, command: list[bytes]) -> Result:
     inner = command[2:]
     spec = None if b"|" in inner[0] else find(REGISTRY, inner[0])
@@ -211,8 +223,9 @@ def _get_keys(_connection: ClientConnection, command: list[bytes]) -> Result:
 @local(b"COMMAND|GETKEYSANDFLAGS", -3, ANYTIME, "7.0.0",
        "Extracts the key names and access flags from a command.",
        "O(N) where N is the number of arguments to the command",
-       differs="Reports the same flags for all keys.", arguments_max=MANY)  # fmt: skip
-def _get_keys_and_flags(connection: ClientConnection, command: list[bytes]) -> Result:
+       differs="Reports the same flags for all keys.")  # fmt: skip
+@incremental
+def _get_keys_and_flags(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     keys = _get_keys(connection, command)
     if not isinstance(keys, list):
         return keys
@@ -221,4 +234,8 @@ def _get_keys_and_flags(connection: ClientConnection, command: list[bytes]) -> R
     if spec.subcommands:
         spec = find(REGISTRY, spec.name + b"|" + command[3]) or spec
     flags = SetReply(_access(spec))
-    return [[key, flags] for key in keys]
+    found: list[Result] = []
+    for page in pages_of(keys):
+        found += [[key, flags] for key in page]
+        yield len(page)
+    return found

@@ -5,13 +5,15 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, Final
 
+from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_NODE, VARIES
 from rafter_kv.front_end.monitoring.client_statistics import BUCKETS_AT, CALLS, bucket_end
 from rafter_kv.front_end.monitoring.command_watch import FORGET_LATENCIES, LATENCIES
-from rafter_kv.front_end.monitoring.latency_history import SAMPLES_MAX
+from rafter_kv.front_end.monitoring.latency_history import COMMAND, FAST_COMMAND, SAMPLES_MAX
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands
+from rafter_kv.server_commands.long_handlers import incremental
 from rafter_kv.server_commands.sparkline import sparkline
 
 if TYPE_CHECKING:
@@ -110,9 +112,10 @@ def _age(seconds: int) -> str:
 @local(b"LATENCY|RESET", -2, ADMIN, "2.8.13", "Deletes the latency samples of events.",
        tips=(*EVERY_NODE, *ALL_SUCCEEDED))  # fmt: skip
 def _reset(connection: ClientConnection, command: list[bytes]) -> Result:
+    named = [event for event in (COMMAND, FAST_COMMAND) if event in command[2:]]
     return ask_shards(
         connection,
-        [FORGET_LATENCIES, *command[2:]],
+        [FORGET_LATENCIES, *(named or command[2:3])],
         lambda answers: len({event for events in answers for event in events}),
     )
 
@@ -140,19 +143,23 @@ def _doctor(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 @local(b"LATENCY|HISTOGRAM", -2, ADMIN, "7.0.0", "Returns the latency distribution of commands.",
        tips=_TIPS, differs="Bucket bounds are powers of two.")  # fmt: skip
-def _histogram(connection: ClientConnection, command: list[bytes]) -> Result:
+@incremental
+def _histogram(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     """LATENCY HISTOGRAM [command …]: how many calls took up to 1, 2, 4, … microseconds."""
     rows = connection.front_end.command_rows()
-    names = [name.decode("utf-8", "replace").lower() for name in command[2:]] or [*rows]
-    reply: dict[Result, Result] = {}
-    for name in names:
+    unshown: dict[bytes, list[str]] = {}
+    for each, row in rows.items():
         # A container stands for its subcommands.
-        for each, row in rows.items():
-            if row[CALLS] and (each == name or each.startswith(f"{name}|")):
-                reply[each.encode()] = {
-                    b"calls": row[CALLS],
-                    b"histogram_usec": _doublings(row[BUCKETS_AT:]),
-                }
+        for key in {each, each.partition("|")[0]} if row[CALLS] else ():
+            unshown.setdefault(key.encode(), []).append(each)
+    reply: dict[Result, Result] = {}
+    for name in command[2:] or [each.encode() for each in rows]:
+        for each in unshown.pop(name.lower(), ()):
+            reply[each.encode()] = {
+                b"calls": rows[each][CALLS],
+                b"histogram_usec": _doublings(rows[each][BUCKETS_AT:]),
+            }
+        yield 1
     return reply
 
 

@@ -39,18 +39,15 @@ REGISTRY: Final[dict[bytes, CommandSpec]] = {}
 
 def bind_handler(spec: CommandSpec, handler: Handler) -> CommandSpec:
     """Give a server command its handler, behind the checks that its declaration asks for."""
-    length_max = spec.arguments_max + len(spec.name.split(b"|"))
-    needs_cluster = Trait.CLUSTER_MODE in spec.traits
+    if Trait.CLUSTER_MODE not in spec.traits:
+        return replace(spec, handler=handler)
 
     def checked(connection: ClientConnection, command: list[bytes]) -> Result:
-        if len(command) > length_max:
-            name = spec.name.decode().lower()
-            return f"-ERR '{name}' takes at most {spec.arguments_max} arguments; send several"
-        if needs_cluster and connection.front_end.limits.announced_mode != "cluster":
+        if connection.front_end.limits.announced_mode != "cluster":
             return "-ERR This instance has cluster support disabled"
         return handler(connection, command)
 
-    return replace(spec, handler=checked if needs_cluster or spec.arity < 0 else handler)
+    return replace(spec, handler=checked)
 
 
 server_commands = Declarations(CommandSpec, bind_handler).with_defaults

@@ -16,7 +16,7 @@ from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import VARIES
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server_commands.dialogues import Dialogue, asyncio, connect_to_shard, run_as_task
-from rafter_kv.server_commands.local_command import UNLIMITED, quoted, server_commands
+from rafter_kv.server_commands.local_command import quoted, server_commands
 from rafter_kv.server_commands.revocation import require_permission
 
 if TYPE_CHECKING:
@@ -163,6 +163,6 @@ async def _move(shard: Dialogue, target: _Target, key: bytes, options: _Options)
        "Moves keys to another server.", "That of DUMP and DEL for each key.", positions=(3, 3, 1),
        tips=VARIES, categories=("keyspace", "dangerous"), level=1, find_keys=_find_keys,
        differs="Key by key, without TLS, and not in transactions or scripts: see "
-               "[migrating](migrating.md#single-keys).", arguments_max=UNLIMITED)  # fmt: skip
+               "[migrating](migrating.md#single-keys).")  # fmt: skip
 def _begin(connection: ClientConnection, command: list[bytes]) -> Result:
     return run_as_task(connection, partial(_migrate, connection, command))

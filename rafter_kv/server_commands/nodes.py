@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.results import SYNTAX_ERROR
-from rafter_kv.server_commands.local_command import ADMIN, MANY, server_commands
+from rafter_kv.server_commands.local_command import ADMIN, server_commands
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -54,7 +54,7 @@ def _change(connection: ClientConnection, command: list[bytes]) -> Result:
 
 @local(b"RAFTER.RESHARD", -2, ADMIN, "7.2.4",
        "Moves slots between groups, or reports the progress.",
-       differs="See [resharding](resharding.md).", arguments_max=MANY)  # fmt: skip
+       differs="See [resharding](resharding.md).")  # fmt: skip
 def _reshard(connection: ClientConnection, command: list[bytes]) -> Result:
     slot = connection.own_slot()
     connection.front_end.request_resharding(command[1:], slot, connection.current_position)

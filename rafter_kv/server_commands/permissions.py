@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Access, Trait
+from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.front_end.acl.user import READ, READ_WRITE, WRITE
 from rafter_kv.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.resp.reply_encoding import error_text
@@ -41,6 +45,42 @@ def why_forbidden(user: User, spec: CommandSpec, command: list[bytes]) -> Forbid
         if other is None or forbidden.reason == b"command":
             forbidden = other
     return forbidden
+
+
+def checking(user: User, spec: CommandSpec, command: list[bytes]) -> Incremental[Forbidden | None]:
+    """Do as `why_forbidden`, incrementally."""
+    found = find_subcommand(spec, command)
+    if isinstance(found, str) or "no_auth" in found.flags:
+        return None
+    forbidden: Forbidden | None = None
+    for permissions in (user, *user.selectors):
+        for part, words in _in_pages(found, command):
+            other = _check(permissions, part, words)
+            yield STEPS_PER_SLICE
+            if other is not None:
+                break
+        else:
+            return None
+        if forbidden is None or forbidden.reason == b"command":
+            forbidden = other
+    return forbidden
+
+
+def _in_pages(spec: CommandSpec, command: list[bytes]) -> Iterator[tuple[CommandSpec, list[bytes]]]:
+    """Yield commands with a few keys or channels each, which need the same permissions."""
+    positions = spec.key_positions(command)
+    if Trait.SUBSCRIBES in spec.traits:
+        for channels in pages_of(command[1:]):
+            yield spec, [*command[:2], *channels]
+    elif len(positions) > STEPS_PER_SLICE:
+        for page in pages_of(positions):
+            yield _with_keys_at(spec, [positions[0], *page[page[0] == positions[0] :]]), command
+    else:
+        yield spec, command
+
+
+def _with_keys_at(spec: CommandSpec, positions: list[int]) -> CommandSpec:
+    return replace(spec, find_keys=lambda _: positions)
 
 
 def _check(user: User, found: CommandSpec, command: list[bytes]) -> Forbidden | None:

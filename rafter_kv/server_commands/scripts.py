@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
@@ -22,7 +22,7 @@ from rafter_kv.front_end.in_flight.reply_slot import (
 from rafter_kv.front_end.in_flight.transaction_lanes import StepResults
 from rafter_kv.results import OK, LongResult, Result
 from rafter_kv.script_requests import FUNCTION_KIND, KILL, RUN, SCRIPT_KIND
-from rafter_kv.server_commands.local_command import MANY, bind_handler, server_commands
+from rafter_kv.server_commands.local_command import bind_handler, server_commands
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -76,8 +76,11 @@ local: Final = server_commands(
 def _any_true(results: list[Result]) -> Result:
     """Join arrays of 0 and 1."""
     whole = [each.whole() if isinstance(each, LongResult) else each for each in results]
-    rows = [each for each in whole if isinstance(each, list)]
-    return [int(any(column)) for column in zip(*rows, strict=True)]
+    rows: list[Any] = [each for each in whole if isinstance(each, list)]
+    found = 0
+    for row in rows:
+        found |= int.from_bytes(bytes(row))
+    return [*found.to_bytes(len(rows[0]) if rows else 0)]
 
 
 COMBINES: Final[dict[Routing, Combine]] = {
@@ -100,7 +103,7 @@ def with_handler(spec: CommandSpec) -> CommandSpec:
             _ask_groups(connection.groups, spec, part, slot, position)
         return PENDING
 
-    return bind_handler(replace(spec, operation=None, arguments_max=MANY), ask)
+    return bind_handler(replace(spec, operation=None), ask)
 
 
 def changes_functions(command: Sequence[bytes]) -> bool:

@@ -12,7 +12,7 @@ from rafter_kv.command_spec import Access, Trait
 from rafter_kv.data_commands.declare import EACH
 from rafter_kv.front_end.in_flight.queued_commands import QueuedCommands
 from rafter_kv.results import OK
-from rafter_kv.server_commands.local_command import MANY, NO_SCRIPT, server_commands
+from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -56,7 +56,7 @@ def _discard(connection: ClientConnection, _command: list[bytes]) -> Result:
        "O(1) for every key.", positions=EACH, level=TRANSACTIONS_LEVEL, access=Access.METADATA,
        differs="A leader change counts as a modification. So does a change to a stream's pending "
                "entries, or a BITFIELD that extends the string but fails on "
-               "overflow.", arguments_max=MANY)  # fmt: skip
+               "overflow.")  # fmt: skip
 def _watch(connection: ClientConnection, command: list[bytes]) -> Result:
     return connection.watch_keys(command[1:])
 

@@ -10,18 +10,21 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.features import SETTINGS_LEVEL
+from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.front_end.acl.user import DEFAULT_USER
-from rafter_kv.front_end.acl.user_list import EditUsers
+from rafter_kv.front_end.acl.user_list import EditUnfinished, EditUsers
 from rafter_kv.front_end.cluster_settings import replicated_settings, reply_later
 from rafter_kv.front_end.monitoring.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
-from rafter_kv.results import OK, CommandError
+from rafter_kv.results import OK, CommandError, LongCommand, finish
 from rafter_kv.server_commands.local_command import ADMIN, REGISTRY, quoted, server_commands
-from rafter_kv.server_commands.user_rules import RulesError, edited_line, lines_of, parse_users
+from rafter_kv.server_commands.user_rules import RulesError, editing_line, lines_of, parse_users
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from rafter_kv.front_end.front_end import ClientConnection, ClientRegistry
+    from rafter_core.slices import Work
+    from rafter_kv.costs import Incremental
+    from rafter_kv.front_end.front_end import ClientConnection, ClientRegistry, FrontEnd
     from rafter_kv.results import Result
     from rafter_kv.server_commands.command import Commands
 
@@ -31,8 +34,7 @@ local: Final = server_commands(group="server")
 
 
 @local(b"ACL|SETUSER", -3, ADMIN, "6.0.0", "Creates or modifies a user.",
-       differs="Is durable, and applies to all nodes: see [users](users.md).",
-       arguments_max=16_384)  # fmt: skip
+       differs="Is durable, and applies to all nodes: see [users](users.md).")  # fmt: skip
 def _set_user(connection: ClientConnection, command: list[bytes]) -> Result:
     """ACL SETUSER name [rule …]: change a user, or create one without other permissions."""
     name, rules = command[2], command[3:]
@@ -40,33 +42,70 @@ def _set_user(connection: ClientConnection, command: list[bytes]) -> Result:
         return "-ERR The 'default' user may do everything, with the password of the server"
     if not name or name.split() != [name] or b"\0" in name:
         return "-ERR Usernames can't contain spaces or null characters"
-    # Older nodes would disable a user whose rules name a command that they do not know.
-    level = max(connection.front_end.feature_level, SETTINGS_LEVEL)
-    for rule in rules:
-        for named in _COMMAND_RULE.findall(rule) if rule.startswith((b"+", b"-", b"(")) else ():
-            spec = REGISTRY.get(named.upper())
-            if spec and spec.level > level and connection.front_end.nodes_below(spec.level):
-                reason = f"it needs feature level {spec.level}: upgrade and start all nodes"
-                return _refusal(RulesError(reason, rule, reason))
+    may_wait = replicated_settings(connection) is not None
+    return _change(connection, _UserEdit(connection.front_end, name, rules, may_wait).edit)
 
-    def edit(users: Mapping[bytes, bytes]) -> tuple[dict[bytes, bytes], Result]:
+
+class _UserEdit:
+    """Applies rules to one user. If it `may_wait`, long work continues in the background."""
+
+    def __init__(
+        self, front_end: FrontEnd, name: bytes, rules: list[bytes], may_wait: bool
+    ) -> None:
+        self._front_end = front_end
+        self._name = name
+        self._rules = rules
+        self._may_wait = may_wait
+        self._before: bytes | None = None
+        self._after: Result = None
+        """The line that `_before` becomes, or an error; None while that is unknown."""
+
+    def edit(self, users: Mapping[bytes, bytes]) -> tuple[dict[bytes, bytes], Result]:
+        """See `EditUsers`. Raises EditUnfinished."""
+        line = users.get(self._name, b"")
+        if self._before is None or (self._after is not None and line != self._before):
+            work = self._editing(line)
+            self._before, self._after = line, run_inline(work) if self._may_wait else finish(work)
+            if isinstance(self._after, LongCommand):
+                self._front_end.slices.begin_soon(self._finishing(self._after))
+                self._after = None
+        if self._after is None:
+            raise EditUnfinished
+        if not isinstance(self._after, bytes):
+            raise CommandError(str(self._after))
+        return {self._name: self._after}, OK
+
+    def _finishing(self, rest: LongCommand) -> Work:
+        self._after = yield from rest.executed()
+
+    def _editing(self, line: bytes) -> Incremental[Result]:
         try:
-            return {name: edited_line(name, users.get(name, b""), rules, REGISTRY)}, OK
+            for rule in self._rules:
+                if rule.startswith((b"+", b"-", b"(")):
+                    self._check_level(rule)
+                yield 1
+            return (yield from editing_line(self._name, line, self._rules, REGISTRY))
         except RulesError as error:
-            raise CommandError(_refusal(error)) from None
+            return _refusal(error)
 
-    return _change(connection, edit)
+    def _check_level(self, rule: bytes) -> None:
+        """Older nodes would disable a user whose rules name a command that they do not know."""
+        level = max(self._front_end.feature_level, SETTINGS_LEVEL)
+        for named in {*_COMMAND_RULE.findall(rule)}:
+            spec = REGISTRY.get(named.upper())
+            if spec and spec.level > level and self._front_end.nodes_below(spec.level):
+                reason = f"it needs feature level {spec.level}: upgrade and start all nodes"
+                raise RulesError(reason, rule, reason)
 
 
-@local(b"ACL|DELUSER", -3, ADMIN, "6.0.0", "Removes users, and closes their connections.",
-       arguments_max=16_384)  # fmt: skip
+@local(b"ACL|DELUSER", -3, ADMIN, "6.0.0", "Removes users, and closes their connections.")
 def _delete_users(connection: ClientConnection, command: list[bytes]) -> Result:
     """ACL DELUSER name …: remove users, and close their connections."""
     names = command[2:]
     if DEFAULT_USER in names:
         return "-ERR The 'default' user cannot be removed"
     deleted = dict.fromkeys(names, b"")
-    return _change(connection, lambda users: (deleted, len(users.keys() & deleted)))
+    return _change(connection, lambda users: (deleted, sum(map(deleted.__contains__, users))))
 
 
 def _refusal(error: RulesError) -> str:

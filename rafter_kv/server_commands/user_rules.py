@@ -6,7 +6,9 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.algorithms.patterns import compile_pattern
-from rafter_kv.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of
+from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
+from rafter_kv.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of, key_rule
+from rafter_kv.results import finish
 from rafter_kv.server_commands.command import CATEGORIES, categories_of, find
 
 if TYPE_CHECKING:
@@ -61,15 +63,16 @@ class RulesError(Exception):
 class _Draft:
     """A user while its rules are read."""
 
-    def __init__(self, before: User) -> None:
-        self._begin(before)
+    def __init__(self) -> None:
+        self._begin(NOBODY)
 
     def _begin(self, before: User) -> None:
         self.is_on, self.needs_no_password = before.is_on, before.needs_no_password
         # These keep an order, and have nothing twice.
         self.passwords = dict.fromkeys(before.passwords)
         self.patterns = dict.fromkeys(before.patterns, READ_WRITE) | dict(before.limited_patterns)
-        self.selectors = [*before.selectors]
+        self.selectors: list[bytes] = []
+        """As ACL LIST shows them, without the parentheses."""
         self.channels = dict.fromkeys(before.channels)
         # By the rule's subject: the last rule for each wins.
         self.about_commands = {rule[1:]: rule for rule in before.rules}
@@ -156,25 +159,38 @@ def parse_users(text: bytes, commands: Commands) -> dict[bytes, User]:
     return users
 
 
-def parse_user(
-    name: bytes, rules: Iterable[bytes], commands: Commands, before: User = NOBODY
-) -> User:
-    """Apply rules to a base user, by default one without permissions.
+def parse_user(name: bytes, rules: Iterable[bytes], commands: Commands) -> User:
+    """Apply rules to a user without permissions. Raises RulesError."""
+    user, selectors = finish(_parsing(name, rules, commands))
+    return user._replace(
+        selectors=tuple(parse_user(name, each.split(), commands) for each in selectors)
+    )
 
-    Raises RulesError.
-    """
-    draft = _Draft(before)
+
+def _parsing(
+    name: bytes, rules: Iterable[bytes], commands: Commands
+) -> Incremental[tuple[User, list[bytes]]]:
+    """Return a user without its selectors, and their rules, which take far less memory."""
+    draft = _Draft()
     remaining = iter(rules)
     for rule in remaining:
         if rule.startswith(b"("):
-            draft.selectors.append(parse_user(name, _selector_rules(rule, remaining), commands))
+            words = yield from _selector_rules(rule, remaining)
+            selector, _ = yield from _parsing(name, words, commands)
+            draft.selectors.append(b" ".join(selector.permissions))
         else:
             draft.take(rule)
-    patterns = draft.patterns.items()
+        yield CHANGE_COST
+    patterns: list[bytes] = []
+    limited: list[tuple[bytes, int]] = []
+    for page in pages_of(draft.patterns.items()):
+        patterns += [pattern for pattern, access in page if access == READ_WRITE]
+        limited += [item for item in page if item[1] != READ_WRITE]
+        yield len(page)
     about_commands = [*draft.about_commands.values()]
     if not about_commands or about_commands[0][1:] != b"@all":
         about_commands.insert(0, b"-@all")
-    allowed = _allowed(about_commands, commands)
+    allowed = yield from _allowed(about_commands, commands)
     return User(
         name,
         is_on=draft.is_on,
@@ -182,16 +198,15 @@ def parse_user(
         passwords=tuple(draft.passwords),
         commands=allowed,
         rules=(b"+@all",) if allowed is None else tuple(about_commands),
-        patterns=tuple(pattern for pattern, access in patterns if access == READ_WRITE),
-        limited_patterns=tuple(item for item in patterns if item[1] != READ_WRITE),
-        selectors=tuple(draft.selectors),
+        patterns=tuple(patterns),
+        limited_patterns=tuple(limited),
         channels=tuple(draft.channels),
         matches_key=_key_matcher(draft.patterns),
         matches_channel=_matcher(draft.channels),
-    )
+    ), draft.selectors
 
 
-def _selector_rules(first: bytes, remaining: Iterator[bytes]) -> list[bytes]:
+def _selector_rules(first: bytes, remaining: Iterator[bytes]) -> Incremental[list[bytes]]:
     """Return the rules in parentheses, which may span several arguments. Raises RulesError."""
     parts = [first]
     while not parts[-1].endswith(b")"):
@@ -199,30 +214,39 @@ def _selector_rules(first: bytes, remaining: Iterator[bytes]) -> list[bytes]:
         if part is None:
             raise RulesError("a selector lacks its `)`", first, "Unmatched parenthesis")
         parts.append(part)
+        yield 1
     rules = b" ".join(parts)[1:-1].split()
     for rule in rules:
         if not _SELECTOR_RULE.fullmatch(rule):
             raise RulesError(f"a selector cannot have the rule {_shown(rule)}", rule)
+        yield 1
     return rules
 
 
-def _allowed(rules: Iterable[bytes], commands: Commands) -> frozenset[bytes] | None:
+def _allowed(rules: Iterable[bytes], commands: Commands) -> Incremental[frozenset[bytes] | None]:
     """Return the full names of the commands that rules allow, None for all.
 
     A command that is allowed only with a certain first argument appears as `SELECT 0`.
     """
     allowed: set[bytes] = set()
-    with_argument: set[bytes] = set()
+    with_argument: dict[bytes, list[bytes]] = {}
     for rule in rules:
+        yield CHANGE_COST
         head, _, argument = rule[1:].partition(b"|")
         spec = commands.get(head.upper())
         if argument and rule.startswith(b"+") and spec is not None and not spec.subcommands:
-            with_argument.add(b"%b %b" % (spec.name, argument))
+            with_argument.setdefault(spec.name, []).append(b"%b %b" % (spec.name, argument))
             continue
         named = _named(rule, commands)
-        allowed = allowed | named if rule.startswith(b"+") else allowed - named
-        with_argument = {each for each in with_argument if each.split()[0] not in named}
-    return None if allowed == _named(b"+@all", commands) else frozenset(allowed | with_argument)
+        if rule.startswith(b"+"):
+            allowed |= named
+        else:
+            allowed -= named
+        for each in with_argument.keys() & named if with_argument else ():
+            del with_argument[each]
+    if allowed == _named(b"+@all", commands):
+        return None
+    return frozenset(allowed.union(*with_argument.values()))
 
 
 class _Categories:
@@ -296,7 +320,24 @@ def lines_of(text: bytes) -> dict[bytes, bytes]:
 
 def edited_line(name: bytes, line: bytes, rules: Iterable[bytes], commands: Commands) -> bytes:
     """Apply rules to a user's ACL line, which is empty for a new user. Raises RulesError."""
-    return described(parse_user(name, [*line.split()[2:], *rules], commands))
+    return finish(editing_line(name, line, rules, commands))
+
+
+def editing_line(
+    name: bytes, line: bytes, rules: Iterable[bytes], commands: Commands
+) -> Incremental[bytes]:
+    """Do as `edited_line`, incrementally."""
+    user, selectors = yield from _parsing(name, [*line.split()[2:], *rules], commands)
+    parts = [b" ".join([b"user", name, *flags_of(user)])]
+    limited = (key_rule(*each) for each in user.limited_patterns)
+    for form, words in (
+        (b"#%b", user.passwords), (b"%b", limited), (b"~%b", user.patterns),
+        (b"&%b", user.channels), (b"%b", user.rules), (b"(%b)", selectors),
+    ):  # fmt: skip
+        for page in pages_of(words):
+            parts.append(b" ".join([form % word for word in page]))
+            yield len(page)
+    return b" ".join(parts)
 
 
 def with_passwords(line: bytes, rules: Iterable[bytes]) -> bytes:

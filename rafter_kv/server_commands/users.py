@@ -18,17 +18,18 @@ from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.listed_users import ListedUsers
 from rafter_kv.server_commands.local_command import (
     ADMIN,
-    MANY,
     NO_SCRIPT,
     REGISTRY,
     find_subcommand,
     quoted,
     server_commands,
 )
-from rafter_kv.server_commands.permissions import why_forbidden
+from rafter_kv.server_commands.long_handlers import incremental
+from rafter_kv.server_commands.permissions import checking
 from rafter_kv.server_commands.user_rules import described, flags_of
 
 if TYPE_CHECKING:
+    from rafter_kv.costs import Incremental
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
@@ -160,9 +161,9 @@ def _list_categories(_connection: ClientConnection, command: list[bytes]) -> Res
     return [spec.name.lower() for spec in specs if category in categories_of(spec)]
 
 
-@local(b"ACL|DRYRUN", -4, ADMIN, "7.0.0", "Checks whether a user may execute a command.",
-       arguments_max=MANY)  # fmt: skip
-def _dry_run(connection: ClientConnection, command: list[bytes]) -> Result:
+@local(b"ACL|DRYRUN", -4, ADMIN, "7.0.0", "Checks whether a user may execute a command.")
+@incremental
+def _dry_run(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     """ACL DRYRUN user command …: whether the command is well formed and allowed."""
     user = _find(connection, command[2])
     if user is None:
@@ -176,7 +177,7 @@ def _dry_run(connection: ClientConnection, command: list[bytes]) -> Result:
         return found
     if not spec.accepts(len(inner)):
         return wrong_arity(spec.name)
-    forbidden = why_forbidden(user, spec, inner)
+    forbidden = yield from checking(user, spec, inner)
     return OK if forbidden is None else forbidden.text.encode("utf-8", "surrogateescape")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
@@ -28,9 +29,8 @@ _NO_TOKEN: Final = b"0"
 def watch_keys(connection: ClientConnection, keys: list[bytes]) -> Result:
     """Answer WATCH. The connection is held until the tokens arrive."""
     watched, database = connection.watched, connection.database
-    keys = [
-        key for key in dict.fromkeys(keys) if watched.get((database, key), _NO_TOKEN) == _NO_TOKEN
-    ]
+    distinct = [*islice(dict.fromkeys(keys), KEYS_MAX + 1)]
+    keys = [key for key in distinct if watched.get((database, key), _NO_TOKEN) == _NO_TOKEN]
     if len(watched) + sum([(database, key) not in watched for key in keys]) > KEYS_MAX:
         watched[0, b""] = _NO_TOKEN
         return f"-ERR too many watched keys: the limit is {KEYS_MAX}"

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 from hashlib import sha256
+from operator import itemgetter
 
 import msgspec
 
@@ -114,12 +115,16 @@ class Document(msgspec.Struct):
 
     def change_users(self, lines: Mapping[bytes, bytes], local: Lines) -> None:
         """Set users on all nodes, and delete those with an empty line."""
-        self.changed.update(lines)
-        sources = [self.initial, local, *self.files.values()]
-        has_exceptions = bool(self.initial and self.original)
-        for name, line in lines.items():
-            if not (line or has_exceptions or any(name in source for source in sources)):
-                del self.changed[name]
+        if self.initial and self.original:
+            self.changed.update(lines)
+            return
+        # A deletion is remembered only for users that a file or `initial` would bring back.
+        known = set(self.initial).union(local, *self.files.values())
+        kept = {name: lines[name] for name in sorted(known) if name in lines}
+        kept.update(filter(itemgetter(1), lines.items()))
+        for name in [name for name in self.changed if name in lines and name not in kept]:
+            del self.changed[name]
+        self.changed.update(kept)
 
     def replace_users(self, users: Lines) -> None:
         """Give all nodes exactly these users."""

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
-from rafter_kv.front_end.acl.user_list import Finish
+from rafter_kv.front_end.acl.user_list import EditUnfinished, Finish
 from rafter_kv.results import CommandError, Result
 from rafterd.cluster_map.requests import TOO_MANY, UNKNOWN_OUTCOME
 from rafterd.cluster_map.settings_changes import (
@@ -23,7 +23,9 @@ SPREAD_SECONDS: Final = 1.0
 """How long the reply to a committed change waits for connected nodes to apply it."""
 
 Edit = Callable[[], tuple[bytes, Result]]
-"""Returns the next document, based on the current one, and the reply. Raises CommandError."""
+"""Returns the next document, based on the current one, and the reply.
+
+Raises CommandError or EditUnfinished."""
 
 
 @dataclass(slots=True)
@@ -90,6 +92,9 @@ class SettingsWriter:
             is_done = self._advance(change)
         except CommandError as error:
             is_done, change.reply = True, error.line
+        except EditUnfinished:
+            is_done = False
+            self._renew_deadlines()
         if is_done:
             self._changes.popleft()
         if self._changes:
@@ -97,12 +102,15 @@ class SettingsWriter:
         if is_done:
             change.finish(change.reply)
 
+    def _renew_deadlines(self) -> None:
+        for waiting in self._changes:
+            waiting.deadline_seconds = self._now_seconds() + COMMIT_SECONDS
+
     def _advance(self, change: _Change) -> bool:
         """Take the next step; return whether the change is complete. Raises CommandError."""
         settings, now_seconds, command = self._current(), self._now_seconds(), change.command
         if not change.is_committed and settings is not None and change.token in settings.tokens:
-            for waiting in self._changes:
-                waiting.deadline_seconds = now_seconds + COMMIT_SECONDS
+            self._renew_deadlines()
             change.is_committed, change.deadline_seconds = True, now_seconds + SPREAD_SECONDS
         is_late = now_seconds >= change.deadline_seconds
         if change.is_committed and command is not None:

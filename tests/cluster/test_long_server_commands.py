@@ -1,24 +1,25 @@
-"""Server commands with as many arguments as they accept leave the shard running."""
+"""Server commands take as many arguments as a request may have, and cost no leadership."""
 
 from itertools import count, islice
 
 import pytest
 
-from rafter_kv.server_commands.local_command import MANY, UNLIMITED
+from rafter_kv.resp.slow_parser import ARGUMENTS_MAX
 from rafter_kv.server_commands.table import COMMANDS
 from tests.cluster.kit import running_cluster
+from tests.cluster.workload import connect
 from tests.support.raw_client import RawClient, request
 
 SHAPES = {
-    "ACL|DRYRUN": ["default MGET / #"],
+    "ACL|DRYRUN": ["default MGET / #", "reader MGET / 1#", "reader SUBSCRIBE / 1#"],
     "ACL|SETUSER": ["u / ~#", "u / >#", "u / +@all -@read", "u / &#", "u / (~#)", "u / +select|#"],
-    "CLIENT|KILL": ["/ ID 9#", "/ ADDR #"],
+    "CLIENT|KILL": ["/ ID 9#", "/ ADDR #", "ID 999999999 / MAXAGE 1#"],
     "CLIENT|LIST": ["ID / 1#"],
     "CLIENT|TRACKING": ["ON BCAST / PREFIX #:", "ON / NOLOOP"],
     "COMMAND|DOCS": ["/ client"],
-    "COMMAND|GETKEYS": ["MGET / #"],
+    "COMMAND|GETKEYS": ["MGET / #", "XREAD STREAMS / # #"],
     "COMMAND|GETKEYSANDFLAGS": ["MGET / #"],
-    "COMMAND|INFO": ["/ client"],
+    "COMMAND|INFO": ["/ client", "/ client|#"],
     "CONFIG|GET": ["/ *#*", "/ *"],
     "CONFIG|SET": ["/ timeout 0"],
     "FUNCTION|LIST": ["/ WITHCODE"],
@@ -36,8 +37,7 @@ VARIADIC = [
     for spec in each.subcommands or [each]
     if spec.handler is not None and spec.arity < 0 and spec.name != b"MIGRATE"  # it yields
 ]
-LIMITED = [spec for spec in VARIADIC if spec.arguments_max < UNLIMITED]
-PAGED = [spec for spec in VARIADIC if spec.arguments_max == UNLIMITED]
+READER = (b"ACL", b"SETUSER", b"reader", b"+@all", b"~1*", b"&1*")
 
 
 def long_commands(spec, length):
@@ -54,21 +54,66 @@ def node(module_path):
         yield cluster[1]
 
 
-@pytest.mark.parametrize("spec", LIMITED, ids=lambda spec: spec.name.decode())
-def test_the_longest_command_is_answered_and_a_longer_one_is_refused(node, spec):
-    length = spec.arguments_max + len(spec.name.split(b"|"))
-    for command in long_commands(spec, length):
-        with RawClient(node.client_port, seconds=30) as client:
-            assert b"takes at most" in client.command(*command, b"", b"", b"")
-            client.command(b"ACL", b"DELUSER", b"u")
-            assert b"takes at most" not in client.command(*command)
+def answer(node, command):
+    """Return the first line of the reply. The rest may be too long to parse here."""
+    with RawClient(node.client_port, seconds=300) as client:
+        client.command(b"ACL", b"DELUSER", b"u")
+        client.command(*READER)
+        client.send(request(*command))
+        return client.line()
 
 
-@pytest.mark.parametrize("spec", PAGED, ids=lambda spec: spec.name.decode())
-def test_a_command_with_many_channels_is_answered(node, spec):
-    for command in long_commands(spec, MANY + len(spec.name.split(b"|"))):
-        with RawClient(node.client_port, seconds=30) as client:
-            assert client.command(*command).startswith(b"*")
+@pytest.mark.parametrize("spec", VARIADIC, ids=lambda spec: spec.name.decode())
+def test_a_long_command_is_answered_like_a_short_one(node, spec):
+    for short, long in zip(long_commands(spec, 40), long_commands(spec, 3000), strict=True):
+        expected = answer(node, short)
+        length = None if expected.startswith((b"-", b"+")) else 1
+        assert answer(node, long)[:length] == expected[:length]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_the_longest_request_costs_no_leadership(tmp_path):
+    extra = {"client": "query_buffer_bytes_max = 134217728", "peer": "frame_bytes_max = 134217728"}
+    with running_cluster(tmp_path, 3, groups=1, extra=extra) as cluster:
+        node = cluster[cluster.leader_of(1)]
+        terms = node.metric("rafter_raft_term")
+        assert terms
+        for spec in VARIADIC:
+            for command in long_commands(spec, ARGUMENTS_MAX):
+                assert b"Protocol error" not in answer(node, command)
+                assert node.metric("rafter_raft_term") == terms, command[:6]
+
+
+def test_the_keys_of_a_large_command_are_found_and_checked(node):
+    keys = [b"1%d" % number for number in range(35_000)]
+    read = [b"XREAD", b"STREAMS", *keys, *[b"0"] * len(keys)]
+    with RawClient(node.client_port, seconds=30) as client:
+        client.command(*READER)
+        client.send(request(b"COMMAND", b"GETKEYS", *read))
+        assert client.exactly(len(request(*keys))) == request(*keys)
+        assert client.command(b"ACL", b"DRYRUN", b"reader", *read) == b"+OK\r\n"
+        read[1 + len(keys)] = b"2"
+        assert b"No permissions" in client.command(b"ACL", b"DRYRUN", b"reader", *read)
+
+
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_commands_keep_their_order_around_long_ones(node, is_transaction):
+    patterns = [f"~{number}:*" for number in range(20_000)]
+    with connect(node.client_port, seconds=30.0) as client:
+        pipeline = client.pipeline(transaction=is_transaction)
+        pipeline.execute_command("ACL", "SETUSER", "large", "reset", *patterns, "(~a +get)")
+        pipeline.execute_command("ACL", "SETUSER", "large", "~last")
+        pipeline.execute_command("ACL", "SETUSER", "large", *patterns, "nonsense")
+        pipeline.execute_command("COMMAND", "DOCS", *["nothing"] * 3000).echo("end")
+        pipeline.response_callbacks = {}
+        first, second, wrong, *rest = pipeline.execute(raise_on_error=False)
+        assert (first, second, rest[1]) == (b"OK", b"OK", b"end")
+        assert "'nonsense': Syntax error" in str(wrong)
+        assert not rest[0]
+        assert (
+            f"user large off {' '.join(patterns)} ~last -@all (~a -@all +get)" in client.acl_list()
+        )
 
 
 def test_script_exists_answers_for_each_of_many_names(node):

@@ -58,7 +58,7 @@ class User(NamedTuple):
     @property
     def key_rules(self) -> list[bytes]:
         """The rules about keys."""
-        limited = [_KEY_SIGNS[access] + pattern for pattern, access in self.limited_patterns]
+        limited = [key_rule(pattern, access) for pattern, access in self.limited_patterns]
         return [*limited, *[b"~" + pattern for pattern in self.patterns]]
 
     @property
@@ -80,6 +80,11 @@ class User(NamedTuple):
         return self.needs_no_password or any(
             compare_digest(digest, password) for password in self.passwords
         )
+
+
+def key_rule(pattern: bytes, access: int) -> bytes:
+    """Return the rule that gives only READ or only WRITE access to a pattern."""
+    return _KEY_SIGNS[access] + pattern
 
 
 def digest_of(password: bytes) -> bytes:

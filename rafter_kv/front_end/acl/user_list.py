@@ -14,6 +14,10 @@ EditUsers = Callable[[Mapping[bytes, bytes]], tuple[dict[bytes, bytes], Result]]
 It may be called repeatedly, and may raise CommandError."""
 
 
+class EditUnfinished(Exception):
+    """An edit for `ClusterSettings` is working in the background, and must be called again."""
+
+
 class ClusterSettings(Protocol):
     """Replicates changes. Each method calls `finish` once, with the reply, and never at once."""
 

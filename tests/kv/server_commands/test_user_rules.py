@@ -7,6 +7,7 @@ from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import (
     RulesError,
     described,
+    edited_line,
     parse_user,
     parse_users,
 )
@@ -90,3 +91,11 @@ def test_redis_and_rafter_read_each_others_lists(tmp_path: Path) -> None:
     assert again.commands == parse_user(b"bob", rules.split(), COMMANDS).commands
     assert again.patterns == (b"app:*",)
     assert again.channels == (b"news*",)
+
+
+def test_an_edited_line_describes_the_user_with_all_the_rules() -> None:
+    first, second = "on >a ~k* %R~r &c +get (%W~w +set)", ">b %W~x ~l* &d +select|1 (~m +del)"
+    rules = f"{first} {second}".encode().split()
+    line = edited_line(b"bob", b"", first.encode().split(), COMMANDS)
+    line = edited_line(b"bob", line, second.encode().split(), COMMANDS)
+    assert line == described(parse_user(b"bob", rules, COMMANDS))
