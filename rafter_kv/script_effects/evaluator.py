@@ -15,7 +15,7 @@ from rafter_kv.data_commands.sorted_set_encoding import IS_COMPACT, converting
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.lua_runtime.functions import Functions, check_library_level, is_flush_mode
 from rafter_kv.lua_runtime.runtime import Program, ScriptStopped, known_script, load_script
-from rafter_kv.machine.admission import full_feed_error
+from rafter_kv.machine.admission import full_feed_error, without_expansion
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import (
     FLUSH_SCRIPTS,
@@ -24,8 +24,10 @@ from rafter_kv.machine.effects import (
     SET_LIBRARY,
     pack_effects,
 )
+from rafter_kv.machine.growth_bound import MAY_EXPAND, SMALL_BYTES
 from rafter_kv.machine.steps import NOT_STARTED, ONLY_KEY, TOGETHER
 from rafter_kv.machine.wall_times import in_group_time, with_wall_times
+from rafter_kv.rdb.inflation import Inflation
 from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments, CommandError, Result
 from rafter_kv.script_effects.overlay import Overlay
 from rafter_kv.script_effects.script_run import (
@@ -45,6 +47,7 @@ from rafter_kv.values.packed_collection import pack
 OVERLAY_BYTES_MAX: Final = 2 * WRITTEN_BYTES_MAX
 """The writes and replies of all scripts that share an overlay."""
 _UNCHECKED_BYTES: Final = 4 << 20
+"""What may be added on a full node, by commands that are allowed there."""
 GROWN_BYTES_MAX: Final = 512 << 20
 """The memory that their writes add. A short command, such as SETRANGE, can add much."""
 _ONE_GROUP: Final = SlotTable(1, slot_ranges(1))
@@ -82,6 +85,8 @@ class Evaluator(ScriptData):
         self.ahead_ms = ahead_ms
         self._is_full = is_full
         self._free_bytes = free_bytes
+        """Returns the memory that is left beside the overlay's growth."""
+        self._checked_bytes = 0
         self._functions: tuple[ScriptStore, Functions] | None = None
         self._savepoint = 0
         self.position = 0
@@ -101,7 +106,7 @@ class Evaluator(ScriptData):
 
         `positions` are those of the writes, None for all. If a script of a transaction needs a
         coordinator, the whole transaction is refused with CROSS_GROUP. Outside a transaction, no
-        script starts once the batch `is_late`.
+        script starts once the batch `is_late`. Commands that do not fit into memory are refused.
         """
         overlay, rewritten = self.overlay, [*commands]
         first = overlay.savepoint()
@@ -114,8 +119,6 @@ class Evaluator(ScriptData):
                 command, name = [RUN, b"", name, *command[1:]], RUN
             elif spec is None and name != RUN:
                 continue
-            if name != RUN and overlay.grown_bytes > 2 * GROWN_BYTES_MAX:
-                continue  # no script will see it: `check_size` stops all that follow
             # The clock matters only after a pause.
             if (
                 name == RUN
@@ -127,7 +130,13 @@ class Evaluator(ScriptData):
                 continue
             is_replaced = name in (RUN, b"SPOP")
             savepoint = overlay.savepoint() if is_replaced else 0
-            result = overlay.whole(self.execute(database, command))
+            try:
+                result = overlay.whole(self.execute(database, command))
+                if name in MAY_EXPAND or (name != RUN and commands[0][0] == TOGETHER):
+                    self._check_memory(0)
+            except ScriptStopped:
+                overlay.roll_back(first)
+                return self.rewrite(without_expansion(commands, at), positions, is_late)
             if result == CROSS_GROUP and commands[0][0] == TOGETHER:
                 overlay.roll_back(first)
                 return [(REFUSED, CROSS_GROUP.encode())] * len(commands)
@@ -180,14 +189,21 @@ class Evaluator(ScriptData):
         """Raise ScriptStopped if the overlay has outgrown its limits."""
         if self.overlay.grown_bytes > GROWN_BYTES_MAX:
             raise stopped(f"its writes need more than {GROWN_BYTES_MAX >> 20} MiB of memory")
-        grown_bytes, free_bytes = self.overlay.grown_bytes, self._free_bytes
-        if grown_bytes > _UNCHECKED_BYTES and free_bytes is not None and grown_bytes > free_bytes():
-            raise stopped("its writes need more memory than the node has left; see maxmemory")
+        self._check_memory(0)
         if self.overlay.written_bytes + self.reply_bytes > OVERLAY_BYTES_MAX:
             raise stopped(
                 f"with the commands that commit together with it, writes and replies exceed "
                 f"{OVERLAY_BYTES_MAX >> 20} MiB; send fewer at a time"
             )
+
+    def _check_memory(self, wanted_bytes: int) -> None:
+        """Raise ScriptStopped unless the overlay's growth fits, with some bytes more."""
+        grown_bytes, free_bytes = self.overlay.grown_bytes, self._free_bytes
+        unchecked_bytes = grown_bytes + wanted_bytes - self._checked_bytes
+        if free_bytes and unchecked_bytes > (_UNCHECKED_BYTES if self._is_full else SMALL_BYTES):
+            if free_bytes() < wanted_bytes:
+                raise stopped("its writes need more memory than the node has left; see maxmemory")
+            self._checked_bytes = grown_bytes
 
     def check_feeds(self, database: int, command: Arguments) -> None:
         """Raise ScriptStopped for a write that matches a feed with a full outbox."""
@@ -200,7 +216,12 @@ class Evaluator(ScriptData):
         if self.on_keys is not None and Trait.NO_DATA not in spec.traits:
             self.on_keys(None if spec.is_keyless else spec.keys(command))
         if spec.name in RESTORING:
-            command = permitted(command)
+            command, inflation = permitted(command), Inflation(command[3])
+            try:
+                overlay.fiber.finish(inflation.measure())
+            except CommandError as error:
+                return error.line
+            self._check_memory(inflation.size_bytes - len(command[3]))
         elif spec.name == b"SORT_RO" and has_valid_options(command):
             query = [IS_COMPACT, command[1]]
             if overlay.execute(database, DATA_COMMANDS[IS_COMPACT], query) == 1:
@@ -213,7 +234,11 @@ class Evaluator(ScriptData):
         if name == SOURCE and command[1]:
             return overlay.find_script(command[1].lower())
         if name == b"SCRIPT|EXISTS":
-            return [int(overlay.find_script(each.lower()) is not None) for each in command[2:]]
+            found: list[Result] = []
+            for each in command[2:]:
+                found.append(int(overlay.find_script(each.lower()) is not None))
+                overlay.fiber.spend(1)
+            return found
         if name == b"SCRIPT|LOAD":
             program = load_script(command[2], overlay.fiber.tick)
             self.keep_script(program)

@@ -59,6 +59,7 @@ _ADDITIONS: Final = names_with(Trait.DEFERRABLE)
 _WITHOUT_DATA: Final = names_with(Trait.NO_DATA)
 _REMOVALS: Final = names_with(Trait.NO_OP_IF_ZERO)
 """Writes that have changed nothing if they return 0 or nil. They are then not recorded."""
+_ACROSS_DATABASES: Final = frozenset((b"COPY", b"MOVE"))
 _OMITTED_BYTES_MAX: Final = 256 << 10
 """Beyond this size no-ops are recorded: they shadow keys, so write limits must cover them."""
 
@@ -328,6 +329,7 @@ class Overlay:
             databases.clear()
             self.lazy_free([layer.shadowed for layer in layers.values()])
         databases.close()
+        self.grown_bytes = 0
 
     def _layer(self, database: int) -> _Layer:
         layer = self._layers.get(database)
@@ -347,10 +349,17 @@ class Overlay:
             if key not in layer.shadowed:
                 self._shadow(layer, key)
         keyspace = layer.keyspace
-        before_bytes = keyspace.used_bytes
+        is_across = command[0] in _ACROSS_DATABASES
+        before_bytes = self._used_bytes() if is_across else keyspace.used_bytes
         result = self._finished(begin_command(keyspace, command, self.now_ms))
-        self.grown_bytes += keyspace.used_bytes - before_bytes
+        self.grown_bytes += (
+            self._used_bytes() if is_across else keyspace.used_bytes
+        ) - before_bytes
         return result
+
+    def _used_bytes(self) -> int:
+        assert self._databases is not None, "there is a layer"
+        return sum([keyspace.used_bytes for keyspace in self._databases.used()])
 
     def _finished(self, result: Result) -> Result:
         return self.fiber.finish(result.executed()) if isinstance(result, LongCommand) else result

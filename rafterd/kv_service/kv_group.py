@@ -1,6 +1,7 @@
 """The service of a Redis group: key locks, scripts, WATCH and expiry around a `GroupService`.
 
 A batch with scripts waits until no entry is in flight, and is evaluated first: see `ScriptHooks`.
+So is a batch that may need more memory than is free: see `MemoryClaims`.
 """
 
 from collections.abc import Callable
@@ -130,8 +131,11 @@ class KvService(GroupService):
             request.batch = without_growth(request.batch)
         if not request.is_read and self.machine.databases.feeds.feeds:
             request.batch = within_feed_limits(request.batch, self.machine.databases.feeds)
+        needs_dry_run = False
         if not request.is_read and needs_check(request.batch):
-            self.claims.admit(request, self.pending_writes())
+            pending = self.pending_writes()
+            self.claims.admit(request, pending)
+            needs_dry_run = self.claims.needs_dry_run(request, pending, self.locked_keys)
         may_be_known = request.attempt > 1 or self.locked_keys.find(request) is not None
         if may_be_known and self._join_earlier_attempt(request):
             return
@@ -142,7 +146,7 @@ class KvService(GroupService):
             if request.batch.commands[-1][0] == PREPARED:
                 scripts.prepare(request)
             else:
-                request.has_scripts = has_scripts(request.batch.writes())
+                request.has_scripts = needs_dry_run or has_scripts(request.batch.writes())
         if self._is_settled and self.locked_keys.concerns(request):
             admitted = self._admit(request)
             if not self._queue and self.locked_keys.may_linger(request):

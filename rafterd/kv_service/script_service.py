@@ -10,9 +10,11 @@ from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from typing import Final
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_core.slices import Slices
 from rafter_kv.data_commands.feeds import CREATE
+from rafter_kv.machine.admission import data_writes
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import NOT_STARTED, TOGETHER, step_of
@@ -22,7 +24,7 @@ from rafter_kv.script_effects.evaluator import Claim, Evaluator
 from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.script_effects.overlay import AppliedState, Overlay
 from rafter_kv.script_effects.script_run import ScriptEnvironment
-from rafter_kv.script_requests import EXECUTE, KILL, LOST
+from rafter_kv.script_requests import EXECUTE, KILL, LOST, has_scripts
 from rafterd.kv_service.feed_pauses import UNLOCKED
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lock_admission import refuse
@@ -84,8 +86,11 @@ class ScriptService(ScriptHooks):
             claim=claim,
             ahead_ms=self._service.time.ahead_ms,
             is_full=self._service.is_full(),
-            free_bytes=self._service.free_bytes,
+            free_bytes=partial(self._free_bytes, overlay),
         )
+
+    def _free_bytes(self, overlay: Overlay) -> int:
+        return self._service.claims.free_bytes(self._service.pending_writes(), overlay)
 
     # Scripts of this group --------------------------------------------------------------------
 
@@ -98,13 +103,41 @@ class ScriptService(ScriptHooks):
                 requests.append(request)
         while not requests[-1].has_scripts:
             requests.pop()
-        for request in requests:
-            request.timestamp_ms = now_ms
         self.is_evaluating = True
         fiber = self._fiber = Fiber(self._slices)
-        fiber.start(partial(self._evaluate, requests, now_ms, fiber))
+        batch = requests[0].batch
+        has_no_effects = bool(step_of(batch.commands)[0]) or self.feature_level() < EFFECTS_LEVEL
+        if has_no_effects and not has_scripts(batch.writes()):
+            fiber.start(partial(self._dry_run, requests[0], now_ms, fiber))
+        else:
+            for request in requests:
+                request.timestamp_ms = now_ms
+            fiber.start(partial(self._evaluate, requests, now_ms, fiber))
         if not fiber.is_done:
             self._keep_ticking()
+
+    def _dry_run(self, request: Request, now_ms: int, fiber: Fiber) -> None:
+        """Refuse what does not fit of a batch that cannot be evaluated at a fixed time."""
+        evaluator = self._evaluator(now_ms, fiber, self._service.locked_keys.are_free)
+        claims, batch = self._service.claims, request.batch
+        try:
+            claims.reserve(request, 0)
+            self._evaluating = request, evaluator
+            timed = with_group_times(batch, evaluator.ahead_ms) if evaluator.ahead_ms else batch
+            tried = evaluator.rewrite(timed.commands, data_writes(batch.commands))
+            claims.reserve(request, evaluator.overlay.grown_bytes)
+            if batch.commands[0][0] == TOGETHER and tried[0][0] == REFUSED:
+                refuse(request, tried[0][1].decode())
+            else:
+                pairs = zip(tried, batch.commands, strict=True)
+                request.replace(
+                    batch.with_commands([x if x[0] == REFUSED else y for x, y in pairs])
+                )
+            request.start_by_ms = 0  # it has started
+        finally:
+            evaluator.overlay.close()
+            self.is_evaluating, self._fiber, self._evaluating = False, None, None
+        self._scheduler.mark(self._replica)
 
     def _evaluate(self, requests: list[Request], now_ms: int, fiber: Fiber) -> None:
         """Evaluate batches while their sessions' decisions are predictable."""
@@ -129,9 +162,11 @@ class ScriptService(ScriptHooks):
                 if batch.sequence == last + 1 or not is_certain:
                     last_sequences[batch.session] = batch.sequence
                     self._evaluating = request, evaluator
+                    self._service.claims.reserve(request, 0)
                     request.replace(_evaluated(evaluator, batch, is_late))
                 else:  # a duplicate, or there is a gap before it
                     request.replace(_without_writes(batch))
+            self._service.claims.reserve(requests[0], overlay.grown_bytes)
         finally:
             overlay.close()
             self.is_evaluating, self._fiber, self._evaluating = False, None, None
@@ -187,7 +222,10 @@ class ScriptService(ScriptHooks):
         self._workspaces.lock_wait_ended(request)
 
     def prepare(self, request: Request) -> None:
+        claims = self._service.claims
+        open_bytes = claims.overlay_bytes
         self._workspaces.prepare(request)
+        claims.reserve(request, open_bytes - claims.overlay_bytes)
 
     def feature_level(self) -> int:
         return self._machine.feature_level()

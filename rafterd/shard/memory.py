@@ -197,20 +197,26 @@ class ShardMemory:
                 service.may_grow = not short or evicts
 
     def tell_leaders(self, replicas: Iterable[Replica]) -> None:
-        """If memory is short, tell the leaders of these groups. Call it once a second."""
-        free_bytes = self._free_bytes()
+        """If memory is short, tell the leaders of these groups. Call it once a second.
+
+        All members learn what is free, so that a new leader knows it from its first entry.
+        """
+        free_bytes, replicas = self._free_bytes(), [*replicas]
         if self._node in self._full_nodes:
             item = [_NAME, _EXHAUSTED if self._node in self._exhausted else 1]
-        elif free_bytes < _REPORTED_BYTES_MAX and self._shared.feature_level >= PACKED_LEVEL:
-            item = [_FREE, free_bytes]
-        else:
-            return
+            self._tell([(each.leader, each.group) for each in replicas], item)
+        if free_bytes < _REPORTED_BYTES_MAX and self._shared.feature_level >= PACKED_LEVEL:
+            groups = [each.group for each in replicas if each.group in self._services]
+            members = [(node, group) for group in groups for node in self._members(group)]
+            self._tell(members, [_FREE, free_bytes])
+
+    def _tell(self, replicas: list[tuple[int, int]], item: list[Any]) -> None:
+        """Post an item once to each other shard that has one of these (node, group)."""
         shards = set()
-        for replica in replicas:
-            leader = replica.leader
-            count = self._shard_counts.shard_count(leader) if leader else None
-            if count and leader != self._node:
-                shards.add((leader, shard_of_group(replica.group, count)))
+        for node, group in replicas:
+            count = self._shard_counts.shard_count(node) if node else None
+            if count and node != self._node:
+                shards.add((node, shard_of_group(group, count)))
         for node, shard in sorted(shards):
             self._links.post(node, shard, Channel.ADMIN, item)
 

@@ -213,6 +213,15 @@ def test_caches_shrink_at_the_limit_of_the_machine() -> None:
     assert bench.memory.cache_bytes_max() == 0
 
 
+def test_a_full_node_tells_every_possible_leader_what_it_can_still_hold() -> None:
+    bench = Bench(10 * MIB)
+    bench.shared.set_feature_level(3)
+    bench.memory.count(1, 10 * MIB)
+    bench.memory.publish()
+    bench.memory.tell_leaders(cast("list[Replica]", [SimpleNamespace(group=1, leader=1)]))
+    assert bench.sent == [(2, 1, Channel.ADMIN, ["memory-free", 17 * MIB])]
+
+
 def test_a_leader_admits_only_what_its_smallest_replica_can_hold() -> None:
     leader, follower = Bench(800 * MIB), Bench(160 * MIB)
     follower.shared.set_feature_level(3)

@@ -3,12 +3,10 @@
 from collections.abc import Sequence
 from typing import Any
 
-import pytest
-
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import EFFECTS
 from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.results import OK, Arguments
+from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments
 from rafter_kv.script_effects.evaluator import Evaluator
 from rafter_kv.script_requests import CROSS_GROUP, RUN
 from rafter_kv.slots import slot_of
@@ -61,15 +59,12 @@ def test_a_script_sees_wall_clock_time_while_the_group_is_ahead() -> None:
     assert results == [[NOW_MS - 9000, 50, 50]]
 
 
-@pytest.mark.interpreted
-def test_plain_commands_stop_growing_an_overlay_that_no_script_can_use(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr("rafter_kv.script_effects.evaluator.GROWN_BYTES_MAX", 10_000)
-    state = State(b"SETRANGE a 5000 x")
+def test_plain_commands_do_not_grow_an_overlay_beyond_the_free_memory() -> None:
+    state = State(b"SETRANGE a 100000 x")
     copies = [[b"COPY", b"a", b"%d" % number] for number in range(30)]
-    evaluator = Evaluator(FakeFrontEnd(1).coordinator.environment, state.overlay())
-    logged = within(evaluator.overlay, lambda: evaluator.rewrite([*copies, READ], None))
-    assert evaluator.overlay.grown_bytes < 30_000
-    assert logged[:-1] == copies
-    assert "was stopped" in state.replay(logged[-1])
+    overlay, environment = state.overlay(), FakeFrontEnd(1).coordinator.environment
+    evaluator = Evaluator(environment, overlay, free_bytes=lambda: 350_000 - overlay.grown_bytes)
+    logged = within(overlay, lambda: evaluator.rewrite([*copies, READ], None))
+    assert overlay.grown_bytes < 350_000
+    assert logged[:-1] == [*copies[:3], *[(REFUSED, OUT_OF_MEMORY.encode())] * 27]
+    assert len(state.replay(logged[-1])) == 100_001

@@ -1,0 +1,197 @@
+"""No way of sending short commands gets more into the log than the replicas can hold."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.rdb.payload import dump
+from rafter_kv.rdb.primitives import write_length
+from rafter_kv.rdb.types import ValueType
+from rafter_kv.rdb.values import SetData, StreamData, StreamEntry
+from rafter_kv.results import OK
+from tests.daemon.script_bench import COORDINATOR, Command, ScriptBench, script
+from tests.kv.rdb.test_inflation import compressed
+from tests.kv.rdb.test_payload import sealed
+
+MIB = 1 << 20
+FREE_BYTES = MIB
+SLACK_BYTES = 128 << 10
+
+
+class Limited(ScriptBench):
+    """A leader with some values, and FREE_BYTES beside them."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.send(
+            "fill", "SETRANGE string 200000 x", [b"SET", b"dense", b"HYLL" + bytes(12300)],
+            [b"RPUSH", b"list", bytes(200_000), b"short"],
+            "SADD set " + " ".join(map(str, range(900))),
+            *[f"XADD stream {number} f v" for number in range(1, 900)],
+        )  # fmt: skip
+        self.settle()
+        self.limit_bytes = self.machine.used_bytes + FREE_BYTES
+        self.service.claims.claim = lambda size_bytes: self.limit_bytes - size_bytes
+
+    def results(self, *commands: Command) -> list[Any]:
+        self.send("batch", *commands, origin=COORDINATOR)
+        self.run()
+        answers, self.answers = self.answers, []
+        return [result for _, reply in answers for result in reply.results]
+
+
+def restoring(payload: bytes) -> Callable[[int], list[Command]]:
+    return lambda number: [[b"RESTORE", b"c%d" % number, b"0", payload]]
+
+
+def lines(text: str) -> Callable[[int], list[Command]]:
+    return lambda number: [*text.replace("#", str(number)).split(";")]
+
+
+def stream_of_long_names() -> bytes:
+    entries = [StreamEntry((number, 0), [bytes(70_000), b"1"]) for number in (1, 2, 3)]
+    stream = StreamData(entries)
+    stream.last_id, stream.entries_added = entries[-1].id, len(entries)
+    return dump(stream)
+
+
+def compressed_list(count: int, element_bytes: int) -> bytes:
+    elements = compressed(bytes(element_bytes)) * count
+    return sealed(bytes([ValueType.LIST]) + write_length(count) + elements)
+
+
+WAYS: dict[str, tuple[int, Callable[[int], list[Command]]]] = {
+    "compressed string": (12, restoring(sealed(b"\0" + compressed(bytes(200_000))))),
+    "compressed elements": (12, restoring(compressed_list(400, 500))),
+    "short members": (25, restoring(dump(SetData([b"%d" % n for n in range(900)])))),
+    "repeated field names": (12, restoring(stream_of_long_names())),
+    "short bitmaps": (500, lines("SETBIT c# 32000 1")),
+    "copies": (12, lines("COPY string c#")),
+    "copies in another database": (12, lines("COPY string c# DB 1")),
+    "moved values": (12, lines("SETRANGE c# 200000 x;MOVE c# 1")),
+    "merged registers": (170, lines("PFMERGE c# dense")),
+    "converted members": (10, lines("ZUNIONSTORE c# 1 set")),
+    "selections": (12, lines("SORT list BY nosort LIMIT 0 1 STORE c#")),
+    "pending entries": (
+        15,
+        lines("XGROUP|CREATE CREATE stream g# 0;XREADGROUP GROUP g# c STREAMS stream >"),
+    ),
+}
+
+
+def commands_of(way: str, count: int = 0) -> list[Command]:
+    many, make = WAYS[way]
+    return [command for number in range(count or many) for command in make(number)]
+
+
+def as_script(commands: list[Command]) -> Command:
+    words = [each.encode().split() if isinstance(each, str) else each for each in commands]
+    flat = [
+        word for each in words for word in (b"%d" % len(each), each[0].split(b"|")[0], *each[1:])
+    ]
+    source = """local at = 1
+    while at <= #ARGV do
+        redis.call(unpack(ARGV, at + 1, at + ARGV[at]))
+        at = at + ARGV[at] + 1
+    end"""
+    return [*script(source), *flat]
+
+
+FORMS: dict[str, Callable[[list[Command]], list[Command]]] = {
+    "pipeline": lambda commands: commands,
+    "transaction": lambda commands: [[TOGETHER], *commands],
+    "decision": lambda commands: [[TOGETHER], "RAFTER.DECIDE 7", *commands],
+    "prepare": lambda commands: [[TOGETHER], "RAFTER.HOLD 7 2 0 0", *commands],
+    "script": lambda commands: [as_script(commands)],
+}
+
+
+def run(bench: Limited, form: str, commands: list[Command]) -> list[str]:
+    """Return the errors."""
+    results = bench.results(*FORMS[form](commands))
+    if form == "prepare" and results[0] == OK:
+        results += bench.results([TOGETHER], "RAFTER.FINISH 7 1")
+    assert bench.service.locked_keys.is_idle
+    return [each for each in results if isinstance(each, str) and each.startswith("-")]
+
+
+@pytest.mark.parametrize(
+    "form",
+    [pytest.param(form, marks=() if form == "transaction" else pytest.mark.long) for form in FORMS],
+)
+@pytest.mark.parametrize("way", WAYS)
+def test_what_does_not_fit_is_refused_and_what_fits_runs(way: str, form: str) -> None:
+    bench = Limited()
+    before = bench.machine.used_bytes
+    errors = run(bench, form, commands_of(way))
+    assert errors
+    assert all("maxmemory" in error for error in errors)
+    assert bench.machine.used_bytes <= bench.limit_bytes + SLACK_BYTES
+    if form != "pipeline":
+        assert bench.machine.used_bytes <= before
+        assert not run(bench, form, commands_of(way, WAYS[way][0] // 4))
+        assert bench.machine.used_bytes > before + FREE_BYTES // 4
+    bench.check_follower()
+
+
+def test_a_small_part_of_a_value_that_would_not_fit_twice_can_be_stored() -> None:
+    bench = Limited()
+    bench.limit_bytes = bench.machine.used_bytes + 100_000
+    assert bench.results("SORT list BY nosort LIMIT 1 1 STORE c") == [1]
+    assert "OOM" in bench.results("SORT list BY nosort LIMIT 0 1 STORE d")[0]
+
+
+def test_a_long_transaction_of_plain_writes_is_measured() -> None:
+    creating = [f"XGROUP|CREATE CREATE stream g{number} 0" for number in range(1100)]
+    assert "OOM" in Limited().results([TOGETHER], *creating)[0]
+
+
+def test_a_payload_that_would_be_inflated_in_vain_is_refused() -> None:
+    bench = Limited()
+    expired = [b"RESTORE", b"c", b"1", compressed_list(4000, 500), b"ABSTTL"]
+    assert "OOM" in bench.results(expired)[0]
+
+
+GROW = "redis.call('SETRANGE', 'new', 200000, 'x')"
+COPIES = [f"COPY new c{number}" for number in range(12)]
+
+
+@pytest.mark.parametrize("is_same_batch", [False, True])
+def test_copies_of_what_a_script_creates_are_counted(is_same_batch: bool) -> None:
+    bench = Limited()
+    if not is_same_batch:
+        bench.send("script", script(GROW))
+    results = bench.results(*[script(GROW)] * is_same_batch, *COPIES, "SET other 1")
+    assert (results[-13], results[-2][:4], results[-1]) == (1, "-OOM", OK)
+    assert bench.machine.used_bytes <= bench.limit_bytes
+    bench.check_follower()
+
+
+def test_copies_that_wait_for_a_lock_are_measured_after_it() -> None:
+    bench = Limited()
+    bench.open(7, b"new")
+    bench.send("copies", *COPIES)
+    bench.call(7, "SETRANGE new 200000 x")
+    bench.prepare("RAFTER.DECIDE 7")
+    assert bench.settle()["copies"].startswith("-OOM")
+    assert bench.machine.used_bytes <= bench.limit_bytes
+
+
+@pytest.mark.parametrize("is_prepared", [False, True])
+def test_a_transaction_keeps_its_memory_until_it_ends(is_prepared: bool) -> None:
+    bench = Limited()
+    bench.open(7, b"a")
+    bench.call(7, "SETRANGE a 700000 x")
+    if is_prepared:
+        bench.prepare("RAFTER.HOLD 7 2 1 0")
+        assert bench.settle() == {"step": OK}
+    assert "OOM" in bench.results("SETRANGE b 700000 x")[0]
+    if is_prepared:
+        bench.results([TOGETHER], "RAFTER.FINISH 7 0")
+    else:
+        bench.wait(2.0)
+    assert bench.results("SETRANGE b 700000 x") == [700001]
