@@ -1,12 +1,7 @@
-"""Moves client connections to the shard that has the only group, and back.
+"""Passes client connections between the shards of a node, as `connection_placement.py` decides.
 
-The kernel spreads new connections over all shards. While one group owns all slots, the other shards
-would only forward their commands, which nearly doubles the CPU time of each. So the group's shard
-*gathers*: the others pass it their active connections, between two requests. When it stops, each
-connection returns to the shard that accepted it. It stops when the slots spread, when it is
-saturated, and when the node has more than half as many connections as one shard may have.
-
-TLS connections never move, since their session cannot leave its process.
+A new connection is passed on before anything is read from it. An established one moves between two
+requests, unless it uses TLS, whose session cannot leave its process.
 """
 
 import asyncio
@@ -14,131 +9,238 @@ import logging
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import cast
+from typing import Final, cast
 
 from rafter_core.log_event import LogEvent
 from rafter_kv.connection.connection import RespConnection
+from rafter_kv.connection.endpoints import address, file_number
 from rafter_kv.connection.moved_state import pack_state, restore_state
 from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
+from rafterd.config.schema import Config
 from rafterd.library.counters import Counter, ShardState
+from rafterd.library.engine.environment import Environment
 from rafterd.library.placement import shard_of_group
 from rafterd.library.shared import SharedState
-from rafterd.mailboxes import Mailboxes
-from rafterd.serving.saturation import Saturation, idle_seconds
+from rafterd.mailboxes import Load, Mailboxes
+from rafterd.serving.connection_placement import BUSY, BUSY_SAMPLES, Placement, first_shard
+from rafterd.serving.load_gauge import LoadGauge
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-MOVES_PER_POLL = 64
-COMMANDS_PER_POLL_MIN = 10
-"""A shard with fewer commands keeps its connections."""
-ACTIVE_SECONDS = 0.2
+MOVES_PER_POLL: Final = 64
+COMMANDS_PER_POLL_MIN: Final = 10
+"""A shard with fewer commands keeps its connections while another gathers."""
+ACTIVE_SECONDS: Final = 0.2
 """A connection is gathered if it is older than this, and has sent a request within this time."""
-SAMPLE_SECONDS = 1.0
+SAMPLE_SECONDS: Final = 1.0
+SILENT_SECONDS: Final = 2.0
+"""A shard that has not published its load for this long gets no connections."""
+RESTLESS: Final = "connections.move"
+"""The `buggify` point at which every connection moves, whatever the load."""
+_NEW: Final = {True: b"tcp", False: b"unix"}
+"""The states of new connections, by whether they use TCP."""
 
 
 class ConnectionMover:
     """Sends and receives the connections of one shard, on its event loop.
 
-    No connection leaves while `is_delivering()`: messages that it has published may still be on
-    their way, and later ones from another shard could overtake them.
+    `serve(is_tcp)` returns the protocol of a new connection. No connection leaves while
+    `is_delivering()`: messages that it has published may still be on their way, and later ones from
+    another shard could overtake them.
     """
 
     def __init__(
         self,
+        *,
+        config: Config,
         shard: int,
         shared: SharedState,
         mailboxes: Mailboxes,
         front: FrontEnd,
+        environment: Environment,
+        serve: Callable[[bool], asyncio.Protocol],
         is_delivering: Callable[[], bool],
     ) -> None:
+        self._config = config
         self._shard = shard
         self._shared = shared
         self._mailboxes = mailboxes
         self._front = front
+        self._buggify = environment.buggify
+        self._serve = serve
         self._is_delivering = is_delivering
         self._loop = asyncio.get_running_loop()
         self._arriving: set[asyncio.Task[object]] = set()
         self._is_open = True
-        self._has_guests = False
         self._commands_total = 0
-        self.saturation = Saturation()
-        self._sampled = (time.monotonic(), time.thread_time(), idle_seconds())
-        mailboxes.gathers[shard] = 0
-        self._loop.add_reader(mailboxes.inbox(shard).fileno(), self._receive)
+        self._now_seconds = self._sampled_seconds = time.monotonic()
+        self._gauge = LoadGauge(shard, shared, front, environment, self._is_movable)
+        self._placement = Placement()
+        self._load = Load()
+        # A quarter of each shard's limit is kept for the clients of its own port.
+        self._clients_max = front.clients.connections_max * 3 // 4
+        # One entry for each connection that should leave, and when that plan ends.
+        self._targets: list[int] = []
+        self._targets_end_seconds = 0.0
+        # The connections that were sent to each shard since the last poll.
+        self._sent = [0] * shared.shards
+        self._publish()
+        mailboxes.watch(shard, self._loop, self._receive)
 
     def close(self) -> None:
         """Move no further connection. Calling it again does nothing."""
         self._is_open = False
-        self._mailboxes.gathers[self._shard] = 0
-        self._loop.remove_reader(self._mailboxes.inbox(self._shard).fileno())
+        self._targets = []
+        self._mailboxes.publish(self._shard, Load(takes=False))
+        self._mailboxes.watch(self._shard, self._loop, None)
+
+    # Deciding ---------------------------------------------------------------------------------
+
+    def accept(self, is_tcp: bool) -> asyncio.Protocol:
+        """Return the protocol for a new connection, which may pass it to another shard.
+
+        One that can move later stays, unless this shard is busy or full.
+        """
+        own, placement = self._shard, self._placement
+        is_busy = not placement.gathers and (self._load.busy >= BUSY or not placement.takes)
+        is_final = is_tcp and self._config.client.has_tls
+        target = own
+        if self._buggify(RESTLESS):
+            target = (own + 1) % self._shared.shards
+        elif is_busy or is_final or self._space(own) <= 0:
+            loads = self._other_loads() | {own: self._load}
+            loads = {shard: load for shard, load in loads.items() if self._space(shard) > 0}
+            counts = {shard: self._clients(shard) for shard in loads}
+            target = first_shard(own, loads, counts, self._group_shards(), self._shared.shards)
+        if target == own:
+            return self._serve(is_tcp)
+        return _Passing(partial(self._pass, target, _NEW[is_tcp]), partial(self._serve, is_tcp))
 
     def poll(self, now_seconds: float) -> None:
         """Start the moves that are due. Call it ten times a second, with `time.monotonic()`."""
         if not self._is_open:
             return
-        if now_seconds >= self._sampled[0] + SAMPLE_SECONDS:
-            self._sample(now_seconds)
+        self._now_seconds, self._sent = now_seconds, [0] * self._shared.shards
         clients = self._front.clients
-        self._mailboxes.gathers[self._shard] = (
-            self._group_shard() == self._shard
-            and not self.saturation.is_saturated
-            and self._shared.total(Counter.CLIENTS) <= clients.connections_max // 2
-        )
         commands = clients.commands_total - self._commands_total
         self._commands_total = clients.commands_total
-        gatherer, connections = self._gatherer(), clients.connections.values()
-        if gatherer is None and self._has_guests:
-            guests = [each for each in connections if self._origin(each) != self._shard]
-            self._has_guests = bool(guests)
-            self._move([each for each in guests if self._has_space(self._origin(each))])
-        elif gatherer not in (None, self._shard) and commands >= COMMANDS_PER_POLL_MIN:
-            since = now_seconds - ACTIVE_SECONDS
-            self._move([c for c in connections if c.connected_seconds < since < c.last_seconds])
-
-    def _sample(self, now_seconds: float) -> None:
-        then_seconds, cpu_before, idle_before = self._sampled
-        has_group = self._group_shard() == self._shard
-        cpu, idle = time.thread_time(), idle_seconds() if has_group else None
-        self._sampled = (now_seconds, cpu, idle)
-        seconds, busy = now_seconds - then_seconds, self._mailboxes.busy_percent
-        busy[self._shard] = round(100 * (cpu - cpu_before) / seconds)
-        free_cores = 1.0 if idle is None or idle_before is None else (idle - idle_before) / seconds
-        self.saturation.sample(busy[self._shard], busy.tolist(), free_cores)
-
-    def _group_shard(self) -> int | None:
+        if now_seconds >= self._targets_end_seconds:
+            self._targets = []
         groups = self._front.groups
-        return shard_of_group(groups[0], self._shared.shards) if len(groups) == 1 else None
+        home = shard_of_group(groups[0], self._shared.shards) if len(groups) == 1 else None
+        self._placement.may_gather(
+            home == self._shard
+            and self._shared.total(Counter.CLIENTS) <= clients.connections_max // 2
+        )
+        if now_seconds >= self._sampled_seconds + SAMPLE_SECONDS:
+            self._sample()
+        self._publish()
+        if self._buggify(RESTLESS):
+            self._plan([*self._other_loads()] * len(clients.connections), ACTIVE_SECONDS)
+        elif home is not None and home != self._shard and self._mailboxes.load(home).gathers:
+            self._targets = []
+            if commands >= COMMANDS_PER_POLL_MIN:
+                since = now_seconds - ACTIVE_SECONDS
+                active = [
+                    c for c in self._movable() if c.connected_seconds < since < c.last_seconds
+                ]
+                self._plan([home] * len(active), 0.0)
+                self._move(active)
+            return
+        if self._targets:
+            # The active ones first. Among them the oldest, so that none moves on and on.
+            since = now_seconds - SAMPLE_SECONDS
+            self._move(sorted(self._movable(), key=lambda each: each.last_seconds < since))
 
-    def _gatherer(self) -> int | None:
-        shard = self._group_shard()
-        return shard if shard is not None and self._mailboxes.gathers[shard] else None
+    def _sample(self) -> None:
+        since, self._sampled_seconds = self._sampled_seconds, self._now_seconds
+        others = self._other_loads()
+        load, count = self._gauge.read(since, self._now_seconds, others.values())
+        self._load, has_free_core = load, False
+        if self._placement.gathers and load.busy >= BUSY:
+            free_cores = self._gauge.free_cores(self._now_seconds)
+            has_free_core = free_cores >= self._config.sharding.free_cores_min
+        roomy = {
+            shard: each if self._space(shard) > 0 else each._replace(takes=False)
+            for shard, each in others.items()
+        }
+        targets = self._placement.sample(load, roomy, count, has_free_core)
+        if targets and len(targets) == count:  # the idle ones too
+            targets = targets * (1 + len(self._movable()) // count)
+        elif not targets and others and self._space(self._shard) < 0:
+            emptiest = max(others, key=self._space)
+            targets = [emptiest] * min(-self._space(self._shard), self._space(emptiest))
+        if targets:
+            self._plan(targets, BUSY_SAMPLES * SAMPLE_SECONDS)
 
-    def _origin(self, connection: ClientConnection) -> int:
-        """Return the shard that accepted a connection: the ids of the shards interleave."""
-        return connection.client_id % self._shared.shards
+    def _plan(self, targets: list[int], seconds: float) -> None:
+        self._targets, self._targets_end_seconds = targets[::-1], self._now_seconds + seconds
 
-    def _has_space(self, shard: int) -> bool:
+    def _publish(self) -> None:
+        takes, gathers = self._placement.takes, self._placement.gathers
+        load = self._load._replace(
+            published_seconds=self._now_seconds, takes=takes, gathers=gathers
+        )
+        self._mailboxes.publish(self._shard, load)
+
+    def _other_loads(self) -> dict[int, Load]:
+        """Return the loads of the other shards that serve."""
+        return {
+            shard: self._mailboxes.load(shard)
+            for shard in range(self._shared.shards)
+            if shard != self._shard and self._serves(shard)
+        }
+
+    def _serves(self, shard: int) -> bool:
         return (
             self._shared.get(shard, Counter.STATE) == ShardState.SERVING
-            and self._shared.get(shard, Counter.CLIENTS) < self._front.clients.connections_max
+            and self._mailboxes.load(shard).published_seconds > self._now_seconds - SILENT_SECONDS
         )
 
+    def _group_shards(self) -> set[int]:
+        return {shard_of_group(group, self._shared.shards) for group in self._front.groups}
+
+    def _clients(self, shard: int) -> int:
+        if shard == self._shard:
+            return len(self._front.clients.connections)
+        return self._shared.get(shard, Counter.CLIENTS) + self._sent[shard]
+
+    def _space(self, shard: int) -> int:
+        return self._clients_max - self._clients(shard)
+
+    def _is_movable(self, connection: ClientConnection) -> bool:
+        client = self._config.client
+        if client.has_tls:
+            return bool(client.unixsocket) and connection.local_address == address(
+                client.unixsocket
+            )
+        return not connection.answers_for_shard
+
+    def _movable(self) -> list[ClientConnection]:
+        return [*filter(self._is_movable, self._front.clients.connections.values())]
+
+    # Moving -----------------------------------------------------------------------------------
+
     def _move(self, connections: list[ClientConnection]) -> None:
-        count = 0
+        left = min(MOVES_PER_POLL, len(self._targets))
         for connection in connections:
-            count += cast("RespConnection", connection).leave(self._send)
-            if count == MOVES_PER_POLL:
+            left -= cast("RespConnection", connection).leave(self._send)
+            if left <= 0:
                 return
 
     def _send(self, connection: ClientConnection) -> bool:
-        """Pass a connection on. The target is chosen now: its last command may have taken long."""
-        gatherer = self._gatherer()
-        target = self._origin(connection) if gatherer is None else gatherer
-        if target == self._shard or not self._has_space(target) or self._is_delivering():
+        """Pass a connection on, if one should still leave: its last command may have taken long."""
+        if not self._targets or self._is_delivering():
             return False
         highest = self._mailboxes.highest_id
         highest[self._shard] = max(highest[self._shard], connection.client_id)
-        return self._mailboxes.send(target, connection.file_number, pack_state(connection))
+        return self._pass(self._targets.pop(), pack_state(connection), connection.file_number)
+
+    def _pass(self, target: int, state: bytes, descriptor: int) -> bool:
+        is_possible = self._serves(target) and self._space(target) > 0
+        is_sent = is_possible and self._mailboxes.send(target, descriptor, state)
+        self._sent[target] += is_sent
+        return is_sent
 
     def _receive(self) -> None:
         for _ in range(MOVES_PER_POLL):
@@ -152,13 +254,14 @@ class ConnectionMover:
             task.add_done_callback(self._arrived)
 
     def _connect(self, state: bytes) -> asyncio.Protocol:
+        if state in _NEW.values():
+            return self._serve(state == _NEW[True])
         connection = RespConnection(self._front)
         connection.restore = partial(self._restore, state)
         return cast("asyncio.Protocol", connection)
 
     def _restore(self, state: bytes, connection: RespConnection) -> None:
         restore_state(state, connection)
-        self._has_guests = True
         if not self._is_open:
             connection.close_after_replies()
 
@@ -167,3 +270,20 @@ class ConnectionMover:
         error = None if task.cancelled() else task.exception()
         if error is not None:
             logger.warning(LogEvent("client connection lost between shards", error=error))
+
+
+class _Passing(asyncio.Protocol):
+    """Sends a new connection away, or hands it to the protocol from `serve` if that fails."""
+
+    def __init__(self, send: Callable[[int], bool], serve: Callable[[], asyncio.Protocol]) -> None:
+        self._send = send
+        self._serve = serve
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        stream = cast("asyncio.Transport", transport)
+        if self._send(file_number(stream)):
+            stream.abort()  # closes this descriptor only
+        else:
+            protocol = self._serve()
+            stream.set_protocol(protocol)
+            protocol.connection_made(stream)

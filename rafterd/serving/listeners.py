@@ -18,6 +18,7 @@ from rafter_transport.tls_stream import TlsStream
 from rafterd.boot import ShardBoot
 from rafterd.config.tls import TlsUpdate
 from rafterd.library.counters import Counter
+from rafterd.library.engine.environment import Environment
 from rafterd.serving.connection_mover import ConnectionMover
 from rafterd.serving.front import ClientFront
 
@@ -51,24 +52,37 @@ class ClientListeners:
         self._tls_reads = 0
         self._mover: ConnectionMover | None = None
 
-    async def open(self, is_delivering: Callable[[], bool] = lambda: False) -> None:
+    async def open(
+        self,
+        is_delivering: Callable[[], bool] = lambda: False,
+        environment: Environment | None = None,
+    ) -> None:
         """Listen on the base port, which all shards share, and on the port of this shard.
 
         Shard 0 also listens on the Sentinel port and the Unix socket, if they are configured.
-        `is_delivering` is for `ConnectionMover`. Raises OSError if a port is not available.
+        The arguments are for `ConnectionMover`. Raises OSError if a port is not available.
         """
         boot, front = self._boot, self._front
         client, mailboxes = boot.config.client, boot.mailboxes
-        if mailboxes is not None and boot.shared.shards > 1 and not client.has_tls:
+        if mailboxes is not None and boot.shared.shards > 1:
             # Clients from before a restart of this shard may live on at another.
             front.client_number = mailboxes.highest_id[boot.shard] // boot.shared.shards
-            self._mover = ConnectionMover(boot.shard, boot.shared, mailboxes, front, is_delivering)
-        await self._listen(functools.partial(self._connect, False), client.port, is_shared=True)
-        await self._listen(functools.partial(self._connect, True), client.shard_port(boot.shard))
+            self._mover = ConnectionMover(
+                config=boot.config,
+                shard=boot.shard,
+                shared=boot.shared,
+                mailboxes=mailboxes,
+                front=front,
+                environment=environment or Environment(),
+                serve=self._serve,
+                is_delivering=is_delivering,
+            )
+        await self._listen(functools.partial(self._accept, True), client.port, is_shared=True)
+        await self._listen(lambda: self._secure(self._connect(True)), client.shard_port(boot.shard))
         if boot.shard == 0 and client.sentinel_port:
-            await self._listen(self._connect_sentinel, client.sentinel_port)
+            await self._listen(lambda: self._secure(self._connect_sentinel()), client.sentinel_port)
         if boot.shard == 0 and client.unixsocket:
-            connect = functools.partial(self._connect, False)
+            connect = functools.partial(self._accept, False)
             self._servers.append(
                 await self._loop.create_unix_server(
                     connect, client.unixsocket, backlog=CLIENT_BACKLOG
@@ -80,7 +94,7 @@ class ClientListeners:
     async def _listen(self, connect: Connect, port: int, *, is_shared: bool = False) -> None:
         client = self._boot.config.client
         server = await self._loop.create_server(
-            lambda: self._secure(connect()),
+            connect,
             client.host,
             port,
             reuse_address=True,
@@ -109,6 +123,13 @@ class ClientListeners:
         """Move connections to the shard that serves them best. Call it ten times a second."""
         if self._mover is not None:
             self._mover.poll(time.monotonic())
+
+    def _accept(self, is_tcp: bool) -> asyncio.Protocol:
+        """Return the protocol for a new connection that any shard may serve."""
+        return self._serve(is_tcp) if self._mover is None else self._mover.accept(is_tcp)
+
+    def _serve(self, is_tcp: bool) -> asyncio.Protocol:
+        return self._secure(self._connect(False)) if is_tcp else self._connect(False)
 
     def _connect(self, answers_for_shard: bool) -> asyncio.Protocol:
         return cast("asyncio.Protocol", RespConnection(self._front, answers_for_shard))

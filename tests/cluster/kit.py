@@ -21,6 +21,9 @@ from tests.support.waiting import wait_for
 HOST = "127.0.0.1"
 IS_WARM = False
 """Whether nodes are forked from a process that has imported everything, which is much quicker."""
+MODULE = "rafterd"
+"""What new nodes run."""
+RESTLESS_MODULE = "tests.cluster.restless_node"
 SEGMENT_BYTES: int | None = None
 """The WAL segment size for tests. A new shard zero-fills two segments, 128 MiB by default."""
 START_SECONDS = 30.0
@@ -43,7 +46,7 @@ class Node:
         self.data_directory = directory / f"n{node}"
         self.log_path = directory / f"n{node}.log"
         self.config_path.write_text(config)
-        self.module = "rafterd"
+        self.module = MODULE
         """What Python runs."""
         self.process: subprocess.Popen[bytes] | warm.WarmProcess | None = None
 

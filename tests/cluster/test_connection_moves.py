@@ -1,16 +1,25 @@
-"""Connections of a real node move to the shard of the only group while they are in use."""
+"""Connections of a real node move between its shards while they are in use."""
 
 import os
 import signal
+import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.cluster.kit import running_cluster
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from rafterd.offline_tools.certificates import make_authority, open_authority
+from tests.cluster import kit
+from tests.cluster.kit import HOST, running_cluster
 from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for
 
 CLIENTS = 32
 DEPTH = 5
+NO_RETRY = Retry(NoBackoff(), 0)
 
 
 def test_pipelines_stay_exact_and_outlive_the_shard_that_accepted_them(tmp_path: Path) -> None:
@@ -37,3 +46,59 @@ def test_pipelines_stay_exact_and_outlive_the_shard_that_accepted_them(tmp_path:
         count_on()
         with RawClient(node.client_port + 1) as new:
             assert new.command(b"CLIENT", b"ID") not in by_id
+
+
+def tls_lines(directory: Path) -> str:
+    make_authority(directory, "test", 1)
+    certificate, key = open_authority(directory).issue_node("node", [HOST], 1)
+    return f'tls_certificate = "{certificate}"\ntls_key = "{key}"'
+
+
+def tls_client(port: int) -> redis.Redis:
+    return redis.Redis(
+        HOST, port, ssl=True, ssl_cert_reqs="none", single_connection_client=True, retry=NO_RETRY
+    )
+
+
+def test_tls_clients_are_accepted_away_from_the_group(tmp_path: Path) -> None:
+    extra = {"client": tls_lines(tmp_path / "tls")}
+    with running_cluster(tmp_path, 1, shards=3, groups=1, extra=extra) as cluster:
+
+        def shards_of_a_pool() -> set[int]:
+            with ExitStack() as stack:
+                pool = [stack.enter_context(tls_client(cluster[1].client_port)) for _ in range(16)]
+                return {int(str(client.client_id())) % 3 for client in pool}
+
+        # A shard that is starved of CPU time gets no connections meanwhile.
+        wait_for(lambda: shards_of_a_pool() == {0, 2}, "shard 1 serves none")
+
+
+def test_unix_connections_keep_moving_unnoticed_beside_tls_ones_that_stay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(kit, "MODULE", kit.RESTLESS_MODULE)
+    with ExitStack() as stack:
+        path = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "socket"
+        extra = {"client": f'{tls_lines(tmp_path / "tls")}\nunixsocket = "{path}"'}
+        node = stack.enter_context(running_cluster(tmp_path, 1, shards=2, groups=2, extra=extra))[1]
+        local = redis.Redis(unix_socket_path=str(path), db=3, client_name="local", retry=NO_RETRY)
+        clients = [stack.enter_context(each) for each in (local, tls_client(node.client_port))]
+        ids, shards, counts = (
+            [client.client_id() for client in clients],
+            [b""],
+            iter(range(1, 9999)),
+        )
+
+        def count_on() -> bool:
+            pipeline, count = local.pipeline(transaction=False), next(counts)
+            pipeline.incr("a")
+            pipeline.incr("b")
+            assert pipeline.execute() == [count] * 2
+            assert clients[1].incr("a") == count
+            if (shard := local.execute_command("CLUSTER", "MYID")) != shards[-1]:
+                shards.append(shard)
+            return len(shards) > 6
+
+        wait_for(count_on, "it has moved five times")
+        assert [client.client_id() for client in clients] == ids
+        assert local.client_getname() in ("local", b"local")

@@ -3,7 +3,7 @@
 import socket
 from contextlib import closing
 
-from rafterd.mailboxes import STATE_BYTES_MAX, Mailboxes
+from rafterd.mailboxes import STATE_BYTES_MAX, Load, Mailboxes
 
 
 def test_a_connection_arrives_with_its_state_and_its_unread_bytes() -> None:
@@ -25,3 +25,10 @@ def test_a_long_state_and_a_full_queue_are_refused() -> None:
         assert not mailboxes.send(0, stream.fileno(), state + b"x")
         assert mailboxes.send(0, stream.fileno(), state)
         assert not all(mailboxes.send(0, stream.fileno(), state) for _ in range(100_000))
+
+
+def test_each_shard_has_a_load_of_its_own() -> None:
+    load = Load(0.9, 0.5, 0.25, 1e5, 1234.5, takes=False, gathers=True)
+    with closing(Mailboxes(2)) as mailboxes:
+        mailboxes.publish(1, load)
+        assert (mailboxes.load(0).published_seconds, mailboxes.load(1)) == (0, load)

@@ -45,3 +45,4 @@ class Environment:
     make_flusher: MakeFlusher = make_flusher
     buggify: Buggify = never
     resources: Callable[[], Resources] = read_resources
+    cpu_seconds: Callable[[], float] = time.thread_time

@@ -1,13 +1,21 @@
 """Connections move between two fake shards over real sockets. Shard 1 has the only group."""
 
+import asyncio
+import socket
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
+from typing import Any
 
 import pytest
 
+from rafter_kv.connection.connection import RespConnection
 from rafter_kv.password import Password
+from rafterd.config.schema import Config
 from rafterd.library.counters import Counter, ShardState
+from rafterd.library.engine.environment import Environment
+from rafterd.library.engine.resources import Resources
 from rafterd.library.shared import SharedState
 from rafterd.mailboxes import Mailboxes
 from rafterd.serving.connection_mover import COMMANDS_PER_POLL_MIN, ConnectionMover
@@ -24,25 +32,67 @@ class Shards:
         self.servers = servers
         self.shared = SharedState(2, 1)
         self.is_delivering = False
-        self.movers = []
-        for shard, server in enumerate(servers):
-            self.shared.set_counter(shard, Counter.STATE, ShardState.SERVING)
-            make = partial(ConnectionMover, shard, self.shared, mailboxes, server.front_end)
-            self.movers.append(server.call(partial(make, lambda: self.is_delivering)))
+        self.mailboxes = mailboxes
+        self.seconds = time.monotonic() + 0.5
+        self.cpu_seconds = [0.0, 0.0]
+        self.movers = [server.call(partial(self.start, at)) for at, server in enumerate(servers)]
         servers[0].front_end.next_client_id()  # the next is even, as those of shard 0 are
         self.client = RawClient(servers[0].port)
         assert self.client.command(b"AUTH", b"secret") == OK
 
-    def poll(self, commands: int = COMMANDS_PER_POLL_MIN) -> None:
+    def start(self, shard: int) -> ConnectionMover:
+        front = self.servers[shard].front_end
+        self.shared.set_counter(shard, Counter.STATE, ShardState.SERVING)
+
+        def serve(_is_tcp: bool) -> Any:
+            return RespConnection(front)
+
+        return ConnectionMover(
+            config=Config(),
+            shard=shard,
+            shared=self.shared,
+            mailboxes=self.mailboxes,
+            front=front,
+            environment=Environment(
+                cpu_seconds=lambda: self.cpu_seconds[shard], resources=lambda: Resources(cores=2)
+            ),
+            serve=serve,
+            is_delivering=lambda: self.is_delivering,
+        )
+
+    def poll(self, commands: int = COMMANDS_PER_POLL_MIN, order: tuple[int, ...] = (1, 0)) -> None:
         """Poll as if the client were old and active; return when what can leave has left."""
-        for shard in (1, 0):
+        for shard in order:
             server = self.servers[shard]
             server.front_end.clients.commands_total += commands
             for connection in [*server.front_end.clients.connections.values()]:
-                connection.connected_seconds = 0.0
-            server.call(partial(self.movers[shard].poll, 1.0))
+                connection.connected_seconds, connection.last_seconds = 0.0, self.seconds
+            server.call(partial(self.movers[shard].poll, self.seconds))
             for _ in range(3):
                 server.call(lambda: None)
+
+    def saturate(self) -> None:
+        """Let the group take all the time of shard 1 for some seconds."""
+        for _ in range(3):
+            self.seconds += 1.5
+            self.cpu_seconds[0] += 0.01
+            self.cpu_seconds[1] += 2
+            self.shared.add(1, Counter.ENTRIES_APPLIED_TOTAL, 1000)
+            self.poll(order=(0, 1))
+
+    def accept(self, shard: int) -> socket.socket:
+        """Return the client's end of a new connection, which has sent a request already."""
+        client, accepted = socket.socketpair()
+        client.settimeout(30)
+        client.sendall(request(b"AUTH", b"secret"))
+
+        def begin() -> object:
+            loop, factory = asyncio.get_running_loop(), partial(self.movers[shard].accept, True)
+            return loop.create_task(loop.connect_accepted_socket(factory, accepted))
+
+        self.servers[shard].call(begin)
+        assert client.recv(100) == OK
+        return client
 
     def place(self) -> int:
         wait_for(lambda: sum(map(client_count, self.servers)) == 1)
@@ -72,19 +122,42 @@ def test_a_connection_moves_to_the_group_with_its_login_and_settings(shards: Sha
     assert shards.servers[1].front_end.clients.connections_total == 0
 
 
-@pytest.mark.parametrize("reason", ["slots spread", "saturated", "many clients"])
-def test_it_returns_to_the_shard_that_accepted_it(shards: Shards, reason: str) -> None:
+def test_it_leaves_the_shard_of_the_group_when_that_is_saturated(shards: Shards) -> None:
     shards.poll()
     assert shards.place() == 1
-    if reason == "slots spread":
-        shards.servers[1].front_end.groups = FakeFrontEnd(2).groups
-    elif reason == "saturated":
-        shards.movers[1].saturation.is_saturated = True
-    else:
-        shards.shared.set_counter(1, Counter.CLIENTS, 5001)
-    shards.poll(commands=0)
+    shards.saturate()
     assert shards.place() == 0
     assert shards.client.command(b"PING") == b"+PONG\r\n"
+
+
+def test_a_nearly_full_shard_makes_space_for_the_clients_of_its_own_port(shards: Shards) -> None:
+    shards.poll()
+    assert shards.place() == 1
+    shards.shared.set_counter(1, Counter.CLIENTS, 5001)
+    shards.movers[1]._clients_max = 2
+    for _ in range(2):
+        shards.servers[1].front_end.next_client_id()
+    with RawClient(shards.servers[1].port), RawClient(shards.servers[1].port):
+        wait_for(lambda: client_count(shards.servers[1]) == 3)
+        shards.seconds += 1
+        shards.poll()
+        wait_for(lambda: [*map(client_count, shards.servers)] == [1, 2])
+
+
+@pytest.mark.parametrize("state", ["calm", "saturated", "other silent", "no space"])
+def test_a_saturated_shard_passes_new_connections_on_if_it_can(
+    shards: Shards, state: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if state != "calm":
+        shards.saturate()
+    if state == "other silent":
+        shards.seconds += 2.5
+        shards.cpu_seconds[1] += 2.5
+        shards.poll(order=(1,))
+    if state == "no space":
+        monkeypatch.setattr(shards.mailboxes, "send", lambda *_: False)
+    with shards.accept(1):
+        assert shards.servers[1].front_end.clients.connections_total == (state != "saturated")
 
 
 @pytest.mark.parametrize(
