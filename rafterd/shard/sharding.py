@@ -1,11 +1,13 @@
 """Builds the services of a shard that measure load and choose migrations."""
 
 from collections.abc import Callable
+from functools import partial
 
 from rafter_kv.front_end.front_end import FrontEnd
 from rafterd.boot import ShardBoot
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.engine.environment import Environment
+from rafterd.mailboxes import Load
 from rafterd.split_policy.advisor import Advisor
 from rafterd.split_policy.meter import Meter
 from rafterd.split_policy.survey import Survey
@@ -33,6 +35,7 @@ class ShardSharding:
             statistics=front_end.clients.statistics,
             replicas=host.engine.replicas,
             table=lambda: front_end.table,
+            load=Load if boot.mailboxes is None else partial(boot.mailboxes.load, boot.shard),
         )
         self.survey = Survey(
             place=(config.node.id, boot.shard),

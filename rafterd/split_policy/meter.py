@@ -16,6 +16,7 @@ from rafterd.library.engine.environment import Environment
 from rafterd.library.engine.replica import Replica
 from rafterd.library.engine.resources import Resources
 from rafterd.library.shared import SharedState
+from rafterd.mailboxes import Load
 from rafterd.split_policy.free_space import BUFFER_BYTES
 from rafterd.split_policy.large_slots import large_slots
 from rafterd.split_policy.reports import (
@@ -47,6 +48,7 @@ class Meter:
         statistics: ClientStatistics,
         replicas: Mapping[int, Replica],
         table: Callable[[], SlotTable],
+        load: Callable[[], Load],
     ) -> None:
         self._node = config.node
         self._shared = shared
@@ -55,6 +57,7 @@ class Meter:
         self._statistics = statistics
         self._replicas = replicas
         self._table = table
+        self._load = load
         self._taken_seconds = self._reported_seconds = environment.elapsed_seconds()
         self._resources = Resources()
         self.history = History()
@@ -98,8 +101,10 @@ class Meter:
         }
         led = {group: each for group, each in machines.items() if self._replicas[group].is_leader}
         limit = self._shared.maxmemory_bytes(self._node.maxmemory_bytes)
+        cores, load = max(0.0, now.cpu_seconds - before.cpu_seconds) / seconds, self._load()
         return Report(
-            cpu_cores=max(0.0, now.cpu_seconds - before.cpu_seconds) / seconds,
+            cpu_cores=cores,
+            connection_cores=cores * load.connections / load.busy if load.busy else 0.0,
             free_cores=now.free_cores(before, seconds),
             uses=thinned(self.take_uses(), question.uses_max),
             groups=[(group, each.used_bytes, group in led) for group, each in machines.items()],

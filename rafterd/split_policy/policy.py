@@ -21,6 +21,7 @@ from rafterd.split_policy.moves import Move, slot_sizes
 from rafterd.split_policy.reports import (
     NOTE_LENGTH_MAX,
     REVERSALS_MAX,
+    Figures,
     History,
     Place,
     Use,
@@ -43,6 +44,8 @@ CROSS_MARGIN: Final = 3
 """A split must stay this factor below the cross-group share that leads to a merge."""
 COOLER: Final = 0.75
 """A target shard uses at most this part of the CPU time of the source."""
+FORWARDING_MAX: Final = 0.8
+"""A shard whose connections take this much of a core limits their rate, whatever the groups."""
 CROWDING_BYTES_MIN: Final = 64 << 20
 """Smaller groups are not split to free the memory of a node."""
 RANGES_MAX: Final = 2048
@@ -249,7 +252,7 @@ class Policy:
         )
         self._plan, self._stalls = move, 0
         if is_split and not _needs_other_nodes(cluster, move.source, move.reason):
-            self._trial = Trial(move, [*self._measurements], must_relieve=move.reason == LOAD)
+            self._trial = Trial(move, [*self._measurements])
         self._record_step(cluster.table.epoch, move.reason)
         source, target = self._trends[move.source], self._trends.setdefault(move.target, Trend())
         if is_split:
@@ -281,7 +284,7 @@ class Policy:
         slots = slots_of(table, group)
         weights, part = slot_sizes(table, figures.sizes, figures.large), 0.5
         if reason == LOAD:
-            gap = figures.cpu(figures.leaders[group]) - figures.cpu(place)
+            gap = figures.group_cpu(figures.leaders[group]) - figures.group_cpu(place)
             weights, part = slot_loads(slots, uses), min(part, max(PART_MIN, gap / 2 / trend.cpu))
         facts["multi_slot_share"] = linked_share(uses)
         cut = best_cut(slots, weights, part, uses, fixed_slots(self._history.links))
@@ -322,6 +325,8 @@ class Policy:
             return f"fewer than {replication} nodes are up and have free memory and disk space"
         places = coolest_places(figures, nodes)
         if reason == LOAD:
+            if _is_limited_by_connections(figures):
+                return "the shards that serve its connections are saturated"
             cpu_max = COOLER * fmean(self._trends[group].shard_cpus)
             places = [
                 place
@@ -395,7 +400,7 @@ class Policy:
             self._trends[source].peak_cpu,
         )
         size_bytes = figures.sizes[source] + figures.sizes[target]
-        shard_cpu = max(map(figures.cpu, figures.replicas[target]))
+        shard_cpu = max(map(figures.group_cpu, figures.replicas[target]))
         return (
             added_cpu + self._trends[target].peak_cpu < settings.merge_cpu
             and added_cpu + shard_cpu < COOLER * settings.split_cpu
@@ -415,6 +420,13 @@ def _described(cluster: Cluster, move: Move) -> str:
         f"{figures.sizes[source] / (1 << 20):,.0f} MiB, and its shard used "
         f"{figures.cpu(figures.leaders[source]):.0%} of a core"
     )
+
+
+def _is_limited_by_connections(figures: Figures) -> bool:
+    """Tell whether most commands come through shards that could not forward any more."""
+    full = [each for each in figures.reports.values() if each.connection_cores >= FORWARDING_MAX]
+    forwarded = sum(use.load for report in full for use in report.uses)
+    return forwarded > sum(use.load for use in figures.uses()) / 2
 
 
 def _needs_other_nodes(cluster: Cluster, group: int, reason: str) -> bool:

@@ -102,6 +102,8 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
     history: History = History()
     times: Annotated[list[tuple[_Note, _Amount, _Amount]], Meta(max_length=TIMES_MAX)] = []
     """For the most frequent commands: the name, and the calls and summed latency per second."""
+    connection_cores: _Amount = 0.0
+    """The part of `cpu_cores` for connections that any shard could serve. 0 before version 0.4."""
 
 
 class Figures:
@@ -133,6 +135,10 @@ class Figures:
     def cpu(self, place: Place) -> float:
         """Return the share of a core that a shard uses."""
         return self.reports[place].cpu_cores
+
+    def group_cpu(self, place: Place) -> float:
+        """Return the part of `cpu` that follows the slots. Only a split can move it."""
+        return max(0.0, self.cpu(place) - self.reports[place].connection_cores)
 
 
 def _room(report: Report, nodes: int) -> FreeSpace:

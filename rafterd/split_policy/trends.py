@@ -90,7 +90,7 @@ def follow(
         share = trend.load / work[leader] if trend.load else 0.0
         trend.cpu = share * figures.cpu(leader)
         trend.shard_cpus.append(figures.cpu(leader))
-        is_hot = figures.cpu(leader) >= settings.split_cpu and share >= WORK_SHARE_MIN
+        is_hot = figures.group_cpu(leader) >= settings.split_cpu and share >= WORK_SHARE_MIN
         trend.hot_rounds = _counted(trend.hot_rounds, is_hot)
         least = max(CROSS_LOAD_MIN, settings.cross_group_share * trend.load)
         is_crossed = group in divided or sum(trend.partners.values()) > least

@@ -1,13 +1,13 @@
-"""Judges a split by what clients and shards measured before and after it. Pure."""
+"""Judges a split by what clients measured before and after it. Pure."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from rafterd.split_policy.moves import Move
-from rafterd.split_policy.reports import Figures, Place
+from rafterd.split_policy.reports import Figures
 from rafterd.split_policy.trends import SPLIT_ROUNDS
 
 RATE_MIN: Final = 20.0
@@ -19,13 +19,11 @@ _ROUNDS_MIN: Final = 2
 
 
 class Measurement:
-    """One round: each command's calls and waiting time per second, and each shard's CPU."""
+    """One round: each command's calls and waiting time per second."""
 
     def __init__(self, figures: Figures) -> None:
-        self.cpus = {place: figures.cpu(place) for place in figures.reports}
         self.rates: dict[str, float] = defaultdict(float)
         self.waits: dict[str, float] = defaultdict(float)
-        self.leaders = figures.leaders
         for report in figures.reports.values():
             for name, rate, wait in report.times:
                 self.rates[name] += rate
@@ -33,13 +31,12 @@ class Measurement:
 
 
 class Trial:
-    """A split under observation. With `must_relieve`, its CPU time counts as well as latency."""
+    """A split under observation."""
 
-    def __init__(self, move: Move, before: Sequence[Measurement], *, must_relieve: bool) -> None:
+    def __init__(self, move: Move, before: Sequence[Measurement]) -> None:
         self.move = move
         self._before = before
         self._after: list[Measurement] = []
-        self._must_relieve = must_relieve
 
     def judge(self, measurement: Measurement) -> str | None:
         """Take a round after the split. Return the harm, "" if there is none, or None if unsure."""
@@ -63,14 +60,6 @@ class Trial:
                     f"{name} went from {rate:,.0f} calls a second at {wait * 1000:.1f} ms "
                     f"to {new_rate:,.0f} at {new_wait * 1000:.1f} ms"
                 )
-        groups = self.move.source, self.move.target
-        (rate, cpu), (new_rate, new_cpu) = _load(before, groups), _load(after, groups)
-        is_comparable = min(rate, new_rate) >= RATE_MIN and new_cpu * _MUCH_WORSE > cpu
-        if self._must_relieve and is_comparable and new_cpu / new_rate > factor * cpu / rate:
-            return (
-                f"the busiest shard went from {cpu / rate * 1e6:,.0f} to "
-                f"{new_cpu / new_rate * 1e6:,.0f} microseconds of CPU per command"
-            )
         return ""
 
 
@@ -79,13 +68,3 @@ def _times(rounds: Sequence[Measurement], name: str) -> tuple[float, float]:
     calls = sum(each.rates.get(name, 0) for each in rounds)
     wait = sum(each.waits.get(name, 0) for each in rounds)
     return calls / len(rounds), wait / calls if calls else 0.0
-
-
-def _load(rounds: Sequence[Measurement], groups: Collection[int]) -> tuple[float, float]:
-    """Return all calls per second, and the cores of the busiest leader of some groups."""
-    rate = cpu = 0.0
-    for each in rounds:
-        places: list[Place] = [each.leaders[group] for group in groups if group in each.leaders]
-        rate += sum(each.rates.values())
-        cpu += max((each.cpus[place] for place in places), default=0.0)
-    return rate / len(rounds), cpu / len(rounds)

@@ -51,7 +51,7 @@ class Node:
             elapsed_seconds=lambda: world.seconds,
             resources=lambda: Resources(self.cpu_seconds, 4, {"idle": 2 * world.seconds}),
         )
-        boot = Fake(config=config, shard=0, shared=self.shared)
+        boot = Fake(config=config, shard=0, shared=self.shared, mailboxes=None)
         built = ShardSharding(boot, host, self.front, environment, lambda: world.seconds)
         self.survey, self.advisor = built.survey, built.advisor
 

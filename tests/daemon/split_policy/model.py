@@ -1,7 +1,7 @@
 """A cluster of large machines in a closed loop with the policy.
 
-Clients are spread over all shards and slow down when a shard is saturated. The costs deliberately
-differ from those that the policy assumes.
+Cluster clients are spread over all shards. All clients slow down when a shard is saturated. The
+costs deliberately differ from those that the policy assumes.
 """
 
 from collections import defaultdict
@@ -21,6 +21,7 @@ Workload = Callable[[Random], tuple[int, ...]]
 COMMANDS_PER_CORE = 20_000
 CLIENT_COST, FOLLOWER_COST, CROSS_COST = 0.4, 0.3, 14
 HOT = 12_000
+STEPS = 64
 
 
 def independent(random: Random) -> tuple[int, ...]:
@@ -67,6 +68,9 @@ class Model:
         self.split_slowdown = 1.0
         """How much longer clients wait with several groups, for reasons that no sample shows."""
         self.is_pipelined = False
+        self.client_cost = CLIENT_COST
+        self.plain_nodes: set[int] = set()
+        """If any: the nodes whose shared port the clients use, so that their connections move."""
         self.random = Random(1)
         self.seconds = self.served = 0.0
         self.history = History()
@@ -118,7 +122,7 @@ class Model:
         return free
 
     def costs(self, samples: list[tuple[int, ...]], workload: Workload) -> dict[Place, float]:
-        """Return the cores of each shard per unit of demand; half of the commands write."""
+        """Return each shard's cores for groups per unit of demand; half of the commands write."""
         work: dict[int, float] = defaultdict(float)
         if workload is independent:
             work = {group: slots / SLOT_COUNT for group, slots in slot_counts(self.table).items()}
@@ -129,16 +133,31 @@ class Model:
                     work[group] += (
                         (CROSS_COST if len(groups) > 1 else 1) / len(groups) / len(samples)
                     )
-        costs = dict.fromkeys(self.places, CLIENT_COST / len(self.places))
+        costs = dict.fromkeys(self.places, 0.0)
         for group, amount in work.items():
             for at, place in enumerate(self.replicas(group)):
                 costs[place] += amount * (FOLLOWER_COST / 2 if at else 1)
         return costs
 
+    def client_costs(self, group_costs: dict[Place, float]) -> dict[Place, float]:
+        """Return the cores for connections per unit of demand. Those that can move level a node."""
+        costs = dict.fromkeys(
+            self.places, 0.0 if self.plain_nodes else self.client_cost / len(self.places)
+        )
+        for node in self.plain_nodes:
+            places = [place for place in self.places if place[0] == node]
+            for _ in range(STEPS):
+                coolest = min(places, key=lambda place: group_costs[place] + costs[place])
+                costs[coolest] += self.client_cost / len(self.plain_nodes) / STEPS
+        return costs
+
     def cluster(self, demand: float, workload: Workload = independent) -> Cluster:
         count = len(self.places)
         samples = [workload(self.random) for _ in range(max(96, 12 * count) if demand else 0)]
-        costs = self.costs(samples, workload)
+        group_costs = self.costs(samples, workload)
+        client_costs = self.client_costs(group_costs)
+        costs = {place: group_costs[place] + client_costs[place] for place in self.places}
+        serving = [place for place in self.places if client_costs[place]]
         by_node = {n: sum(costs[n, at] for at in range(self.shards[n])) for n in self.shards}
         limits = [self.cores[node] / cost for node, cost in by_node.items()]
         served = self.served = min(demand, 1 / max(costs.values()), *limits)
@@ -156,13 +175,14 @@ class Model:
             place: Report(
                 cpu_cores=min(1, 0.01 + served * costs[place] * self.random.uniform(0.92, 1.08)),
                 free_cores=self.cores[place[0]] - served * by_node[place[0]],
-                uses=uses[at::count],
+                connection_cores=served * client_costs[place] if self.plain_nodes else 0,
+                uses=uses[serving.index(place) :: len(serving)] if place in serving else [],
                 groups=groups[place],
                 below_maxmemory_bytes=free_bytes[place[0]],
                 history=self.history,
                 times=times,
             )
-            for at, place in enumerate(self.places)
+            for place in self.places
         }
         figures = Figures(reports, self.shards)
         return Cluster(self.table, figures, self.members.__getitem__, self.zones)

@@ -40,6 +40,31 @@ def test_independent_keys_spread_over_all_shards(nodes: int, cores: int, minutes
     assert len(model.run(5, OVERLOAD)) <= nodes * cores // 32
 
 
+@pytest.mark.parametrize(("client_cost", "groups"), [(12, {1}), (2, {3, 4}), (1, {4, 5, 6})])
+def test_plain_clients_get_only_the_groups_that_their_connections_can_feed(
+    client_cost: float, groups: set[int]
+) -> None:
+    model = Model(1, 8)
+    model.plain_nodes, model.client_cost = {1}, client_cost
+    assert {move.reason for move in model.run(10, OVERLOAD)} <= {LOAD}
+    assert len(model.table.groups) in groups
+    assert model.served > 0.7 * 8 / (1 + client_cost)
+    assert model.run(10, OVERLOAD) == []
+
+
+def test_socket_work_splits_nothing_although_other_nodes_are_idle() -> None:
+    model = Model(3, 2)
+    model.plain_nodes, model.client_cost = {1}, 4
+    assert model.run(3, OVERLOAD) == []
+
+
+def test_a_busy_group_stays_whole_while_its_connections_are_the_limit() -> None:
+    model = Model(3, 4)
+    model.plain_nodes, model.client_cost = {1}, 3
+    assert model.run(3, OVERLOAD) == []
+    assert model.obstacles == {"the shards that serve its connections are saturated"}
+
+
 def test_a_moderate_load_gets_only_the_groups_that_it_needs() -> None:
     model = Model(9, 16)
     model.run(5, 2.5)
