@@ -1,0 +1,1 @@
+"""The benchmark of how throughput grows with the number of cores."""
