@@ -39,11 +39,13 @@ class ClientListeners:
         boot: ShardBoot,
         front: ClientFront,
         loop: asyncio.AbstractEventLoop,
+        environment: Environment,
         connect_sentinel: Connect,
     ) -> None:
         self._boot = boot
         self._front = front
         self._loop = loop
+        self._environment = environment
         self._connect_sentinel = connect_sentinel
         self._socket_path: Path | None = None
         self._counters = boot.shared.counter_words(boot.shard)
@@ -52,15 +54,11 @@ class ClientListeners:
         self._tls_reads = 0
         self._mover: ConnectionMover | None = None
 
-    async def open(
-        self,
-        is_delivering: Callable[[], bool] = lambda: False,
-        environment: Environment | None = None,
-    ) -> None:
+    async def open(self, is_delivering: Callable[[], bool] = lambda: False) -> None:
         """Listen on the base port, which all shards share, and on the port of this shard.
 
         Shard 0 also listens on the Sentinel port and the Unix socket, if they are configured.
-        The arguments are for `ConnectionMover`. Raises OSError if a port is not available.
+        `is_delivering` is for `ConnectionMover`. Raises OSError if a port is not available.
         """
         boot, front = self._boot, self._front
         client, mailboxes = boot.config.client, boot.mailboxes
@@ -73,7 +71,7 @@ class ClientListeners:
                 shared=boot.shared,
                 mailboxes=mailboxes,
                 front=front,
-                environment=environment or Environment(),
+                environment=self._environment,
                 serve=self._serve,
                 is_delivering=is_delivering,
             )

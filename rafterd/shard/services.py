@@ -123,7 +123,9 @@ class ShardServices:
         self.front.watch.answers[BEGIN_SAVE] = self.backups.saves.begin
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._sentinel = SentinelService(boot, self.host, self.front, loop.time)
-        self._listeners = ClientListeners(boot, self.front, loop, self._sentinel.port.connect)
+        self._listeners = ClientListeners(
+            boot, self.front, loop, environment, self._sentinel.port.connect
+        )
         self.drain = ShardDrain(boot, self.host, self.front, self._listeners)
         self._data_groups = self._make_data_groups()
         self._settings = self._make_settings(environment)

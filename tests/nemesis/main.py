@@ -10,6 +10,7 @@ import traceback
 from collections.abc import Sequence
 from pathlib import Path
 
+from tests.cluster import kit
 from tests.nemesis.faults import why_impossible
 from tests.nemesis.judge import Check
 from tests.nemesis.page import write_index, write_page
@@ -48,6 +49,9 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--sabotage", choices=tuple(SABOTAGES), default="", help="break the nodes, to be found out"
     )
+    parser.add_argument(
+        "--moving-connections", action="store_true", help="keep them moving between two shards"
+    )
     parser.add_argument("--output", type=Path, help="else build/nemesis/SEED")
     return parser.parse_args(arguments)
 
@@ -81,6 +85,9 @@ def main(arguments: Sequence[str]) -> int:
             groups=options.groups,
             faults=faults,
         )
+        if options.moving_connections:
+            kit.MODULE = kit.RESTLESS_MODULE
+            plan = plan._replace(shape=plan.shape._replace(shards=2))
         say(str(plan))
         directory = output / plan.name
         shutil.rmtree(directory, ignore_errors=True)

@@ -21,6 +21,7 @@ from tests.sim.plans import (
     with_leases,
     with_migrations,
     with_moves,
+    with_moving_connections,
     with_repairs,
     with_shape,
     with_transactions,
@@ -43,6 +44,7 @@ from tests.sim.simulation import Simulation
 @click.option("--migrations", is_flag=True, help="All of them with slots that move between groups.")
 @click.option("--repairs", is_flag=True, help="All of them with replicas that are damaged.")
 @click.option("--checks", is_flag=True, help="All of them with an integrity check each second.")
+@click.option("--moving-connections", is_flag=True, help="All of them with connections that move.")
 @click.option("--trace", is_flag=True, help="Print a line for each event of --seed.")
 @click.option(
     "--history", type=click.Path(path_type=Path), help="Save the operations of --seed in a file."
@@ -62,6 +64,7 @@ def main(
     migrations: bool,
     repairs: bool,
     checks: bool,
+    moving_connections: bool,
     trace: bool,
     history: Path | None,
 ) -> None:
@@ -71,6 +74,7 @@ def main(
         (functools.partial(with_shape, nodes=nodes, groups=groups), bool(nodes or groups)),
         (with_repairs, repairs),
         (with_checks, checks),
+        (with_moving_connections, moving_connections),
         (with_leases, leases),
         (with_transactions, transactions),
         (with_moves, moves),

@@ -15,6 +15,7 @@ from tests.sim.census import COUNTED
 from tests.sim.checks import ASLEEP, FOLLOWER_READS
 from tests.sim.faults import KINDS
 from tests.sim.growth import JOINED, REMOVED
+from tests.sim.mailboxes import PASSED
 from tests.sim.message_faults import REPLIES_LOST
 from tests.sim.migrator import ABORTED, COMMITTED, CREATED
 from tests.sim.mover import MOVED
@@ -125,6 +126,8 @@ class Summary:
         )
         if self.tally["check ok"]:
             yield f"integrity checks passed {self.tally['check ok']} times"
+        if self.tally[PASSED]:
+            yield f"connections went to another shard {self.tally[PASSED]} times"
         yield f"backups were restored {self.tally[RESTORED]} times"
         yield f"replicas or logs were damaged for a repair {self.tally['damage']} times"
         yield f"transactions wrote to several groups {self.tally[EXECUTED]} times"

@@ -94,6 +94,8 @@ class SimClient(asyncio.Protocol):
         node = self.node = self._world.draw.choice(sorted(self._nodes))
         host = self._nodes[node].host
         self.port = CLIENT_PORT + self._world.draw.randint(0, self._plan.shards)
+        if self._plan.moves_connections and self._world.chance(0.75):
+            self.port = CLIENT_PORT
         self._connection += 1000
         try:
             async with asyncio.timeout(CONNECT_SECONDS):

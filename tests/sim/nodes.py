@@ -25,12 +25,14 @@ from rafterd.library.placement import shard_of_group
 from rafterd.library.shared import SharedState
 from rafterd.library.shared_text import SharedText
 from rafterd.recovery.recovery import open_recovery
+from rafterd.serving.connection_mover import RESTLESS
 from rafterd.testing.clocks import Clock
 from rafterd.testing.disks import Disk, ProcessFiles, SimFlusher
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.network import Network, PairEnd
 from rafterd.testing.world import World
 from tests.sim.checks import Checks
+from tests.sim.mailboxes import SimMailboxes
 from tests.sim.message_faults import MessageFaults
 from tests.sim.plans import PEER_PORT, Invitation, Plan, host_of, make_config
 from tests.sim.shards import SimShard
@@ -89,6 +91,7 @@ class SimNode:
         self.incarnation = 0
         """What others know it by, 0 before the first start with the disk that it has."""
         self._files: ProcessFiles | None = None
+        self._mailboxes: SimMailboxes | None = None
         self._shared: SharedState
         self._identity: Identity
         self._config: Config
@@ -130,6 +133,8 @@ class SimNode:
             return
         self._shared = SharedState(self.shard_count, self.plan.groups, self._config.nodes)
         self._shared.user_text, self._shared.file_text = _LocalText(), _LocalText()
+        if self.plan.moves_connections:
+            self._mailboxes = SimMailboxes(self.world, self.shard_count)
         for shard in range(self.shard_count):
             self._start_shard(shard)
 
@@ -163,6 +168,7 @@ class SimNode:
         boot = ShardBoot(
             self._config, self._identity, number, self._shared,
             None, links, NodeTls(self._config),  # type: ignore[arg-type]  # no supervisor to tell
+            self._mailboxes,
         )  # fmt: skip
         files: Any = ProcessFiles(self.disk.files)
         disk = self.disk
@@ -178,6 +184,7 @@ class SimNode:
             make_flusher=make_flusher,
             buggify=self._buggify,
             resources=Resources,
+            cpu_seconds=float,
         )
         shard = SimShard(
             self.world, boot, loop, environment, self.checks, self.message_faults, self._fatal,
@@ -199,6 +206,8 @@ class SimNode:
         return links
 
     def _buggify(self, point: str) -> bool:
+        if point == RESTLESS:
+            return True
         if point == "reads.small_batch":  # most batches are small here
             return self.plan.buggify_chance > 0
         is_seldom_reached = point.startswith(("migration.", "scripts."))
@@ -261,6 +270,8 @@ class SimNode:
         for shard in self.shards.values():
             self._end(shard)
         self.shards.clear()
+        if self._mailboxes is not None:
+            self._mailboxes.close()
         if self._files is not None:
             self._files.end()
         self.is_up = False

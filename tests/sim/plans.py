@@ -81,6 +81,8 @@ class Plan:
     """Whether slots move between groups all the time. Clients then start once the cluster is up."""
     has_observers: bool = False
     """Whether transactions have one writer, and clients that keep reading its single keys."""
+    moves_connections: bool = False
+    """Whether connections to the shared port move between the shards all the time."""
 
     @property
     def has_repairs(self) -> bool:
@@ -298,6 +300,11 @@ def with_checks(plan: Plan) -> Plan:
     """Return a plan whose replicas are compared every second."""
     settings = plan.settings | {"storage.check_interval_seconds": 1}
     return dataclasses.replace(plan, settings=settings)
+
+
+def with_moving_connections(plan: Plan) -> Plan:
+    """Return a plan with several shards, which keep passing their connections on."""
+    return dataclasses.replace(plan, shards=max(plan.shards, 2), moves_connections=True)
 
 
 def with_leases(plan: Plan) -> Plan:

@@ -3,7 +3,8 @@
 import pytest
 
 from tests.sim.campaign import run_seed
-from tests.sim.plans import quick
+from tests.sim.mailboxes import PASSED
+from tests.sim.plans import quick, small, with_moving_connections
 from tests.support.scale import scaled
 
 
@@ -13,3 +14,10 @@ def test_no_simulated_cluster_breaks_a_promise(seed: int) -> None:
     assert not run.violation, (
         f"{run.plan}\n{run.violation}\npython -m tests.sim --quick --seed {seed}"
     )
+
+
+@pytest.mark.parametrize("seed", range(1, 1 + scaled(2, 30)))
+def test_nor_does_one_whose_connections_keep_moving(seed: int) -> None:
+    run = run_seed(seed, lambda plan: quick(with_moving_connections(small(plan))))
+    assert not run.violation, f"{run.plan}\n{run.violation}"
+    assert run.tally[PASSED] > 10
