@@ -346,6 +346,8 @@ class CommandDispatcher:
             return 1
         result = run_handler(connection, route[5], command, slot, position)
         if result is PENDING:
+            if route[5].name in MESSAGES:
+                _wait_for_backlog(connection)
             return 0
         slot.protocol = connection.protocol
         slot.replies[position] = result
@@ -371,6 +373,13 @@ def _scatter(
         submit_run(groups, connection.user, command, slot, position)
         return 0
     return scatter(groups, spec, command, slot, position)
+
+
+def _wait_for_backlog(connection: ClientConnection) -> None:
+    """Hold a publisher whose message waits, so that its pipeline does not delay all others."""
+    go_on = partial(connection.call_later, 0.0, partial(_end_wait, connection))
+    if connection.front_end.messages.after_backlog(go_on):
+        connection.hold()
 
 
 def _end_wait(connection: ClientConnection) -> None:

@@ -14,6 +14,8 @@ from rafter_kv.front_end.in_flight.reply_slot import CommandSource
 from rafter_kv.front_end.turns import Turns
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from rafter_kv.front_end.caching.client_tracking import ClientTracking
     from rafter_kv.front_end.in_flight.reply_slot import Replies
     from rafter_kv.results import Result
@@ -119,6 +121,10 @@ class MessageHub:
         self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
     ) -> Result:
         """Publish a message, and reply with the number of receivers."""
+        raise NotImplementedError
+
+    def after_backlog(self, action: Callable[[], None]) -> bool:
+        """If messages wait to be delivered, call `action` after them, and return True."""
         raise NotImplementedError
 
     def find_names(self, kind: int, pattern: bytes, slot: Replies, position: int) -> Result:

@@ -35,8 +35,10 @@ class Turns:
         return False
 
     def wait(self, action: Callable[[], None]) -> None:
-        """Call `action` in a later turn. Only after `is_over` has returned True."""
+        """Call `action` in a later turn."""
         self._waiting.append(action)
+        if self._has_iterated:
+            self._begin()
 
     def _begin(self) -> None:
         self._end_seconds = self._now_seconds() + TURN_SECONDS

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections import deque
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
@@ -19,6 +17,7 @@ from rafter_kv.front_end.message_hub import (
     subscription_bytes,
 )
 from rafter_kv.front_end.turns import Turns
+from rafter_kv.pubsub.backlog import Backlog
 from rafter_kv.pubsub.subscriptions import Subscriptions
 
 if TYPE_CHECKING:
@@ -30,33 +29,28 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
 
 NAMES_PER_PAGE: Final = STEPS_PER_SLICE
-BACKLOG_BYTES_MAX: Final = 32 << 20
-"""Beyond this, messages that no connection of this shard waits for are dropped."""
-_MESSAGE_BYTES: Final = 400
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class LocalHub(MessageHub):
     """Pub/Sub within a single shard.
 
-    A subclass that reaches other shards overrides `name_added`, `name_removed` and `*_now`.
-    Messages that find the turn over wait in a backlog, and all later ones behind them.
+    A subclass that reaches other shards overrides `name_added`, `name_removed` and the forwarding.
+    A message that takes long or finds the turn over goes to the backlog, as do all behind it.
     """
 
-    __slots__ = ("_backlog", "_dropped_total", "backlog_bytes", "slices", "subscriptions")
+    __slots__ = ("backlog", "slices", "subscriptions")
 
     def __init__(self, slices: Slices) -> None:
         super().__init__(Turns(slices))
-        self._backlog: deque[tuple[Callable[[], None], int]] = deque()
-        self._dropped_total = 0
-        self.backlog_bytes = 0
+        self.backlog = Backlog(self.turns)
         self.slices = slices
         self.subscriptions = Subscriptions()
 
     @property
     def dropped_total(self) -> int:
         """The number of messages that were dropped because a queue was full."""
-        return self._dropped_total
+        return 0
 
     def name_added(self, kind: int, name: bytes) -> None:
         """Handle a name that got its first subscriber."""
@@ -94,64 +88,56 @@ class LocalHub(MessageHub):
         return reply
 
     def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
-        if self.must_wait():
-            size_bytes = 1 + len(channel) + len(message)
-            self.defer(partial(self.tell_now, channel, message, kind), size_bytes)
+        if self.must_wait(kind, channel):
+            self.backlog.make_room()
+            self.backlog.add(self._telling(kind, channel, message), len(channel) + len(message))
         else:
-            self.tell_now(channel, message, kind)
+            self.subscriptions.deliver(kind, channel, message)
+            self.forward_uncounted(kind, channel, message)
 
     def publish(
         self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
     ) -> Result:
-        if not self.must_wait():
-            return self.publish_now(kind, channel, message, slot, position)
-        # The connection counts and limits its unanswered commands.
-        self.defer(partial(self._publish_late, kind, channel, message, slot, position), 0)
-        return PENDING
+        if self.must_wait(kind, channel):
+            # The connection counts and limits its unanswered commands.
+            self.backlog.add(self._publishing(kind, channel, message, slot, position), 0)
+            return PENDING
+        count = self.subscriptions.deliver(kind, channel, message)
+        return self.forward((kind, channel, message), count, slot, position)
 
-    def _publish_late(
+    def after_backlog(self, action: Callable[[], None]) -> bool:
+        if not self.backlog.works:
+            return False
+        self.backlog.add(_calling(action), 0)
+        return True
+
+    def must_wait(self, kind: int, channel: bytes) -> bool:
+        """Return whether a message goes to the backlog. Without subscribers it costs little."""
+        subscriptions = self.subscriptions
+        if self.backlog.works or subscriptions.is_long(kind, channel):
+            return True
+        return not subscriptions.is_empty and self.turns.is_over()
+
+    def forward_uncounted(self, kind: int, channel: bytes, message: bytes) -> None:
+        """Send a message to other shards."""
+
+    def forward(
+        self, _message: tuple[int, bytes, bytes], count: int, _slot: Replies, _position: int, /
+    ) -> Result:
+        """Send (kind, channel, message) to other shards, and add their receivers to `count`."""
+        return count
+
+    def _telling(self, kind: int, channel: bytes, message: bytes) -> Work:
+        yield from self.subscriptions.delivering(kind, channel, message)
+        self.forward_uncounted(kind, channel, message)
+
+    def _publishing(
         self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
-    ) -> None:
-        result = self.publish_now(kind, channel, message, slot, position)
+    ) -> Work:
+        count = yield from self.subscriptions.delivering(kind, channel, message)
+        result = self.forward((kind, channel, message), count, slot, position)
         if result is not PENDING:
             deliver((slot,), (position,), (result,))
-
-    def must_wait(self) -> bool:
-        """Return whether a message has to be deferred. Without subscribers it costs little."""
-        return bool(self._backlog) or (not self.subscriptions.is_empty and self.turns.is_over())
-
-    def defer(self, send: Callable[[], None], size_bytes: int) -> None:
-        """Call `send` after the earlier messages. One with a size is dropped at the limit."""
-        if size_bytes:
-            if self.backlog_bytes > BACKLOG_BYTES_MAX:
-                self._dropped_total += 1
-                return
-            size_bytes += _MESSAGE_BYTES
-        if not self._backlog:
-            self.turns.wait(self._send_backlog)
-        self._backlog.append((send, size_bytes))
-        self.backlog_bytes += size_bytes
-
-    def _send_backlog(self) -> None:
-        backlog = self._backlog
-        while backlog:
-            send, size_bytes = backlog[0]
-            send()  # what it causes queues behind it
-            backlog.popleft()
-            self.backlog_bytes -= size_bytes
-            if backlog and self.turns.is_over():
-                self.turns.wait(self._send_backlog)
-                return
-
-    def tell_now(self, channel: bytes, message: bytes, kind: int) -> None:
-        """Send a message without counting its receivers."""
-        self.subscriptions.deliver(kind, channel, message)
-
-    def publish_now(
-        self, kind: int, channel: bytes, message: bytes, _slot: Replies, _position: int
-    ) -> Result:
-        """Send a message to the connections of this shard; answer how many these are."""
-        return self.subscriptions.deliver(kind, channel, message)
 
     def find_names(self, kind: int, pattern: bytes, slot: Replies, position: int) -> Result:
         found: dict[bytes, None] = {}
@@ -206,6 +192,11 @@ class LocalHub(MessageHub):
     def _remove(self, connection: Subscriber, kind: int, name: bytes) -> None:
         if self.subscriptions.remove(kind, name, connection):
             self.name_removed(kind, name)
+
+
+def _calling(action: Callable[[], None]) -> Work:
+    yield 1
+    action()
 
 
 def counted_names(names: list[bytes], counts: list[int]) -> Result:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.front_end.message_hub import CHANNEL, KINDS, PATTERN
@@ -10,7 +10,10 @@ from rafter_kv.resp.push_encoding import Push
 
 if TYPE_CHECKING:
     from rafter_kv.algorithms.patterns import Matcher
+    from rafter_kv.costs import Incremental
     from rafter_kv.front_end.message_hub import Subscriber
+
+_MATCHED_BYTES_PER_PAGE: Final = 32 << 10
 
 
 class Subscriptions:
@@ -56,17 +59,42 @@ class Subscriptions:
 
         A connection gets it once for the channel, and once for each of its patterns that match.
         """
-        count = 0
-        clients = self._clients[kind].get(channel)
-        if clients is not None:
-            name = b"message" if kind == CHANNEL else b"smessage"
-            count += _push(clients, Push([name, channel, message]))
+        count = self._to_channel(kind, channel, message)
         if kind == CHANNEL:
             for pattern, matches in self._matchers.items():
                 if matches(channel):
-                    push = Push([b"pmessage", pattern, channel, message])
-                    count += _push(self._clients[PATTERN][pattern], push)
+                    count += self._to_pattern(pattern, channel, message)
         return count
+
+    def is_long(self, kind: int, channel: bytes) -> bool:
+        """Return whether a message needs `delivering`, since there are many patterns to match."""
+        return kind == CHANNEL and len(self._matchers) > _patterns_per_page(channel)
+
+    def delivering(self, kind: int, channel: bytes, message: bytes) -> Incremental[int]:
+        """Like `deliver`, incrementally. Patterns that are added meanwhile miss the message."""
+        if not self.is_long(kind, channel):
+            return self.deliver(kind, channel, message)
+        count, step = self._to_channel(kind, channel, message), _patterns_per_page(channel)
+        patterns, matchers = [*self._matchers], [*self._matchers.values()]
+        for first in range(0, len(patterns), step):
+            for at in range(first, min(first + step, len(patterns))):
+                if matchers[at](channel):
+                    count += self._to_pattern(patterns[at], channel, message)
+            yield step
+        return count
+
+    def _to_channel(self, kind: int, channel: bytes, message: bytes) -> int:
+        clients = self._clients[kind].get(channel)
+        if clients is None:
+            return 0
+        name = b"message" if kind == CHANNEL else b"smessage"
+        return _push(clients, Push([name, channel, message]))
+
+    def _to_pattern(self, pattern: bytes, channel: bytes, message: bytes) -> int:
+        clients = self._clients[PATTERN].get(pattern)
+        if clients is None:
+            return 0
+        return _push(clients, Push([b"pmessage", pattern, channel, message]))
 
     def names(self, kind: int) -> list[bytes]:
         """Return the names with at least one subscriber."""
@@ -79,6 +107,10 @@ class Subscriptions:
     def subscriber_count(self, kind: int, name: bytes) -> int:
         """Return how many connections subscribed to a name."""
         return len(self._clients[kind].get(name, ()))
+
+
+def _patterns_per_page(channel: bytes) -> int:
+    return 1 + _MATCHED_BYTES_PER_PAGE // (16 + len(channel))
 
 
 def _push(clients: dict[Subscriber, None], push: Push) -> int:

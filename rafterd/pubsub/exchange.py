@@ -8,10 +8,9 @@ connection gets it at most once, and messages of one connection to one channel k
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
-from rafter_core.slices import Slices
+from rafter_core.slices import Slices, Work
 from rafter_kv.front_end.in_flight.reply_slot import Replies
 from rafter_kv.front_end.message_hub import KINDS
 from rafter_kv.pubsub.local_hub import LocalHub, counted_names
@@ -60,7 +59,7 @@ class MessageExchange(LocalHub):
     @property
     def dropped_total(self) -> int:
         """The number of messages dropped because a link or the backlog was full."""
-        return super().dropped_total + self._publications.dropped_total
+        return self._publications.dropped_total
 
     def is_delivering(self) -> bool:
         """Return whether a message may still be in flight after its PUBLISH was answered."""
@@ -79,17 +78,15 @@ class MessageExchange(LocalHub):
     def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
         return self._announcements.confirm(reply, slot, position)
 
-    def publish_now(
-        self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
+    def forward(
+        self, message: tuple[int, bytes, bytes], count: int, slot: Replies, position: int, /
     ) -> Result:
-        count = self.subscriptions.deliver(kind, channel, message)
-        peers = self._others.listeners(kind, channel)
+        peers = self._others.listeners(message[0], message[1])
         if not peers:
             return count
-        return self._publications.publish(peers, (kind, channel, message), count, slot, position)
+        return self._publications.publish(peers, message, count, slot, position)
 
-    def tell_now(self, channel: bytes, message: bytes, kind: int) -> None:
-        super().tell_now(channel, message, kind)
+    def forward_uncounted(self, kind: int, channel: bytes, message: bytes) -> None:
         for peer in self._others.listeners(kind, channel):
             self._publications.send(peer, [Item.MESSAGE, UNCOUNTED, kind, channel, message])
 
@@ -128,9 +125,8 @@ class MessageExchange(LocalHub):
                 case [Item.MESSAGE, int(number), int(kind), bytes(channel), bytes(message)] if (
                     0 <= kind < KINDS
                 ):
-                    if self.must_wait():
-                        send = partial(self._deliver_late, peer, number, kind, channel, message)
-                        self.defer(send, 1 + len(channel) + len(message))
+                    if self.must_wait(kind, channel):
+                        self._defer(peer, number, kind, channel, message)
                         continue
                     count = self.subscriptions.deliver(kind, channel, message)
                     if number != UNCOUNTED:
@@ -142,12 +138,16 @@ class MessageExchange(LocalHub):
         if len(receivers) > 1:
             self._peers.post(peer, receivers)
 
-    def _deliver_late(
-        self, peer: Peer, number: int, kind: int, channel: bytes, message: bytes
-    ) -> None:
-        count = self.subscriptions.deliver(kind, channel, message)
-        if number != UNCOUNTED:
-            self._peers.post(peer, [Item.RECEIVERS, number, count])
+    def _defer(self, peer: Peer, number: int, kind: int, channel: bytes, message: bytes) -> None:
+        def work() -> Work:
+            count = yield from self.subscriptions.delivering(kind, channel, message)
+            if number != UNCOUNTED:
+                self._peers.post(peer, [Item.RECEIVERS, number, count])
+
+        if self.backlog.is_full:
+            self._publications.dropped_total += 1
+        else:
+            self.backlog.add(work(), len(channel) + len(message))
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         peer = node, shard

@@ -71,7 +71,7 @@ class ClientBudget:
     def _count(self) -> None:
         memory, tracked, counters = self._memory, self._tracked_keys, self._counters
         memory.leaving_bytes = self._router.leaving_bytes()
-        memory.table_bytes = tracked.size_bytes + self._messages.backlog_bytes
+        memory.table_bytes = tracked.size_bytes + self._messages.backlog.size_bytes
         counters[Counter.TRACKING_BYTES] = tracked.size_bytes
         counters[Counter.TRACKED_KEYS] = tracked.key_count
         counters[Counter.TRACKED_ITEMS] = tracked.item_count

@@ -9,6 +9,7 @@ import pytest
 from rafter_core.slices import Slices
 from rafter_kv.front_end.message_hub import PATTERN, SHARD_CHANNEL
 from rafter_kv.front_end.turns import Turns
+from rafter_kv.pubsub.backlog import Backlog
 from rafter_transport.payload import PayloadError
 from rafterd.pubsub.peers import Item
 from tests.daemon.pubsub.kit import NODES, Listener, World, message
@@ -32,6 +33,7 @@ def test_messages_of_another_shard_wait_for_a_later_turn_in_order_and_are_counte
     # Each look at the clock takes 4 ms.
     slices = Slices(world.call_soon, world.errors.append, count(1.0, 0.004).__next__)
     receiver.hub.turns = Turns(slices)
+    receiver.hub.backlog = Backlog(receiver.hub.turns)
     results = [world.shards[1, 0].publish(b"news", b"%d" % number) for number in range(20)]
     world.run(until=lambda: client.pushed)
     assert len(client.pushed) < 10

@@ -9,9 +9,10 @@ import pytest
 from rafter_core.slices import Slices
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.connection.gone_client import GoneClient
-from rafter_kv.front_end.message_hub import CHANNEL, Subscriber
+from rafter_kv.front_end.message_hub import CHANNEL, PATTERN, Subscriber
 from rafter_kv.front_end.turns import TURN_SECONDS
-from rafter_kv.pubsub.local_hub import BACKLOG_BYTES_MAX, LocalHub
+from rafter_kv.pubsub.backlog import BYTES_MAX
+from rafter_kv.pubsub.local_hub import LocalHub
 from tests.kv.fake_front_end import FakeFrontEnd
 from tests.support.raw_client import request
 
@@ -119,13 +120,30 @@ async def test_a_publication_does_not_overtake_the_waiting_messages_of_the_serve
     bench.send(PUBLISHES[-1])
     await bench.finish()
     assert bench.received == [*range(COUNT)]
-    assert bench.front.messages.backlog_bytes == 0
+    assert bench.front.messages.backlog.size_bytes == 0
 
 
 @on_a_loop
-async def test_the_backlog_of_messages_is_bounded():
-    bench, message = Bench(), b" " * (1 << 20) + b"1"
+async def test_a_message_yields_between_its_patterns_and_its_publisher_lets_others_pass():
+    bench = Bench()
+    hub = bench.front.messages
+    for number in range(COUNT // 4):
+        hub.subscribe(bench, PATTERN, b"*" * (1 + number) + b"x")
+    channel = b"x" * 20_000
+    first = bench.send(b"".join(request(b"PUBLISH", channel, word) for word in (b"1", b"3", b"4")))
+    await asyncio.sleep(0)
+    hub.tell(channel, b"2")
+    await bench.finish()
+    assert bench.received == sorted(bench.received)
+    assert first.written == b":25\r\n" * 3
+
+
+@on_a_loop
+async def test_a_full_backlog_slows_the_server_down_and_loses_none_of_its_messages():
+    bench, padding = Bench(), b" " * (1 << 20)
+    for number in range(COUNT):
+        bench.front.messages.tell(b"news", b"%b%d" % (padding, number))
+        assert bench.front.messages.backlog.size_bytes < BYTES_MAX + 2 * len(padding)
     for _ in range(COUNT):
-        bench.front.messages.tell(b"news", message)
-    assert bench.front.messages.dropped_total > COUNT // 2
-    assert bench.front.messages.backlog_bytes < BACKLOG_BYTES_MAX + 2 * len(message)
+        await asyncio.sleep(0)
+    assert bench.received == [*range(COUNT)]
