@@ -211,7 +211,6 @@ class CommandSpec:
     traits: Trait = Trait.NONE
     blocking: Blocking | None = None
     division: Division | None = None
-    arguments_max: int = 1024  # of a server command, which runs in one step; without its name
     level: int = 0  # the feature level from which all nodes can execute it
     find_level: Callable[[Arguments], int] | None = None  # if that depends on the arguments
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.features import CLIENT_MEMORY_LEVEL
-from rafter_kv.algorithms.patterns import compile_pattern
+from rafter_kv.algorithms.patterns import parse_pattern
 from rafter_kv.command_spec import Trait
+from rafter_kv.costs import CHANGE_COST, Incremental
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_NODE
 from rafter_kv.front_end.acl.user import DEFAULT_USER, digest_of
 from rafter_kv.front_end.cluster_settings import (
@@ -19,6 +21,7 @@ from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.ignored_parameters import IGNORED_DEFAULTS, OLD_NAMES, parse_ignored
 from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands
+from rafter_kv.server_commands.long_handlers import incremental
 from rafter_kv.server_commands.user_rules import with_passwords
 from rafter_kv.state.databases import DATABASES
 
@@ -39,13 +42,16 @@ _LEVELS: Final = dict.fromkeys(
     ("maxmemory-clients", "tracking-table-max-keys"), CLIENT_MEMORY_LEVEL
 )
 """The parameters that older nodes would not apply."""
+_LITERAL_RUN: Final = re.compile(rb"[*?]{0,64}([^*?[\\]{0,64})")
+"""Text that every name must contain to match a pattern."""
 
 local: Final = server_commands(group="server")
 
 
 @local(b"CONFIG|GET", -3, ADMIN, "2.0.0", "Returns parameters.",
        differs="Never returns the password.")  # fmt: skip
-def _config_get(connection: ClientConnection, command: list[bytes]) -> Result:
+@incremental
+def _config_get(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     front_end = connection.front_end
     limits = front_end.limits
     parameters: dict[str, str] = {
@@ -61,12 +67,18 @@ def _config_get(connection: ClientConnection, command: list[bytes]) -> Result:
     for name, field in WATCH_FIELDS.items():
         parameters[name] = str(getattr(watched, field))
     parameters |= {old: parameters[new] for old, new in _ALIASES.items() if new in parameters}
-    matchers = [compile_pattern(pattern.lower()) for pattern in command[2:]]
-    return {
-        name.encode(): value.encode()
-        for name, value in sorted(parameters.items())
-        if any(matches(name.encode()) for matches in matchers)
-    }
+    unmatched = [name.encode() for name in parameters]
+    all_names, tried = b" ".join(unmatched), set()
+    for pattern in map(bytes.lower, command[2:]):
+        literal = _LITERAL_RUN.match(pattern)
+        if literal and literal[1] in all_names and pattern not in tried:
+            tried.add(pattern)
+            compiled = yield from parse_pattern(pattern)
+            matched = yield from compiled.select(unmatched)
+            unmatched = [name for name in unmatched if name not in matched]
+        yield CHANGE_COST
+    pairs = [(name.encode(), value.encode()) for name, value in sorted(parameters.items())]
+    return {name: value for name, value in pairs if name not in unmatched}
 
 
 def _output_buffer_limit(subscriber_bytes_max: int) -> str:

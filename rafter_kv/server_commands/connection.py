@@ -6,6 +6,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import Trait
+from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_SHARD, VARIES
 from rafter_kv.data_commands.rename import parse_database
@@ -20,11 +21,11 @@ from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.local_command import (
     ADMIN,
     FAST,
-    MANY,
     NO_SCRIPT,
     quoted,
     server_commands,
 )
+from rafter_kv.server_commands.long_handlers import incremental
 from rafter_kv.version import REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -37,6 +38,7 @@ _NOT_LOGGED_IN: Final = (
     "version at the same time"
 )
 _BAD_NAME: Final = "-ERR Client names cannot contain spaces, newlines or special characters."
+_NAME_CHARACTERS: Final = bytes(range(33, 127))
 _NAME_BYTES_MAX: Final = 1024
 _LONG_NAME: Final = f"-ERR Client names cannot be longer than {_NAME_BYTES_MAX} bytes"
 _BAD_ID: Final = "-ERR Invalid client ID"
@@ -92,7 +94,9 @@ def _reset(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 @local(b"HELLO", -1, _ALWAYS, "6.0.0", "Handshakes with the server.",
        traits=Trait.LOGS_IN | Trait.SETS_PROTOCOL)  # fmt: skip
-def _hello(connection: ClientConnection, command: list[bytes]) -> Result:
+@incremental
+def _hello(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
+    may_yield = not connection.state.is_held  # in a MULTI, the next reply depends on it
     protocol = connection.protocol
     if len(command) > 1:
         if command[1] not in (b"2", b"3"):
@@ -101,18 +105,20 @@ def _hello(connection: ClientConnection, command: list[bytes]) -> Result:
             return "-NOPROTO unsupported protocol version"
         protocol = int(command[1])
     name = credentials = None
-    rest = command[2:]
-    while rest:
+    at = 2
+    while rest := command[at : at + 3]:
+        if may_yield:
+            yield CHANGE_COST
         option = rest[0].upper()
         if option == b"AUTH" and len(rest) > 2:
             credentials = rest[1:3]
-            rest = rest[3:]
+            at += 3
         elif option == b"SETNAME" and len(rest) > 1:
             name = rest[1]
             refusal = _refuse_name(name)
             if refusal is not None:
                 return refusal
-            rest = rest[2:]
+            at += 2
         else:
             return f"-ERR Syntax error in HELLO option '{quoted(rest[0])}'"
     if credentials is not None:
@@ -172,7 +178,7 @@ def _readwrite(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 
 def _refuse_name(name: bytes) -> str | None:
-    if any(not 33 <= byte <= 126 for byte in name):
+    if name.translate(None, _NAME_CHARACTERS):
         return _BAD_NAME
     return _LONG_NAME if len(name) > _NAME_BYTES_MAX else None
 
@@ -246,9 +252,9 @@ def _client_info(connection: ClientConnection, _command: list[bytes]) -> Result:
     return Verbatim(client_line(connection, monotonic(), b"client|info"))
 
 
-@local(b"CLIENT|LIST", -2, ADMIN, "2.4.0", "Lists open connections.", tips=VARIES,
-       arguments_max=MANY)  # fmt: skip
-def _client_list(connection: ClientConnection, command: list[bytes]) -> Result:
+@local(b"CLIENT|LIST", -2, ADMIN, "2.4.0", "Lists open connections.", tips=VARIES)
+@incremental
+def _client_list(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     filters = []
     if len(command) > 2:
         option = command[2].upper()
@@ -258,9 +264,10 @@ def _client_list(connection: ClientConnection, command: list[bytes]) -> Result:
                 return error
             filters.append((option, command[3]))
         elif option == b"ID" and len(command) > 3:
-            numbers = [parse_integer(text) for text in command[3:]]
-            if any(number is None or number < 1 for number in numbers):
-                return _BAD_ID
+            for page in pages_of(command[3:]):
+                if any((parse_integer(text) or 0) < 1 for text in page):
+                    return _BAD_ID
+                yield len(page)
             filters.append((option, b" ".join(command[3:])))
         else:
             return SYNTAX_ERROR

@@ -22,11 +22,6 @@ if TYPE_CHECKING:
 
 QUOTED_BYTES_MAX: Final = 128
 
-# Values of `CommandSpec.arguments_max`.
-MANY: Final = 1 << 16
-UNLIMITED: Final = 1 << 20
-"""For commands that work incrementally, or check a limit of their own."""
-
 # Flags, as COMMAND reports them.
 ANYTIME: Final = ("loading", "stale")
 FAST: Final = (*ANYTIME, "fast")

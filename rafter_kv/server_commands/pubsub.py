@@ -26,7 +26,7 @@ from rafter_kv.front_end.message_hub import (
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.push_encoding import encode_push
 from rafter_kv.results import unfit_subcommand
-from rafter_kv.server_commands.local_command import UNLIMITED, server_commands
+from rafter_kv.server_commands.local_command import server_commands
 from rafter_kv.server_commands.revocation import recheck
 
 if TYPE_CHECKING:
@@ -51,11 +51,11 @@ local: Final = server_commands(group="pubsub")
 
 
 @local(b"SUBSCRIBE", -2, _SUBSCRIPTION, "2.0.0", "Subscribes to channels.", _PER_CHANNEL,
-       traits=Trait.SUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
+       traits=Trait.SUBSCRIBES)  # fmt: skip
 @local(b"PSUBSCRIBE", -2, _SUBSCRIPTION, "2.0.0", "Subscribes to channel patterns.", _PER_CHANNEL,
-       traits=Trait.SUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
+       traits=Trait.SUBSCRIBES)  # fmt: skip
 @local(b"SSUBSCRIBE", -2, _SUBSCRIPTION, "7.0.0", "Subscribes to shard channels.", _PER_CHANNEL,
-       positions=EACH, traits=Trait.SUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
+       positions=EACH, traits=Trait.SUBSCRIBES)  # fmt: skip
 def _subscribe(connection: ClientConnection, command: list[bytes]) -> Result:
     kind = _KINDS[command[0].removesuffix(b"SUBSCRIBE")]
     names, user, is_silent = command[1:], connection.user, _is_silent(connection)
@@ -76,11 +76,11 @@ def _subscribe(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 @local(b"UNSUBSCRIBE", -1, _SUBSCRIPTION, "2.0.0", "Unsubscribes from channels.", _PER_CHANNEL,
-       traits=_UNSUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
+       traits=_UNSUBSCRIBES)  # fmt: skip
 @local(b"PUNSUBSCRIBE", -1, _SUBSCRIPTION, "2.0.0", "Unsubscribes from channel patterns.",
-       _PER_CHANNEL, traits=_UNSUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
+       _PER_CHANNEL, traits=_UNSUBSCRIBES)  # fmt: skip
 @local(b"SUNSUBSCRIBE", -1, _SUBSCRIPTION, "7.0.0", "Unsubscribes from shard channels.",
-       _PER_CHANNEL, positions=EACH, traits=_UNSUBSCRIBES, arguments_max=UNLIMITED)  # fmt: skip
+       _PER_CHANNEL, positions=EACH, traits=_UNSUBSCRIBES)  # fmt: skip
 def _unsubscribe(connection: ClientConnection, command: list[bytes]) -> Result:
     kind = _KINDS[command[0].removesuffix(b"UNSUBSCRIBE")]
     own, is_silent = connection.subscriptions, _is_silent(connection)
@@ -202,10 +202,9 @@ def _list_names(connection: ClientConnection, command: list[bytes]) -> Result:
     return hub.find_names(kind, pattern, slot, connection.current_position)
 
 
-@local(b"PUBSUB|NUMSUB", -2, _SURVEY, "2.8.0", "Counts the subscribers of channels.", _PER_CHANNEL,
-       arguments_max=UNLIMITED)  # fmt: skip
+@local(b"PUBSUB|NUMSUB", -2, _SURVEY, "2.8.0", "Counts the subscribers of channels.", _PER_CHANNEL)
 @local(b"PUBSUB|SHARDNUMSUB", -2, _SURVEY, "7.0.0", "Counts the subscribers of shard channels.",
-       _PER_CHANNEL, arguments_max=UNLIMITED)  # fmt: skip
+       _PER_CHANNEL)  # fmt: skip
 def _count_subscribers(connection: ClientConnection, command: list[bytes]) -> Result:
     kind = SHARD_CHANNEL if command[1].upper().startswith(b"SHARD") else CHANNEL
     count = partial(connection.front_end.messages.count_subscribers, kind)

@@ -17,7 +17,7 @@ from rafter_kv.front_end.cluster_settings import reply_later
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR
 from rafter_kv.results import finish as finish_work
-from rafter_kv.server_commands.local_command import NO_SCRIPT, UNLIMITED, quoted, server_commands
+from rafter_kv.server_commands.local_command import NO_SCRIPT, quoted, server_commands
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -42,8 +42,7 @@ local: Final = server_commands(group="connection")
 
 
 @local(b"CLIENT|TRACKING", -3, NO_SCRIPT, "6.0.0", "Turns client-side caching on or off.",
-       differs="The target of `REDIRECT` must be connected to the same node.",
-       arguments_max=UNLIMITED)  # fmt: skip
+       differs="The target of `REDIRECT` must be connected to the same node.")  # fmt: skip
 def _tracking(connection: ClientConnection, command: list[bytes]) -> Result:
     present = connection.tracking
     if len(command) + (0 if present is None else len(present.prefixes)) > _INLINE_WORDS_MAX:

@@ -145,3 +145,10 @@ def test_channel_lists_are_limited_only_by_the_subscription_setting(tmp_path):
         client.send(request(b"UNSUBSCRIBE") + request(b"PING"))
         expected = confirmations(b"unsubscribe", reversed(range(70_000))) + b"+PONG\r\n"
         assert client.exactly(len(expected)) == expected
+
+
+def test_a_long_hello_switches_the_protocol_at_its_place_in_a_pipeline(node):
+    nothing = request(b"CLIENT", b"GETNAME") + request(b"GET", b"nothing")
+    with RawClient(node.client_port) as client:
+        client.send(nothing + request(b"HELLO", b"3", *[b"SETNAME", b"x"] * 2000) + nothing)
+        assert [client.reply()[:2] for _ in range(5)] == [b"$-", b"$-", b"%7", b"$1", b"_\r"]
