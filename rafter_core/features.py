@@ -44,3 +44,6 @@ ENTRY_RULES_LEVEL: Final = 4  # an entry names the level whose rules apply to it
 PROGRESS_LEVEL: Final = 4  # keepalives name the running command; the reply status LATE
 EVENT_TIME_LEVEL: Final = 4  # feeds record expirations by the timestamp of the transaction
 FEED_BYTES_LEVEL: Final = 4  # the definition of a feed may have MAXBYTES
+BIT_OPERATORS_LEVEL: Final = 4  # BITOP DIFF, DIFF1, ANDOR and ONE
+STREAM_CHUNKS_LEVEL: Final = 4  # snapshots and slot migrations contain `EntryChunk`s
+STREAM_OPTIONS_LEVEL: Final = 4  # IDMP, CLAIM, XNACK and the policies of trimming

@@ -186,6 +186,10 @@ SAMPLES = [
          "XGROUP DESTROY {k} other; XGROUP CREATE {k} other 0", "XGROUP SETID {k} group $",
          "XGROUP CREATECONSUMER {k} group reader",
          "XGROUP DELCONSUMER {k} group other; XCLAIM {k} group other 0 {id} FORCE JUSTID",
+         "XNACK {k} group FAIL IDS 1 {id}; "
+         "XREADGROUP GROUP group reader COUNT 1 CLAIM 90000000 STREAMS {k} >",
+         "XREADGROUP GROUP group reader COUNT 1 CLAIM 0 STREAMS {k} >",
+         "XCFGSET {k} IDMP-MAXSIZE 50", "XIDMPRECORD {k} producer {n} {id}",
          "XSETID {k} {size}-1"),
     *_of("stream", SEARCH, "XPENDING {k} group IDLE 90000000 - + 1"),
     *_of("moving stream", FEW,
@@ -194,6 +198,7 @@ SAMPLES = [
          f"XDEL {{k}} {{old}}; {_ADD}", f"XDELEX {{k}} IDS 1 {{old}}; {_ADD}"),
     *_of("capped stream", FEW,
          "XADD {k} MAXLEN {size} * type view page {n}",
+         "XADD {k} IDMP producer {u} MAXLEN {size} ACKED * type view page {n}",
          "XTRIM {k} MAXLEN {size}; XADD {k} * type view page {n}"),
     *_of("keys", FEW, "DBSIZE", "RANDOMKEY", "SCAN 0", "SWAPDB 0 1; SWAPDB 0 1"),
     *_of("keys", BULK, "KEYS *9"),

@@ -11,7 +11,7 @@ import re
 import shlex
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -66,7 +66,11 @@ class AppendOnly:
     The first file may begin with RDB data. Data appended after construction is ignored.
     """
 
-    def __init__(self, files: Sequence[BinaryIO]) -> None:
+    def __init__(
+        self, files: Sequence[BinaryIO], is_chosen: Callable[[int, bytes], bool] | None = None
+    ) -> None:
+        self.is_of_cluster = False
+        self._is_chosen = is_chosen
         self.offset = 0
         self.passed_over: Counter[str] = Counter()
         self.unread_keys: list[bytes] = []
@@ -81,7 +85,7 @@ class AppendOnly:
             for _ in base.entries():
                 pass
             self._start, self.unread_keys = base.offset, base.unread_keys
-            self.passed_over = base.passed_over
+            self.passed_over, self.is_of_cluster = base.passed_over, base.is_of_cluster
             del self.passed_over[COMMANDS]
             for source in base.libraries:
                 self._add_library(source)
@@ -105,7 +109,9 @@ class AppendOnly:
         file.seek(0)
         is_rdb = file.read(1) in (b"R", b"V")
         file.seek(0)
-        return RdbFile(file, self._sizes[0], may_be_base=True) if is_rdb else None
+        if not is_rdb:
+            return None
+        return RdbFile(file, self._sizes[0], may_be_base=True, is_chosen=self._is_chosen)
 
     def _is_held(self, entry: Entry) -> bool:
         return entry.database < DATABASES and (self._holds_all or entry.key in self._names)
@@ -147,7 +153,8 @@ class AppendOnly:
         result = begin_command(keyspace, permitted([spec.name, *command[1:]]), now_ms)
         if isinstance(result, LongCommand):
             result = finish(result.executed())
-        if isinstance(result, str) and is_error(result):
+        # The entry of an XIDMPRECORD may have been trimmed.
+        if isinstance(result, str) and is_error(result) and spec.name != b"XIDMPRECORD":
             raise _not_replayable(f"{spec.name.decode()} ({result[1:]})")
 
     def _change_libraries(self, command: list[bytes]) -> None:

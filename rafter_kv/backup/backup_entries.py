@@ -17,9 +17,10 @@ from rafter_kv.state.image_frames import FrameKind
 from rafter_kv.state.snapshots import read_frames
 from rafter_kv.state.table.records import decode, kinds_in
 from rafter_kv.values.collection import Value as StoredValue
+from rafter_kv.values.entry_chunk import unpack_fields
 from rafter_kv.values.kinds import KINDS, NAMES
 from rafter_kv.values.packed_collection import PackedCollection
-from rafter_kv.values.stream import ENTRIES, Stream, unpack_fields
+from rafter_kv.values.stream import ENTRIES, Stream
 
 Commands: TypeAlias = list[tuple[bytes, ...]]
 

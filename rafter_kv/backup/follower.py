@@ -11,10 +11,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from functools import partial
+from functools import cached_property, partial
 from itertools import chain, islice
 from typing import Final
 
+from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.backup.eviction_check import KeysMissing, absent_keys, may_evict, wait_for_eviction
 from rafter_kv.backup.exact_writer import POSITION_KEY, ExactWriter, patiently
 from rafter_kv.backup.import_check import DATABASES
@@ -25,7 +26,7 @@ from rafter_kv.backup.import_commands import (
     batches,
     commands_of,
 )
-from rafter_kv.backup.importer import PATIENCE_SECONDS
+from rafter_kv.backup.importer import PATIENCE_SECONDS, fitted, has_stream_options
 from rafter_kv.backup.key_copies import (
     Copy,
     are_equal,
@@ -40,6 +41,7 @@ from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, Unavailable
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.payload import load
+from rafter_kv.rdb.types import ValueType
 
 CHANGED_KEYS_KEPT: Final = 10_000
 """This many recently changed keys are deferred to the end, which includes all hot keys."""
@@ -57,7 +59,8 @@ _EXPIRING: Final = (b"DEL", b"UNLINK", b"HDEL")
 class Follower:
     """Continues a cluster that holds the RDB file of `history`. Raises RafterError.
 
-    The stream begins in `database`. `tick` is called between batches, and may raise.
+    The stream begins in `database`. `tick` is called between batches, and may raise. With
+    `may_skip`, a key of a type that rafter lacks counts as absent.
     """
 
     def __init__(
@@ -67,12 +70,15 @@ class Follower:
         source: Client,
         target: Client,
         tick: Callable[[], None],
+        may_skip: bool = False,
     ) -> None:
         self.writes = 0
         """Commands of the stream that cannot be expirations."""
         self.compared = self.repaired = 0
         self.different: dict[tuple[int, bytes], str] = {}
         """By database and key: why it cannot be made equal."""
+        self.has_skipped = False
+        self._may_skip = may_skip
         self._history = history
         self._database = database
         self._source = source
@@ -174,7 +180,13 @@ class Follower:
                 self._changed[database, key] = None
         if len(self._changed) > CHANGED_KEYS_MAX or name == b"SWAPDB":
             self._changed, self._walk = {}, self._all_keys()
-        return spec is not None
+        if spec is None:
+            return False
+        return spec.needed_level(command) < STREAM_OPTIONS_LEVEL or self._has_stream_options
+
+    @cached_property
+    def _has_stream_options(self) -> bool:
+        return patiently(partial(has_stream_options, self._target))
 
     def _all_keys(self) -> Iterator[tuple[int, bytes]]:
         """Yield the keys of the source, and those that only the target has."""
@@ -237,14 +249,16 @@ class Follower:
 
     def _make_equal(self, database: int, key: bytes, original: Copy, copy: Copy) -> str:
         """Copy a key again if it differs; return why that fails, if it does."""
+        kind = original.payload[0] if original.payload else None
+        if self._may_skip and kind in (ValueType.MODULE, ValueType.ARRAY):
+            original, self.has_skipped = Copy(None, None), True
         try:
             if are_equal(original, copy, int(time.time() * 1000)):
                 return ""
-            making = (
-                () if original.payload is None else commands_of(key, iter([load(original.payload)]))
-            )
+            values = [] if original.payload is None else [load(original.payload)]
         except RdbError as error:
             return str(error)
+        making = commands_of(key, (patiently(partial(fitted, self._target, v)) for v in values))
         expiry: list[Command] = (
             [[b"PEXPIREAT", key, original.expires_ms]] if original.expires_ms else []
         )

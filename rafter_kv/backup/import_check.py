@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from itertools import chain
 from typing import Final, Protocol
 
+from rafter_kv.client.client import Client
+from rafter_kv.client.connection import RafterError
 from rafter_kv.rdb.errors import RdbError, RdbFileError
-from rafter_kv.rdb.file_reader import NAMED_KEYS_MAX, Entry
+from rafter_kv.rdb.file_reader import ARRAYS, MODULE_KEYS, NAMED_KEYS_MAX, Entry
 from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, StreamData, Value
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
@@ -26,6 +29,7 @@ class Dump(Protocol):
     passed_over: Counter[str]
     unread_keys: list[bytes]
     libraries: list[bytes]
+    is_of_cluster: bool
 
     @property
     def offset(self) -> int:
@@ -96,6 +100,25 @@ def name_omissions(dump: Dump) -> None:
         complain(f"not imported: {what} ({count:,})")
     for key in dump.unread_keys:
         complain(f"not imported: {escaped(key)}")
+
+
+def unsupported_text(passed_over: Mapping[str, int]) -> str:
+    """Say how many keys have types that rafter lacks; "" if none."""
+    count = passed_over.get(MODULE_KEYS, 0) + passed_over.get(ARRAYS, 0)
+    text = f"{count:,} keys have types that rafter lacks; --skip-unsupported leaves them out"
+    return text if count else ""
+
+
+def advise_standalone_mode(target: Client | None, source: str) -> None:
+    """Tell the user of `announce_mode`, unless the target is known to have it set."""
+    with suppress(RafterError):
+        info = None if target is None else target.call(b"INFO", b"cluster", read_only=True)
+        if isinstance(info, bytes) and b"cluster_enabled:0" in info:
+            return
+    complain(
+        f'{source}: its clients need announce_mode = "standalone", or some switch to cluster '
+        "mode; run CONFIG SET announce-mode standalone before they connect"
+    )
 
 
 def fault_text(error: RdbError | OSError) -> str:

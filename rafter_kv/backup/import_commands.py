@@ -11,9 +11,11 @@ from rafter_kv.rdb.payload import dump
 from rafter_kv.rdb.spool import spooled
 from rafter_kv.rdb.values import (
     ID_ZERO,
+    NOBODY,
     ConsumerGroup,
     HashData,
     ListData,
+    ProducerData,
     SetData,
     SortedSetData,
     StreamData,
@@ -97,7 +99,7 @@ def _stream(key: bytes, parts: Iterator[Value]) -> Iterator[Command]:
             assert isinstance(stream, StreamData)
             spool.append([[_text(entry.id), *entry.fields] for entry in stream.entries])
         assert isinstance(stream, StreamData)
-        yield from _groups(key, stream.groups)
+        yield from _groups(key, stream.groups, stream.producers)
         for entry in chain.from_iterable(spool):
             yield [b"XADD", key, *entry]
     counters: _Arguments = [
@@ -114,17 +116,25 @@ def _stream(key: bytes, parts: Iterator[Value]) -> Iterator[Command]:
         yield [b"XGROUP", b"SETID", key, group.name, _text(group.last_id), *read]
 
 
-def _groups(key: bytes, groups: list[ConsumerGroup]) -> Iterator[Command]:
-    """Build an empty stream with groups.
+def _groups(key: bytes, groups: list[ConsumerGroup], producers: ProducerData) -> Iterator[Command]:
+    """Build an empty stream with groups and producers.
 
     Pending entries may have been trimmed or deleted, and XCLAIM only takes entries that exist. So
-    it claims placeholders, which are then trimmed.
+    it claims placeholders, which are then trimmed. So does XIDMPRECORD.
     """
-    pending = merge([(0, 1)], *((entry.id for entry in group.pending) for group in groups))
+    recorded = sorted(request.id for request in producers.requests)
+    pending = merge(
+        [(0, 1)], recorded, *((entry.id for entry in group.pending) for group in groups)
+    )
     for entry_id, _ in groupby(pending):
         yield [b"XADD", key, _text(entry_id), b"", b""]
     for group in groups:
         yield from _group(key, group)
+    if producers != ProducerData():
+        duration: _Arguments = [b"IDMP-DURATION", producers.duration_seconds]
+        yield [b"XCFGSET", key, *duration, b"IDMP-MAXSIZE", producers.count_max]
+    for request in producers.requests:
+        yield [b"XIDMPRECORD", key, request.producer, request.name, _text(request.id)]
     yield [b"XTRIM", key, b"MAXLEN", 0]
     yield [b"XSETID", key, _text(ID_ZERO)]
 
@@ -137,6 +147,11 @@ def _group(key: bytes, group: ConsumerGroup) -> Iterator[Command]:
         state: _Arguments = [b"TIME", entry.delivered_ms, b"RETRYCOUNT", entry.deliveries]
         claimed: _Arguments = [entry.consumer, 0, _text(entry.id)]
         yield [b"XCLAIM", key, group.name, *claimed, *state, b"FORCE", b"JUSTID"]
+    for start in range(0, len(group.released), _ARGUMENTS_MAX):
+        ids = group.released[start : start + _ARGUMENTS_MAX]
+        yield [b"XNACK", key, group.name, b"FAIL", b"IDS", len(ids), *map(_text, ids)]
+    if group.released and NOBODY in group.consumers:
+        yield [b"XGROUP", b"DELCONSUMER", key, group.name, NOBODY.name]
 
 
 def _text(entry_id: StreamId) -> str:

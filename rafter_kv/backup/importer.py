@@ -35,7 +35,15 @@ from rafter_kv.client.connection import (
     UnknownOutcome,
 )
 from rafter_kv.rdb.file_reader import Entry
-from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, StreamData, Value
+from rafter_kv.rdb.values import (
+    HashData,
+    ListData,
+    SetData,
+    SortedSetData,
+    StreamData,
+    Value,
+    before_redis_8,
+)
 
 CONNECTIONS: Final = 4
 ARGUMENT_BYTES_MAX: Final = 4 << 20
@@ -256,7 +264,7 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
     def counted(part: Value) -> Value:
         nonlocal expected
         expected += _lasting_length(part)[1]
-        return part
+        return fitted(client, part)
 
     parts = map(counted, parts)
     try:
@@ -282,6 +290,23 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
             )
             return b"OK" if may_expire and error.message == "ERR no such key" else error
         raise
+
+
+def has_stream_options(client: Client) -> bool:
+    """Return whether a cluster has the stream commands of feature level 4."""
+    try:
+        client.call(
+            b"XCFGSET", b"rafter-cli-import:none", read_only=True
+        )  # without options, it only fails
+    except ServerError as error:
+        return error.message == "ERR no such key"
+    return True
+
+
+def fitted(client: Client, value: Value) -> Value:
+    """Return a value without the state that a cluster below feature level 4 cannot hold."""
+    older = before_redis_8(value)
+    return value if older is value or has_stream_options(client) else older
 
 
 def _lasting_length(value: Value) -> tuple[bytes, int]:

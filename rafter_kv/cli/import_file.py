@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Final, Protocol, Self
 
@@ -16,10 +17,12 @@ from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.backup.eviction_check import EvictionCheck, eviction_check
 from rafter_kv.backup.import_check import (
     Dump,
+    advise_standalone_mode,
     check_entries,
     fault_text,
     name_omissions,
     refusal_of,
+    unsupported_text,
 )
 from rafter_kv.backup.importer import Importer, Outcome, load_libraries
 from rafter_kv.cli.import_progress import Progress, shown_progress
@@ -77,13 +80,20 @@ class _Choice:
     target: int | None
     pattern: bytes | None
 
+    @cached_property
+    def _matches(self) -> Callable[[bytes], object] | None:
+        return None if self.pattern is None else compile_pattern(self.pattern)
+
+    def has(self, database: int, key: bytes) -> bool:
+        """Return whether a key is chosen."""
+        if self.databases and database not in self.databases:
+            return False
+        return self._matches is None or bool(self._matches(key))
+
     def entries(self, file: Dump) -> Iterator[tuple[Entry, int]]:
         """Yield the entries that are chosen, each with its new database."""
-        matches = None if self.pattern is None else compile_pattern(self.pattern)
         for entry in file.entries():
-            if self.databases and entry.database not in self.databases:
-                continue
-            if matches is None or matches(entry.key):
+            if self.has(entry.database, entry.key):
                 yield entry, entry.database if self.target is None else self.target
 
 
@@ -121,6 +131,11 @@ class _Choice:
 )
 @click.option("--match", "pattern", type=BYTES, help="Only keys that match this glob pattern.")
 @click.option("--dry-run", is_flag=True, help="Validate the file without importing it.")
+@click.option(
+    "--skip-unsupported",
+    is_flag=True,
+    help="Leave out keys of types that rafter lacks, such as JSON, instead of failing.",
+)
 @common_options(top=False)
 @click.pass_obj
 def import_file(
@@ -134,6 +149,7 @@ def import_file(
     target: int | None,
     pattern: bytes | None,
     dry_run: bool,
+    skip_unsupported: bool,
 ) -> None:
     """Import keys and functions from Redis 2 to 8 or Valkey.
 
@@ -148,7 +164,7 @@ def import_file(
     if source is None:
         if name is None:
             raise click.UsageError("name a FILE, or a server with --follow")
-        _import(settings, name, choice, replace, dry_run)
+        _import(settings, name, choice, replace, dry_run, skip_unsupported)
         return
     if name or replace or dry_run or choice != _Choice((), None, None) or source.endpoints[1:]:
         raise click.UsageError(
@@ -161,10 +177,12 @@ def import_file(
     other.endpoints, other.url_password, other.url_tls, other.url_user = source
     other.tls_cacert, other.password_file = source_cacert, source_password_file
     other.timeout_seconds = settings.timeout_seconds
-    follow(other.client(), settings.connector(), settings.output())
+    follow(other.client(), settings.connector(), settings.output(), skip_unsupported)
 
 
-def _import(settings: Settings, name: str, choice: _Choice, replace: bool, dry_run: bool) -> None:
+def _import(
+    settings: Settings, name: str, choice: _Choice, replace: bool, dry_run: bool, may_skip: bool
+) -> None:
     connect = None if dry_run else settings.connector()
     receiver = _DryRun() if connect is None else Importer(connect, replace=replace)
     started = time.monotonic()
@@ -180,7 +198,7 @@ def _import(settings: Settings, name: str, choice: _Choice, replace: bool, dry_r
 
     with ExitStack() as files, receiver:
         try:
-            dump, size_bytes, is_checked = _open_dump(name, choice, files)
+            dump, size_bytes, is_checked = _open_dump(name, choice, files, may_skip or dry_run)
         except (RdbError, OSError) as error:
             fail(f"{report.name}: {fault_text(error)}; nothing was imported")
         check = files.enter_context(eviction_check(connect))
@@ -198,31 +216,38 @@ def _import(settings: Settings, name: str, choice: _Choice, replace: bool, dry_r
         check.verify(report.outcome.failed)
     if not is_checked:
         name_omissions(dump)
+    if not may_skip:
+        report.fault = report.fault or unsupported_text(dump.passed_over)
+    if not (dump.is_of_cluster or report.fault):
+        with nullcontext() if connect is None else connect(0) as target:
+            advise_standalone_mode(target, "if the source is a standalone server")
     report.write(settings.output(), time.monotonic() - started, dry_run)
 
 
-def _open_dump(name: str, choice: _Choice, files: ExitStack) -> tuple[Dump, int | None, bool]:
+def _open_dump(
+    name: str, choice: _Choice, files: ExitStack, may_skip: bool
+) -> tuple[Dump, int | None, bool]:
     """Return a dump, its length if known, and whether it was checked: a pipe cannot be."""
     if os.path.isdir(name) or name.endswith(".manifest"):
-        return _open_append_only(name, choice, files), None, True
+        return _open_append_only(name, choice, files, may_skip), None, True
     opened, size_bytes = files.enter_context(opened_input(name))
     if size_bytes is None:
-        return RdbFile(opened), None, False
+        return RdbFile(opened, is_chosen=choice.has), None, False
     start = opened.tell()
     if opened.read(1) not in (b"*", b"#"):
         opened.seek(start)
-        file = RdbFile(opened, size_bytes)
+        file = RdbFile(opened, size_bytes, is_chosen=choice.has)
         check_entries(choice.entries(file))
         if not file.passed_over[COMMANDS]:
-            name_omissions(file)
+            _check_omissions(file, may_skip)
             opened.seek(start)
-            return RdbFile(opened, size_bytes), size_bytes, True
+            return RdbFile(opened, size_bytes, is_chosen=choice.has), size_bytes, True
     if not os.path.isfile(name):
         raise RdbError(_NOT_LOCAL)
-    return _open_append_only(name, choice, files), None, True
+    return _open_append_only(name, choice, files, may_skip), None, True
 
 
-def _open_append_only(name: str, choice: _Choice, files: ExitStack) -> Dump:
+def _open_append_only(name: str, choice: _Choice, files: ExitStack, may_skip: bool) -> Dump:
     # Imported here: it brings all data commands, which is slow.
     from rafter_kv.backup.append_only import AppendOnly, listed_files
 
@@ -230,10 +255,17 @@ def _open_append_only(name: str, choice: _Choice, files: ExitStack) -> Dump:
     paths = listed_files(path) if path.is_dir() or path.suffix == ".manifest" else [path]
     if name.endswith((".base.aof", ".incr.aof")):
         raise RdbError("this is only a part of an append-only directory: import the directory")
-    dump = AppendOnly([files.enter_context(each.open("rb")) for each in paths])
+    dump = AppendOnly([files.enter_context(each.open("rb")) for each in paths], choice.has)
     check_entries(choice.entries(dump))
-    name_omissions(dump)
+    _check_omissions(dump, may_skip)
     return dump
+
+
+def _check_omissions(dump: Dump, may_skip: bool) -> None:
+    """Name what cannot be imported. Raises RdbError if that includes keys, unless it `may_skip`."""
+    name_omissions(dump)
+    if not may_skip and (text := unsupported_text(dump.passed_over)):
+        raise RdbError(text)
 
 
 @dataclass

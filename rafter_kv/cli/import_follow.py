@@ -13,7 +13,14 @@ from typing import Final
 from rafter_kv.backup.eviction_check import eviction_check
 from rafter_kv.backup.exact_writer import ExactWriter
 from rafter_kv.backup.follower import Follower
-from rafter_kv.backup.import_check import DATABASES, check_entries, fault_text, name_omissions
+from rafter_kv.backup.import_check import (
+    DATABASES,
+    advise_standalone_mode,
+    check_entries,
+    fault_text,
+    name_omissions,
+    unsupported_text,
+)
 from rafter_kv.backup.importer import Importer, load_libraries
 from rafter_kv.backup.key_copies import ask, info_fields
 from rafter_kv.backup.replica_link import History, ReplicaLink
@@ -38,8 +45,13 @@ class _HistoryReplaced(Exception):
     """The source could not continue the stream, and has sent a new RDB file."""
 
 
-def follow(source: Client, connect: Callable[[int], Client], output: Output) -> None:
-    """Run the whole command. Ends the process with an error unless both sides end up equal."""
+def follow(
+    source: Client, connect: Callable[[int], Client], output: Output, may_skip: bool = False
+) -> None:
+    """Run the whole command. Ends the process with an error unless both sides end up equal.
+
+    With `may_skip`, keys of types that rafter lacks are left out.
+    """
     with source, connect(0) as target:
         info = source.call(b"INFO")
         if isinstance(info, bytes) and info_fields(info).get(b"cluster_enabled") == b"1":
@@ -48,9 +60,10 @@ def follow(source: Client, connect: Callable[[int], Client], output: Output) -> 
             target.call(b"SELECT", database)
             if keys := target.call(b"DBSIZE"):
                 fail(f"--follow needs an empty cluster, and database {database} has {keys} keys")
+        advise_standalone_mode(target, "the source is a standalone server")
         with closing(ReplicaLink(source.open_connection)) as link:
             try:
-                _Following(link, source, target, connect).run(output)
+                _Following(link, source, target, connect, may_skip).run(output)
             except RdbError as error:
                 fail(f"the RDB file of the source: {fault_text(error)}")
             except OSError as error:
@@ -59,8 +72,14 @@ def follow(source: Client, connect: Callable[[int], Client], output: Output) -> 
 
 class _Following:
     def __init__(
-        self, link: ReplicaLink, source: Client, target: Client, connect: Callable[[int], Client]
+        self,
+        link: ReplicaLink,
+        source: Client,
+        target: Client,
+        connect: Callable[[int], Client],
+        may_skip: bool,
     ) -> None:
+        self._may_skip = may_skip
         self._link = link
         self._source = source
         self._target = target
@@ -80,7 +99,9 @@ class _Following:
                 time.sleep(_IDLE_SECONDS)
             self._history = history
             keys, database = self._load(history, is_first)
-            self._follower = Follower(history, database, self._source, self._target, self._tick)
+            self._follower = Follower(
+                history, database, self._source, self._target, self._tick, self._may_skip
+            )
             try:
                 self._follow(f"{keys:,} keys loaded; Ctrl-C or SIGTERM finishes the import")
                 while not self._finish(output):
@@ -100,6 +121,8 @@ class _Following:
         file = RdbFile(history.dump, size_bytes)
         check_entries((entry, entry.database) for entry in file.entries())
         name_omissions(file)
+        if not self._may_skip and (text := unsupported_text(file.passed_over)):
+            raise RdbError(text)
         if not is_first:
             ExactWriter(self._target).write([(0, [b"FLUSHALL"])])
         load_libraries(self._connect, file.libraries, replace=True)
@@ -178,6 +201,8 @@ class _Following:
             fail(f"{len(follower.different):,} keys differ; the first are above")
         if missing := _libraries(self._source) - _libraries(self._target):
             fail(f"{len(missing)} function libraries differ; copy them with FUNCTION DUMP")
+        if follower.has_skipped:
+            complain("keys of types that rafter lacks were left out")
         seconds = time.monotonic() - started
         output.fields(
             {

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 from zlib import adler32
 
+from rafter_core.features import BIT_OPERATORS_LEVEL
 from rafter_kv.command_spec import Access, Stores, Trait
 from rafter_kv.costs import BYTES_PER_STEP, Incremental
 from rafter_kv.data_commands.arguments import parse_integer
@@ -17,6 +18,7 @@ from rafter_kv.results import (
     CommandError,
     Result,
 )
+from rafter_kv.state.databases import entry_level
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
 from rafter_kv.values.long_string import BLOCK_BYTES
 
@@ -30,6 +32,7 @@ _SUMMED_BYTES: Final = 4096
 """The low half of Adler-32 is the byte sum modulo 65,521, which this many bit counts cannot
 reach. Up to 5 KiB, zlib also keeps the interpreter lock."""
 _ALL_ONES: Final = int.from_bytes(b"\xff" * _STEP_BYTES, "big")
+_NEWER_OPERATORS: Final = (b"DIFF", b"DIFF1", b"ANDOR", b"ONE")
 
 command: Final = data_commands(group="bitmap")
 
@@ -151,14 +154,21 @@ def bitpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental
     return end if not bit and len(arguments) < 5 else -1
 
 
+def _bitop_level(arguments: Arguments) -> int:
+    return BIT_OPERATORS_LEVEL if arguments[1].upper() in _NEWER_OPERATORS else 1
+
+
 @command(b"BITOP", -4, GROW, "2.6.0", "Stores the result of a bitwise operation on strings.",
          PER_BYTE, positions=(2, -1, 1), access=Access.WRITE_FIRST,
-         stores=Stores.LARGEST)  # fmt: skip
+         stores=Stores.LARGEST, find_level=_bitop_level)  # fmt: skip
 @incremental
 def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
-    """BITOP AND | OR | XOR | NOT destination key [key ...]. Short strings are zero-padded."""
+    """BITOP operation destination key [key ...]. Short strings are zero-padded."""
     operation, destination, keys = arguments[1].upper(), arguments[2], arguments[3:]
-    if operation not in (b"AND", b"OR", b"XOR", b"NOT"):
+    if operation in _NEWER_OPERATORS and entry_level(keyspace) >= BIT_OPERATORS_LEVEL:
+        if operation != b"ONE" and len(keys) < 2:
+            return f"-ERR BITOP {operation.decode()} must be called with at least two source keys."
+    elif operation not in (b"AND", b"OR", b"XOR", b"NOT"):
         return SYNTAX_ERROR
     if operation == b"NOT" and len(keys) != 1:
         return "-ERR BITOP NOT must be called with a single source key."
@@ -182,14 +192,26 @@ def _combined(operation: bytes, parts: list[bytes]) -> bytes:
     total = _number(parts[0].ljust(length, b"\0"))
     if operation == b"NOT":
         return (total ^ _ALL_ONES >> 8 * (_STEP_BYTES - length)).to_bytes(length, "big")
+    others = 0  # for ONE the bits that are set twice, else those of all strings but the first
     for part in parts[1:]:
         number = _number(part.ljust(length, b"\0"))
         if operation == b"AND":
             total &= number
         elif operation == b"OR":
             total |= number
-        else:
+        elif operation == b"XOR":
             total ^= number
+        elif operation == b"ONE":
+            others |= total & number
+            total |= number
+        else:
+            others |= number
+    if operation == b"ANDOR":
+        total &= others
+    elif operation == b"DIFF1":
+        total = others ^ (others & total)
+    elif others:
+        total ^= total & others
     return total.to_bytes(length, "big") if total else bytes(length)
 
 

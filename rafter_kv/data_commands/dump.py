@@ -22,6 +22,7 @@ from rafter_kv.data_commands.plain_values import (
     plain_value,
     with_moved_deadlines,
 )
+from rafter_kv.data_commands.stream_access import has_new_options
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.inflation import inflated_bytes
 from rafter_kv.rdb.payload import (
@@ -33,6 +34,7 @@ from rafter_kv.rdb.payload import (
     load,
     load_in_slices,
 )
+from rafter_kv.rdb.values import before_redis_8
 from rafter_kv.results import (
     NOT_AN_INTEGER,
     OK,
@@ -141,6 +143,8 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
         else:
             parts = iter([load(payload.removeprefix(_CONVERTED))])
         parts = map(partial(with_moved_deadlines, by_ms=options.get(AHEAD, 0)), parts)
+        if not has_new_options(keyspace):
+            parts = map(before_redis_8, parts)
         value = yield from keep_parts(parts, is_converted=payload.startswith(_CONVERTED))
     except RdbError as error:
         return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA

@@ -10,9 +10,12 @@ from rafter_kv.data_commands.arguments import INTEGER_MAX
 from rafter_kv.data_commands.expansion import check_expansion
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.values import (
+    NOBODY,
     Consumer,
     ConsumerGroup,
     PendingEntry,
+    ProducerData,
+    Request,
     StreamData,
     StreamEntry,
     StreamId,
@@ -20,7 +23,8 @@ from rafter_kv.rdb.values import (
 from rafter_kv.values import consumer_group
 from rafter_kv.values.consumer_group import UNKNOWN
 from rafter_kv.values.id_table import SEQUENCE_BITS, SEQUENCE_MAX, IdTable
-from rafter_kv.values.stream import Stream, unpack_fields
+from rafter_kv.values.producers import COUNT_MAX, DURATION_MAX, Producers
+from rafter_kv.values.stream import Stream
 
 
 def plain_parts_of_stream(stream: Stream) -> Iterator[StreamData]:
@@ -29,16 +33,26 @@ def plain_parts_of_stream(stream: Stream) -> Iterator[StreamData]:
     The stream must not change until its pending entries have been iterated.
     """
     for entries in pages_of(stream.entries.items(), CHANGE_COST):
-        yield StreamData([StreamEntry(_plain_id(at), unpack_fields(text)) for at, text in entries])
-    yield StreamData(
+        yield StreamData([StreamEntry(_plain_id(at), fields) for at, fields in entries])
+    whole = StreamData(
         entries=[],
         last_id=_plain_id(stream.last_id),
         max_deleted_id=_plain_id(stream.max_deleted_id),
         entries_added=stream.added_count,
-        groups=[
-            _plain_group(name, stream.groups.get(name)) for name in sorted(stream.groups.members())
-        ],
     )
+    for name in sorted(stream.groups.members()):
+        group: consumer_group.ConsumerGroup = stream.groups.get(name)
+        whole.groups.append(_plain_group(name, group))
+        for chunk in () if group.released is None else group.released.chunks:
+            whole.groups[-1].released += map(_plain_id, chunk.values)
+            yield StreamData([])
+    if (producers := stream.producers) is not None:
+        counts = producers.added_count, producers.duplicate_count
+        whole.producers = ProducerData(producers.duration_seconds, producers.count_max, *counts)
+        for records in pages_of(producers.records(), CHANGE_COST):
+            whole.producers.requests += [Request(*each[:2], _plain_id(each[2])) for each in records]
+            yield StreamData([])
+    yield whole
 
 
 def plain_stream(stream: Stream) -> StreamData:
@@ -87,8 +101,26 @@ def keep_stream(parts: Iterator[StreamData]) -> Incremental[Stream]:
                 entry_id = _kept_id(pending.id)
                 group.deliver(entry_id, pending.consumer, pending.delivered_ms, deliveries)
             yield STEPS_PER_SLICE
+        for plain_id in plain.released:
+            group.release(_kept_id(plain_id), group.pending.get(_kept_id(plain_id))[2])
+            yield CHANGE_COST
+        if plain.released and NOBODY in plain.consumers:
+            yield from group.remove_consumer(NOBODY.name)
         stream.settle(group)
+    if data.producers != ProducerData():
+        yield from _keep_producers(data.producers, stream.own_producers())
     return stream
+
+
+def _keep_producers(data: ProducerData, producers: Producers) -> Incremental[None]:
+    if not (0 < data.duration_seconds <= DURATION_MAX and 0 < data.count_max <= COUNT_MAX):
+        raise RdbError("the IDMP settings of a stream are out of range")
+    producers.duration_seconds, producers.count_max = data.duration_seconds, data.count_max
+    producers.added_count = min(data.added_count, INTEGER_MAX)
+    producers.duplicate_count = min(data.duplicate_count, INTEGER_MAX)
+    for producer, name, entry_id in data.requests:
+        producers.remember(producer, name, _kept_id(entry_id))
+        yield 2 * CHANGE_COST
 
 
 class _PendingEntries:
@@ -103,12 +135,14 @@ class _PendingEntries:
         return len(self._pending)
 
     def __iter__(self) -> Iterator[PendingEntry]:
-        for entry_id, pending in self._pending.items():
-            yield PendingEntry(_plain_id(entry_id), *pending)
+        for entry_id, (name, time_ms, deliveries) in self._pending.items():
+            delivered_ms = 0 if name is None else time_ms
+            yield PendingEntry(_plain_id(entry_id), name or NOBODY.name, delivered_ms, deliveries)
 
 
 def _plain_group(name: bytes, group: consumer_group.ConsumerGroup) -> ConsumerGroup:
-    consumers: list[Consumer] = []
+    needs_nobody = group.released is not None and group.consumer(NOBODY.name) is None
+    consumers = [NOBODY] if needs_nobody else []
     for consumer_name in sorted(group.consumers.members()):
         consumer = group.consumer(consumer_name)
         assert consumer is not None, "it is in the table"

@@ -4,8 +4,9 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
+from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.costs import CHANGES_PER_PAGE
-from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.long_replies import is_long, long_reply
 from rafter_kv.data_commands.stream_ids import id_text
 from rafter_kv.results import (
@@ -16,11 +17,13 @@ from rafter_kv.results import (
     Result,
     printable,
 )
+from rafter_kv.state.databases import entry_level
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Value
 from rafter_kv.values.consumer_group import Consumer, ConsumerGroup
+from rafter_kv.values.entry_table import Entries, EntryTable
 from rafter_kv.values.id_table import ID_MAX, IdTable
-from rafter_kv.values.stream import Stream, unpack_fields
+from rafter_kv.values.stream import Stream
 
 
 def _as_stream(value: Value | None) -> Stream | None:
@@ -72,14 +75,25 @@ def integer_option(text: bytes, error: str = NOT_AN_INTEGER) -> int:
     return value
 
 
-def entry_reply(entry_id: int, fields: bytes) -> Result:
+def has_new_options(keyspace: KeySpace) -> bool:
+    """Return whether the options of Redis 8 apply. Older log entries must refuse them again."""
+    return entry_level(keyspace) >= STREAM_OPTIONS_LEVEL
+
+
+def one_more(keyspace: KeySpace, deliveries: int) -> int:
+    """Count a delivery. The count of XNACK FATAL is the highest, and stays."""
+    return deliveries if deliveries >= INTEGER_MAX and has_new_options(keyspace) else deliveries + 1
+
+
+def entry_reply(entry_id: int, fields: list[bytes]) -> list[Any]:
     """Return an entry as replies show it: its ID, and names and values in turn."""
-    return [id_text(entry_id), unpack_fields(fields)]
+    return [id_text(entry_id), fields]
 
 
-def entry_replies(entries: tuple[list[int], list[Any]]) -> list[Result]:
-    """Format the result of `IdTable.between` as a reply."""
-    return [entry_reply(entry_id, fields) for entry_id, fields in zip(*entries, strict=True)]
+def entry_replies(entries: Entries) -> list[Result]:
+    """Format the result of `EntryTable.between` as a reply."""
+    ids, fields = entries
+    return [entry_reply(ids[at], fields[at]) for at in range(len(ids))]
 
 
 def range_reply(
@@ -90,15 +104,20 @@ def range_reply(
     A long array is read from the stream as it is now.
     """
     entries = stream.entries
-    find = entries.between_backwards if is_backwards else entries.between
-    found = find(first, last, min(count or PAGE_VALUES + 1, PAGE_VALUES + 1))
-    if not found[0] or (len(found[0]) <= PAGE_VALUES and not is_long(stream, len(found[0]))):
-        return entry_replies(found)
+    found = entries.count_between(first, last, min(count or PAGE_VALUES + 1, PAGE_VALUES + 1))
+    if not found:
+        return []
+    if found <= PAGE_VALUES and not is_long(stream, found):
+        if is_backwards:
+            return entry_replies(entries.between_backwards(first, last, found))
+        return entry_replies(entries.between(first, last, found))
     every = _all_between(entries, first, last, is_backwards)
     return long_reply(stream, "", islice(every, count) if count else every)
 
 
-def pages(ids: IdTable, first: int, count: int) -> Iterator[tuple[list[int], list[Any]]]:
+def pages(
+    ids: IdTable | EntryTable, first: int, count: int
+) -> Iterator[tuple[list[int], list[Any]]]:
     """Yield the IDs from `first` on with their values, `count` of them or all if that is 0.
 
     The caller may modify entries between pages.
@@ -113,7 +132,9 @@ def pages(ids: IdTable, first: int, count: int) -> Iterator[tuple[list[int], lis
         yield page
 
 
-def _all_between(entries: IdTable, first: int, last: int, is_backwards: bool) -> Iterator[Result]:
+def _all_between(
+    entries: EntryTable, first: int, last: int, is_backwards: bool
+) -> Iterator[Result]:
     """Yield the replies for all entries from one ID to another, a page at a time."""
     while True:
         if is_backwards:

@@ -56,7 +56,7 @@ class _Deletion:
     def acknowledge(self, name: bytes, entry_id: int) -> bool:
         """Remove an entry from the pending entries of a group; return whether it was pending."""
         group = self._stream.own_group(name)
-        if group is None or not group.release(entry_id):
+        if group is None or not group.acknowledge(entry_id):
             return False
         self._stream.settle(group)
         self.has_acknowledged = True

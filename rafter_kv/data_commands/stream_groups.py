@@ -1,8 +1,8 @@
-"""The commands on consumer groups: XGROUP, XACK, XPENDING, XCLAIM, XAUTOCLAIM."""
+"""The commands on consumer groups: XGROUP, XACK, XNACK, XPENDING, XCLAIM, XAUTOCLAIM."""
 
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.command_spec import Access, Division, Trait
 from rafter_kv.costs import CHANGE_COST, CHANGES_PER_PAGE, Incremental
 from rafter_kv.data_commands.absolute_times import shift_options
@@ -14,6 +14,7 @@ from rafter_kv.data_commands.stream_access import (
     integer_option,
     meet_consumer,
     no_group,
+    one_more,
     read_stream,
     take_group,
     take_stream,
@@ -39,7 +40,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.consumer_group import UNKNOWN, Consumer, ConsumerGroup, Pending
-from rafter_kv.values.id_table import ID_MAX
+from rafter_kv.values.id_table import ID_MAX, IdTable
 from rafter_kv.values.stream import Stream
 
 _KEY_NEEDED: Final = (
@@ -50,8 +51,10 @@ _CLAIMED_DEFAULT: Final = 100
 _LOOKED_AT: Final = 10
 """Pending entries that XAUTOCLAIM examines per entry that it may claim."""
 _SHARED_BYTES_MIN: Final = 256
+_SCANNED_PER_STEP: Final = 8
 _COUNT_MAX: Final = INTEGER_MAX // 16
 _COUNT_TOO_LOW: Final = "-ERR COUNT must be > 0"
+_NO_IDS: Final = "-ERR numids must be a positive integer"
 _SUBCOMMAND: Final = (2, 2, 1)
 _PER_ID: Final = "O(N) where N is the number of IDs given."
 
@@ -161,7 +164,7 @@ def xgroup_createconsumer(keyspace: KeySpace, arguments: Arguments, now_ms: int)
 
 
 @command(b"XGROUP|DELCONSUMER", 5, WRITE, "5.0.0", "Removes a consumer from a consumer group.",
-         "O(N) where N is the number of pending entries of the group.", positions=_SUBCOMMAND,
+         "O(N) where N is the number of pending entries of the consumer.", positions=_SUBCOMMAND,
          access=Access.WRITE)  # fmt: skip
 @incremental
 def xgroup_delconsumer(
@@ -194,11 +197,79 @@ def xack(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if stream is None or group is None:
         return 0
     ids = [parse_id(text) for text in arguments[3:]]
-    released = sum([group.release(entry_id) for entry_id in ids])
-    if released:
+    count = sum([group.acknowledge(entry_id) for entry_id in ids])
+    if count:
         stream.settle(group)
         keyspace.changed(arguments[1], stream)
-    return released
+    return count
+
+
+class _ReleaseOptions:
+    """The arguments of XNACK after the group. Raises CommandError for invalid ones."""
+
+    __slots__ = ("deliveries", "is_forced", "is_silent", "texts")
+
+    def __init__(self, arguments: Arguments) -> None:
+        mode = arguments[3].upper()
+        if mode not in (b"SILENT", b"FAIL", b"FATAL"):
+            raise CommandError("-ERR mode must be SILENT, FAIL, or FATAL")
+        self.is_silent = mode == b"SILENT"
+        self.deliveries = INTEGER_MAX if mode == b"FATAL" else -1
+        """The number of deliveries to be set, if it is not negative."""
+        self.is_forced = False
+        self.texts: Arguments = ()
+        at = 4
+        while at < len(arguments):
+            option, left = arguments[at].upper(), len(arguments) - at - 1
+            if option == b"IDS" and left:
+                count = integer_option(arguments[at + 1], _NO_IDS)
+                if count < 1:
+                    raise CommandError(_NO_IDS)
+                if count >= left:
+                    raise CommandError("-ERR number of IDs doesn't match numids")
+                self.texts = arguments[at + 2 : at + 2 + count]
+                at += 2 + count
+            elif option == b"RETRYCOUNT" and left:
+                self.deliveries = integer_option(arguments[at + 1])
+                if self.deliveries < 0:
+                    raise CommandError("-ERR Invalid RETRYCOUNT value, must be >= 0")
+                at += 2
+            elif option == b"FORCE":
+                self.is_forced = True
+                at += 1
+            else:
+                raise CommandError(f"-ERR Unrecognized XNACK option '{printable(arguments[at])}'")
+        if not self.texts:
+            raise CommandError("-ERR syntax error, expected IDS keyword")
+
+
+@command(b"XNACK", -7, WRITE_FAST, "8.8.0",
+         "Releases pending entries, so that any consumer can claim them at once.", _PER_ID,
+         access=Access.WRITE, level=STREAM_OPTIONS_LEVEL)  # fmt: skip
+@incremental
+def xnack(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
+    """XNACK key group SILENT | FAIL | FATAL IDS numids id ... [RETRYCOUNT count] [FORCE]."""
+    stream, group = take_group(keyspace, arguments[1], arguments[2], now_ms)
+    options = _ReleaseOptions(arguments)
+    ids: list[int] = []
+    for text in options.texts:
+        ids.append(parse_id(text))
+        yield 1
+    count = 0
+    for entry_id in ids:
+        yield CHANGE_COST
+        pending: Pending | None = group.pending.get(entry_id)
+        if pending is None and not (options.is_forced and stream.entries.has(entry_id)):
+            continue
+        deliveries = options.deliveries
+        if deliveries < 0:
+            deliveries = 0 if pending is None else max(0, pending[2] - options.is_silent)
+        group.release(entry_id, deliveries)
+        count += 1
+    if count:
+        stream.settle(group)
+        keyspace.changed(arguments[1], stream)
+    return count
 
 
 @command(b"XPENDING", -3, READ, "5.0.0",
@@ -232,21 +303,34 @@ def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
         if consumer is None:
             return []
         pending_ids = consumer.pending
+    return (yield from _list_pending(pending_ids, first, last, count, idle_ms, now_ms))
+
+
+def _list_pending(
+    pending_ids: IdTable, first: int, last: int, count: int, idle_ms: int, now_ms: int
+) -> Incremental[Result]:
     replies = PagedArray()
-    left = count
-    while left and first <= last:
-        # Entries below the idle time are skipped, so the number to scan is unknown.
-        ids = pending_ids.between(first, last, min(left, CHANGES_PER_PAGE))[0]
-        if not ids:
+    left, page_size = count, min(count, CHANGES_PER_PAGE)
+    while left:
+        ids, values = pending_ids.between(first, last, page_size)
+        for index in range(len(ids)):
+            pending: Pending = values[index]
+            name, elapsed_ms = pending[0], now_ms - pending[1]
+            if name is None:
+                replies.append([id_text(ids[index]), b"", -1, pending[2]])
+            elif not idle_ms or elapsed_ms >= idle_ms:
+                replies.append([id_text(ids[index]), name, max(0, elapsed_ms), pending[2]])
+            else:
+                continue
+            left -= 1
+            if not left:
+                break
+        if not left or len(ids) < page_size:
             break
         first = ids[-1] + 1
-        for entry_id in ids:
-            pending: Pending = group.pending.get(entry_id)
-            elapsed_ms = now_ms - pending[1]
-            if not idle_ms or elapsed_ms >= idle_ms:
-                replies.append([id_text(entry_id), pending[0], max(0, elapsed_ms), pending[2]])
-                left -= 1
-        yield STEPS_PER_SLICE
+        yield CHANGE_COST * (count - left) + len(ids) // _SCANNED_PER_STEP
+        # Entries below the idle time are skipped, so the number to scan is unknown.
+        count, page_size = left, min(4 * page_size, 4 * CHANGES_PER_PAGE)
     return replies.result()
 
 
@@ -304,6 +388,11 @@ class _ClaimOptions:
             self.delivered_ms = now_ms
 
 
+def _is_recent(pending: Pending, idle_ms: int, now_ms: int) -> bool:
+    """Return whether an entry cannot be claimed yet."""
+    return idle_ms > 0 and now_ms - pending[1] < idle_ms and pending[0] is not None
+
+
 @command(b"XCLAIM", -6, WRITE_FAST, "5.0.0", "Transfers pending entries to a consumer.", _PER_ID,
          tips=VARIES, traits=Trait.DROPPABLE_REPLY,
          shift_times=shift_options(6, b"TIME"))  # fmt: skip
@@ -327,25 +416,26 @@ def xclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental
     made: dict[int, Result] = {}
     for entry_id in ids:
         yield CHANGE_COST
-        fields: bytes | None = stream.entries.get(entry_id)
-        if fields is None:
-            group.release(entry_id)
+        if not stream.entries.has(entry_id):
+            group.acknowledge(entry_id)
             continue
         pending: Pending | None = group.pending.get(entry_id)
         if pending is None and not options.is_forced:
             continue
-        if pending is not None and idle_ms > 0 and now_ms - pending[1] < idle_ms:
+        if pending is not None and _is_recent(pending, idle_ms, now_ms):
             continue
         deliveries = options.deliveries
         if deliveries < 0:
-            deliveries = (1 if pending is None else pending[2]) + (not options.is_id_only)
+            deliveries = 1 if pending is None else pending[2]
+            deliveries = deliveries if options.is_id_only else one_more(keyspace, deliveries)
         group.deliver(entry_id, name, options.delivered_ms, deliveries)
         consumer.active_ms = now_ms
-        reply = made.get(entry_id) or (
-            id_text(entry_id) if options.is_id_only else entry_reply(entry_id, fields)
-        )
-        if len(fields) > _SHARED_BYTES_MIN:
-            made[entry_id] = reply
+        reply = id_text(entry_id) if options.is_id_only else made.get(entry_id)
+        if reply is None:
+            fields = stream.entries.get(entry_id) or []
+            reply = entry_reply(entry_id, fields)
+            if sum([len(text) + 2 for text in fields]) > _SHARED_BYTES_MIN:
+                made[entry_id] = reply
         replies.append(reply)
     stream.settle(group)
     keyspace.changed(key, stream)
@@ -377,25 +467,30 @@ def xautoclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increme
     claimed, deleted = PagedArray(), PagedArray()
     wanted, left = count, _LOOKED_AT * count
     while left and wanted:
-        ids = group.pending.between(position, ID_MAX, min(left, wanted, CHANGES_PER_PAGE))[0]
+        ids, values = group.pending.between(position, ID_MAX, min(left, CHANGES_PER_PAGE))
         if not ids:
             break
-        position, left = ids[-1] + 1, left - len(ids)
-        for entry_id in ids:
-            fields: bytes | None = stream.entries.get(entry_id)
-            if fields is None:
-                group.release(entry_id)
+        seen, before = 0, wanted
+        while seen < len(ids) and wanted:
+            entry_id = ids[seen]
+            pending: Pending = values[seen]
+            seen += 1
+            if not stream.entries.has(entry_id):
+                group.acknowledge(entry_id)
                 deleted.append(id_text(entry_id))
-                wanted -= 1
+            elif _is_recent(pending, idle_ms, now_ms):
                 continue
-            pending: Pending = group.pending.get(entry_id)
-            if idle_ms > 0 and now_ms - pending[1] < idle_ms:
-                continue
-            group.deliver(entry_id, name, now_ms, pending[2] + (not is_id_only))
-            consumer.active_ms = now_ms
-            claimed.append(id_text(entry_id) if is_id_only else entry_reply(entry_id, fields))
+            elif is_id_only:
+                group.deliver(entry_id, name, now_ms, pending[2])
+                consumer.active_ms = now_ms
+                claimed.append(id_text(entry_id))
+            else:
+                group.deliver(entry_id, name, now_ms, one_more(keyspace, pending[2]))
+                consumer.active_ms = now_ms
+                claimed.append(entry_reply(entry_id, stream.entries.get(entry_id) or []))
             wanted -= 1
-        yield STEPS_PER_SLICE
+        position, left = ids[seen - 1] + 1, left - seen
+        yield seen + CHANGE_COST * (before - wanted)
     following = group.pending.between(position, ID_MAX, 1)[0]
     stream.settle(group)
     keyspace.changed(key, stream)

@@ -4,7 +4,9 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Any, Final
 
+from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.declare import READ, VARIES, data_commands
+from rafter_kv.data_commands.long_commands import incremental
 from rafter_kv.data_commands.long_replies import reply_in_parts
 from rafter_kv.data_commands.stream_access import (
     entry_replies,
@@ -44,9 +46,11 @@ def _stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Stream:
 
 
 @command(b"XINFO|STREAM", -3, READ, "5.0.0", "Returns information about a stream.",
-         positions=_SUBCOMMAND)  # fmt: skip
-def xinfo_stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """XINFO STREAM key [FULL [COUNT count]]."""
+         positions=_SUBCOMMAND,
+         differs="Has the fields for `IDMP` and `XNACK` only if these are used.")  # fmt: skip
+@incremental
+def xinfo_stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
+    """XINFO STREAM key [FULL [COUNT count]]. Older clients refuse fields that they do not know."""
     stream = _stream(keyspace, arguments, now_ms)
     options = [word.upper() for word in arguments[3:]]
     count = _COUNT_DEFAULT
@@ -69,6 +73,17 @@ def xinfo_stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
         b"entries-added", stream.added_count,
         b"recorded-first-entry-id", id_text(entries.first_id),
     ]  # fmt: skip
+    producers = stream.producers
+    if producers is not None:
+        counts = yield from producers.count_live(now_ms)
+        result += [
+            b"idmp-duration", producers.duration_seconds,
+            b"idmp-maxsize", producers.count_max,
+            b"pids-tracked", counts[0],
+            b"iids-tracked", counts[1],
+            b"iids-added", producers.added_count,
+            b"iids-duplicates", producers.duplicate_count,
+        ]  # fmt: skip
     if options:
         groups: list[Result] = [
             _group_in_full(stream, name, count) for name in sorted(stream.groups.members())
@@ -150,7 +165,7 @@ def _group_in_full(stream: Stream, name: bytes, count: int) -> Result:
     consumers: list[Result] = []
     for consumer_name in sorted(group.consumers.members()):
         consumer: Consumer = group.consumers.get(consumer_name)
-        found = _pending_replies(stream, group, consumer.pending, count, has_name=False)
+        found = _pending_replies(stream, consumer.pending, count, has_name=False)
         consumers.append(_list([
             MAP,
             b"name", consumer_name,
@@ -159,35 +174,36 @@ def _group_in_full(stream: Stream, name: bytes, count: int) -> Result:
             b"pel-count", len(consumer.pending),
             b"pending", found,
         ]))  # fmt: skip
+    released: list[Result] = []
+    if group.released is not None:
+        released = [b"nacked-count", len(group.released)]
     return _list([
         MAP,
         b"name", name,
         *_progress(stream, group),
         b"pel-count", len(group.pending),
-        b"pending", _pending_replies(stream, group, group.pending, count, has_name=True),
+        *released,
+        b"pending", _pending_replies(stream, group.pending, count, has_name=True),
         b"consumers", _list(["", *consumers]),
     ])  # fmt: skip
 
 
-def _pending_replies(
-    stream: Stream, group: ConsumerGroup, ids: IdTable, count: int, has_name: bool
-) -> Result:
+def _pending_replies(stream: Stream, ids: IdTable, count: int, has_name: bool) -> Result:
     """Return the first pending entries among `ids`: ID, consumer if wanted, time, deliveries."""
-    parts = _pending_in_parts(group, ids, count, has_name)
+    parts = _pending_in_parts(ids, count, has_name)
     if min(count or len(ids), len(ids)) > PAGE_VALUES:
         return reply_in_parts("", parts, [stream])
     return [*chain.from_iterable(parts)]
 
 
-def _pending_in_parts(
-    group: ConsumerGroup, ids: IdTable, count: int, has_name: bool
-) -> Iterator[list[Any]]:
-    for page, _ in pages(ids, 0, count):
+def _pending_in_parts(ids: IdTable, count: int, has_name: bool) -> Iterator[list[Any]]:
+    for page, values in pages(ids, 0, count):
         replies: list[Result] = []
-        for entry_id in page:
-            pending: Pending = group.pending.get(entry_id)
-            names: list[Result] = [pending[0]] if has_name else []
-            replies.append([id_text(entry_id), *names, pending[1], pending[2]])
+        for at, entry_id in enumerate(page):
+            pending: Pending = values[at]
+            names: list[Result] = [pending[0] or b""] if has_name else []
+            time_ms = 0 if pending[0] is None else pending[1]
+            replies.append([id_text(entry_id), *names, time_ms, pending[2]])
         yield replies
 
 

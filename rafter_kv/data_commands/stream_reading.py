@@ -7,17 +7,18 @@ result carries each key's last ID.
 from collections.abc import Sequence
 from typing import Final
 
-from rafter_core.features import READ_OPTIONS_LEVEL
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.features import READ_OPTIONS_LEVEL, STREAM_OPTIONS_LEVEL
 from rafter_kv.command_spec import NO_WAIT, Access, Blocking, Trait
-from rafter_kv.costs import Incremental
+from rafter_kv.costs import CHANGE_COST, CHANGES_PER_PAGE, Incremental
 from rafter_kv.data_commands.declare import NONE, data_commands
 from rafter_kv.data_commands.long_commands import incremental
 from rafter_kv.data_commands.stream_access import (
     entry_reply,
+    has_new_options,
     integer_option,
     meet_consumer,
     no_group,
+    one_more,
     pages,
     range_reply,
     read_stream,
@@ -43,7 +44,7 @@ from rafter_kv.values.stream import Stream
 NEW_ENTRIES: Final = ID_MAX
 """Stands for `>`: entries that no consumer of the group was given."""
 
-_OPTION_WORDS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
+_OPTION_WORDS: Final = {b"BLOCK": 2, b"CLAIM": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 """The number of arguments of each option, including its name."""
 
 DOLLAR_IN_GROUP: Final = (
@@ -59,9 +60,11 @@ command: Final = data_commands(group="stream")
 class ReadRequest:
     """The options of XREAD and XREADGROUP, parsed. Raises CommandError for wrong ones."""
 
-    __slots__ = ("block_ms", "consumer", "count", "group", "ids", "is_noack", "keys")
+    __slots__ = ("block_ms", "claim_ms", "consumer", "count", "group", "ids", "is_noack", "keys")
 
-    def __init__(self, arguments: Arguments) -> None:
+    def __init__(self, arguments: Arguments, may_claim: bool = True) -> None:
+        self.claim_ms = -1
+        """The idle time from which pending entries are claimed, or -1."""
         self.block_ms = -1
         """How long to block for entries: 0 means forever, and -1 means not to block."""
         self.count = 0
@@ -82,9 +85,9 @@ class ReadRequest:
                 has_streams = True
                 break
             words = _OPTION_WORDS.get(option)
-            if words is None or left < words - 1:
+            if words is None or left < words - 1 or (option == b"CLAIM" and not may_claim):
                 raise CommandError(SYNTAX_ERROR)
-            if option in (b"GROUP", b"NOACK") and not is_group_read:
+            if option in (b"CLAIM", b"GROUP", b"NOACK") and not is_group_read:
                 raise CommandError(
                     f"-ERR The {option.decode()} option is only supported by XREADGROUP. "
                     "You called XREAD instead."
@@ -95,6 +98,12 @@ class ReadRequest:
                 )
                 if self.block_ms < 0:
                     raise CommandError("-ERR timeout is negative")
+            elif option == b"CLAIM":
+                self.claim_ms = integer_option(
+                    arguments[at + 1], "-ERR min-idle-time is not an integer or out of range"
+                )
+                if self.claim_ms < 0:
+                    raise CommandError("-ERR min-idle-time must be a positive integer")
             elif option == b"COUNT":
                 self.count = max(0, integer_option(arguments[at + 1]))
             elif option == b"GROUP":
@@ -155,7 +164,7 @@ def _xread_level(arguments: Arguments) -> int:
          find_level=_xread_level)  # fmt: skip
 def xread(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XREAD [COUNT count] [BLOCK ms] STREAMS key [key ...] id [id ...]."""
-    request = ReadRequest(arguments)
+    request = ReadRequest(arguments, has_new_options(keyspace))
     found: list[tuple[bytes, Stream, int]] = []
     seen: list[Result] = []
     for key, text in zip(request.keys, request.ids, strict=True):
@@ -190,15 +199,26 @@ _READING_AS_GROUP: Final = Blocking(
 )
 
 
+def _group_read_level(arguments: Arguments) -> int:
+    at = 1
+    while at < len(arguments):
+        option = arguments[at].upper()
+        if option == b"CLAIM":
+            return STREAM_OPTIONS_LEVEL
+        at += _OPTION_WORDS.get(option, len(arguments))
+    return 1
+
+
 @command(b"XREADGROUP", -7, ("write", "blocking", "movablekeys"), "5.0.0",
          "Delivers stream entries to a consumer in a group.", _PER_ENTRY, positions=NONE,
          find_keys=find_keys, blocking=_READING_AS_GROUP, access=Access.READ,
-         traits=Trait.STREAM_READ | Trait.DROPPABLE_REPLY,
-         differs="A newly arrived consumer may receive an entry before a blocked one.")  # fmt: skip
+         traits=Trait.STREAM_READ | Trait.DROPPABLE_REPLY, find_level=_group_read_level,
+         differs="A newly arrived consumer may receive an entry before a blocked one. `CLAIM` "
+                 "orders entries that were delivered in the same millisecond by ID.")  # fmt: skip
 @incremental
 def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
-    """XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key ... id ..."""
-    request = ReadRequest(arguments)
+    """XREADGROUP GROUP group consumer [COUNT n] [BLOCK ms] [CLAIM ms] [NOACK] STREAMS keys IDs."""
+    request = ReadRequest(arguments, has_new_options(keyspace))
     found: list[tuple[bytes, int]] = []
     for key, text in zip(request.keys, request.ids, strict=True):
         stream = take_stream(keyspace, key, now_ms)
@@ -214,10 +234,14 @@ def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increme
         meet_consumer(keyspace, key, group, request.consumer, now_ms)
         replies = PagedArray()
         if after != NEW_ENTRIES:
-            yield from _read_again(stream, group, request, after, now_ms, replies)
-            result.extend((key, replies.result()))
-        elif stream.entries.last_id > group.last_id:
-            yield from _read_new(stream, group, request, now_ms, replies)
+            yield from _read_again(keyspace, stream, group, request, after, now_ms, replies)
+        else:
+            if request.claim_ms >= 0:
+                yield from _claim(keyspace, stream, group, request, now_ms, replies)
+            is_full = 0 < request.count <= replies.count
+            if stream.entries.last_id > group.last_id and not is_full:
+                yield from _read_new(stream, group, request, now_ms, replies)
+        if replies.count or after != NEW_ENTRIES:
             result.extend((key, replies.result()))
         stream.settle(group)
         keyspace.changed(key, stream)
@@ -225,12 +249,51 @@ def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increme
     return result.result() if result.count else [NO_ARRAY, *seen]
 
 
+def _claim(
+    keyspace: KeySpace,
+    stream: Stream,
+    group: ConsumerGroup,
+    request: ReadRequest,
+    now_ms: int,
+    replies: PagedArray,
+) -> Incremental[None]:
+    """Deliver the pending entries that are idle, longest first. Deleted ones stay pending."""
+    yield from group.build_queue()
+    # All are chosen first: with CLAIM 0, a delivered entry could be chosen again.
+    chosen: list[list[int]] = []
+    left = request.count or len(group.pending)
+    while left:
+        ids = group.take_queued(now_ms - request.claim_ms, min(left, CHANGES_PER_PAGE))
+        if not ids:
+            break
+        chosen.append([])
+        for entry_id in ids:
+            if stream.entries.has(entry_id):
+                chosen[-1].append(entry_id)
+                left -= 1
+            else:
+                stream.skip(entry_id)
+        yield CHANGE_COST * len(ids)
+    for ids in chosen:
+        for entry_id in ids:
+            pending: Pending = group.pending.get(entry_id)
+            reply = entry_reply(entry_id, stream.entries.get(entry_id) or [])
+            reply += (now_ms if pending[0] is None else now_ms - pending[1], pending[2])
+            replies.append(reply)
+            group.deliver(entry_id, request.consumer, now_ms, one_more(keyspace, pending[2]))
+        yield 2 * CHANGE_COST * len(ids)
+        ids.clear()
+    if replies.count:
+        group.meet(request.consumer, now_ms).active_ms = now_ms
+
+
 def _read_new(
     stream: Stream, group: ConsumerGroup, request: ReadRequest, now_ms: int, replies: PagedArray
 ) -> Incremental[None]:
     """Deliver entries that no consumer of the group was given."""
-    for page in pages(stream.entries, group.last_id + 1, request.count):
-        for entry_id, fields in zip(*page, strict=True):
+    count = request.count and request.count - replies.count
+    for ids, values in pages(stream.entries, group.last_id + 1, count):
+        for at, entry_id in enumerate(ids):
             if group.read_count != UNKNOWN and not stream.has_deleted_from(entry_id):
                 group.read_count += 1
             elif stream.added_count:
@@ -238,13 +301,17 @@ def _read_new(
             group.last_id = entry_id
             if not request.is_noack:
                 group.deliver(entry_id, request.consumer, now_ms, 1)
-            replies.append(entry_reply(entry_id, fields))
-        yield STEPS_PER_SLICE
+            reply = entry_reply(entry_id, values[at])
+            if request.claim_ms >= 0:
+                reply += (0, 0)
+            replies.append(reply)
+        yield CHANGE_COST * len(ids)
     if not request.is_noack:
         group.meet(request.consumer, now_ms).active_ms = now_ms
 
 
 def _read_again(
+    keyspace: KeySpace,
     stream: Stream,
     group: ConsumerGroup,
     request: ReadRequest,
@@ -257,11 +324,11 @@ def _read_again(
     assert consumer is not None, "it was met"
     for ids, _ in pages(consumer.pending, after + 1, request.count):
         for entry_id in ids:
-            fields: bytes | None = stream.entries.get(entry_id)
+            fields = stream.entries.get(entry_id)
             if fields is None:
                 replies.append([id_text(entry_id), [NO_ARRAY]])
                 continue
             pending: Pending = group.pending.get(entry_id)
-            group.pending.put(entry_id, (pending[0], now_ms, pending[2] + 1))
+            group.deliver(entry_id, request.consumer, now_ms, one_more(keyspace, pending[2]))
             replies.append(entry_reply(entry_id, fields))
-        yield STEPS_PER_SLICE
+        yield CHANGE_COST * len(ids)

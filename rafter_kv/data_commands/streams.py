@@ -2,8 +2,9 @@
 
 from typing import Final
 
+from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.command_spec import Access, Division, Trait
-from rafter_kv.costs import INLINE_BUDGET
+from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.declare import (
     GROW_FAST,
     READ,
@@ -13,13 +14,17 @@ from rafter_kv.data_commands.declare import (
     WRITE_FAST,
     data_commands,
 )
+from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.data_commands.stream_access import (
+    has_new_options,
     integer_option,
     range_reply,
     read_stream,
     take_stream,
 )
 from rafter_kv.data_commands.stream_ids import id_text, parse_id, parse_interval
+from rafter_kv.data_commands.stream_producers import request_of
+from rafter_kv.data_commands.stream_trimming import POLICIES, Trimming
 from rafter_kv.results import (
     NO_ARRAY,
     NO_SUCH_KEY,
@@ -31,107 +36,80 @@ from rafter_kv.results import (
     wrong_arity,
 )
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.values.id_table import CHUNK_IDS_MAX, ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
+from rafter_kv.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
 from rafter_kv.values.stream import Stream
 
-_LIMIT_DEFAULT: Final = 100 * CHUNK_IDS_MAX
-
-_CONFLICT: Final = "-ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
 _TOO_LOW: Final = (
     "-ERR The ID specified in XADD is equal or smaller than the target stream top item"
 )
+_IDMP_WORDS: Final = {b"IDMP": 3, b"IDMPAUTO": 2}
 _PER_RANGE: Final = "O(N) where N is the number of entries returned."
 
 command: Final = data_commands(group="stream")
 
 
-class _Trimming:
-    """MAXLEN or MINID with their options. `keep` and `below` are those of `IdTable.trim`."""
+class Addition:
+    """The options of XADD, which end at the ID. Raises CommandError for invalid ones."""
 
-    __slots__ = ("below", "is_exact", "is_given", "keep", "limit")
+    __slots__ = ("id_at", "is_creating", "producer", "request", "trimming")
 
-    def __init__(self) -> None:
-        self.is_given = False
-        self.keep = 0
-        self.below = ID_MAX + 1
-        self.is_exact = True
-        self.limit = -1
-        """0 for none, -1 if it was not given."""
+    def __init__(self, arguments: Arguments, has_new_options: bool = True) -> None:
+        self.trimming = Trimming(has_new_options)
+        self.is_creating = True
+        self.producer = b""
+        self.request = b""
+        """The ID that follows IDMP; empty for IDMPAUTO."""
+        at, end = 2, len(arguments)
+        while at < end and arguments[at] != b"*":
+            following = self.trimming.take_option(arguments, at)
+            if following == at:
+                option = arguments[at].upper()
+                if option == b"NOMKSTREAM":
+                    self.is_creating = False
+                    following = at + 1
+                elif has_new_options and at + _IDMP_WORDS.get(option, end) <= end:
+                    following = at + _IDMP_WORDS[option]
+                    self._take_producer(option.decode(), arguments[at + 1 : following])
+                else:
+                    break
+            at = following
+        self.id_at = at
 
-    def take_option(self, arguments: Arguments, at: int) -> int:
-        """Parse the option at a position; return the next position, or `at` if it is no option.
+    def _take_producer(self, option: str, words: Arguments) -> None:
+        if self.producer:
+            raise CommandError("-ERR syntax error, IDMP/IDMPAUTO specified multiple times")
+        if not words[0]:
+            raise CommandError(f"-ERR syntax error, {option} requires a non-empty producer ID")
+        if not words[-1]:
+            raise CommandError("-ERR syntax error, IDMP requires a non-empty idempotent ID")
+        self.producer, self.request = words[0], words[1] if len(words) > 1 else b""
 
-        Raises CommandError.
-        """
-        option, left = arguments[at].upper(), len(arguments) - at - 1
-        if option in (b"MAXLEN", b"MINID") and left:
-            if self.is_given:
-                raise CommandError(_CONFLICT)
-            self.is_given = True
-            if left > 1 and arguments[at + 1] in (b"~", b"="):
-                self.is_exact = arguments[at + 1] == b"="
-                at += 1
-            if option == b"MINID":
-                self.below = parse_id(arguments[at + 1])
-            else:
-                self.keep = integer_option(arguments[at + 1])
-                if self.keep < 0:
-                    raise CommandError("-ERR The MAXLEN argument must be >= 0.")
-            return at + 2
-        if option == b"LIMIT" and left:
-            self.limit = integer_option(arguments[at + 1])
-            if self.limit < 0:
-                raise CommandError("-ERR The LIMIT argument must be >= 0.")
-            return at + 2
-        return at
 
-    def check(self, is_needed: bool) -> None:
-        """Raise CommandError for options that do not go together."""
-        if self.limit > 0 and not self.is_given:
-            raise CommandError(
-                "-ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
-            )
-        if is_needed and not self.is_given:
-            raise CommandError("-ERR syntax error, XTRIM must be called with a trimming strategy")
-        if self.is_exact and self.limit >= 0:
-            raise CommandError(
-                "-ERR syntax error, LIMIT cannot be used without the special ~ option"
-            )
-
-    def trim(self, keyspace: KeySpace, key: bytes, stream: Stream) -> int:
-        """Remove the surplus entries, by whole chunks where possible; return how many."""
-        before = len(stream)
-        limit = max(0, self.limit) if self.limit >= 0 or self.is_exact else _LIMIT_DEFAULT
-        chunks = stream.entries.trim(self.keep, self.below, limit, self.is_exact)
-        removed = before - len(stream)
-        if removed > INLINE_BUDGET:
-            keyspace.lazy_free(chunks)
-        if removed:
-            keyspace.changed(key, stream, b"xtrim")
-        return removed
+def _xadd_level(arguments: Arguments) -> int:
+    if arguments[2] == b"*":
+        return 1
+    try:
+        options = Addition(arguments)
+    except CommandError:
+        return 1
+    return STREAM_OPTIONS_LEVEL if options.producer or options.trimming.policy else 1
 
 
 @command(b"XADD", -5, GROW_FAST, "5.0.0",
          "Appends an entry to a stream, creating the stream if needed.",
          "O(1), and O(N) with trimming, where N is the number of entries removed.", tips=VARIES,
-         access=Access.WRITE,
+         access=Access.WRITE, find_level=_xadd_level,
          differs="With `~`, nodes have 100 entries, however long these are.")  # fmt: skip
 def xadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value ..."""
-    key, trimming, is_creating = arguments[1], _Trimming(), True
-    at, end = 2, len(arguments)
-    while at < end and arguments[at] != b"*":
-        following = trimming.take_option(arguments, at)
-        if following == at:
-            if arguments[at].upper() != b"NOMKSTREAM":
-                break
-            is_creating = False
-            following = at + 1
-        at = following
+    """XADD key [NOMKSTREAM] [IDMP producer id | IDMPAUTO producer] [trimming] id field value ..."""
+    key, options = arguments[1], Addition(arguments, has_new_options(keyspace))
+    trimming, at, end = options.trimming, options.id_at, len(arguments)
     text = arguments[at] if at < end else b"*"
     ms_text = text[:-2] if text.endswith(b"-*") else b""
     if text != b"*":
         parse_id(ms_text or text)
+        if options.producer:
+            return "-ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs"
     trimming.check(is_needed=False)
     if end - at < 3 or (end - at) % 2 == 0:
         return wrong_arity(arguments[0])
@@ -139,15 +117,37 @@ def xadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return "-ERR The ID specified in XADD must be greater than 0-0"
     stream = take_stream(keyspace, key, now_ms)
     if stream is None:
-        if not is_creating:
+        if not options.is_creating:
             return None
         stream = Stream()
+    fields, request = arguments[at + 1 :], options.request
+    if options.producer:
+        request = request or request_of(fields)
+        known = stream.producers
+        entry_id = 0 if known is None else known.find(options.producer, request, now_ms)
+        if entry_id:
+            stream.own_producers().duplicate_count += 1
+            keyspace.changed(key, stream)
+            return id_text(entry_id)
     entry_id = _new_id(stream.last_id, text, now_ms)
-    stream.append(entry_id, arguments[at + 1 :])
+    stream.append(entry_id, fields)
+    if stream.producers is not None:
+        stream.producers.remove_expired(now_ms)
+    if options.producer:
+        producers = stream.own_producers()
+        producers.remember(options.producer, request, entry_id)
+        producers.added_count += 1
     keyspace.changed(key, stream, b"xadd")
     if trimming.is_given:
+        if trimming.checks_groups:
+            return run_inline(_then(trimming.trim_each(keyspace, key, stream), id_text(entry_id)))
         trimming.trim(keyspace, key, stream)
     return id_text(entry_id)
+
+
+def _then(work: Incremental[Result], result: Result) -> Incremental[Result]:
+    yield from work
+    return result
 
 
 def _new_id(last_id: int, text: bytes, now_ms: int) -> int:
@@ -171,13 +171,18 @@ def _new_id(last_id: int, text: bytes, now_ms: int) -> int:
     return entry_id
 
 
+def _xtrim_level(arguments: Arguments) -> int:
+    has_policy = any(word.upper() in POLICIES for word in arguments[2:])
+    return STREAM_OPTIONS_LEVEL if has_policy else 1
+
+
 @command(b"XTRIM", -4, WRITE, "5.0.0", "Removes the oldest entries of a stream.",
          "O(N) where N is the number of entries removed.", tips=VARIES, access=Access.WRITE,
-         traits=Trait.NO_OP_IF_ZERO,
+         traits=Trait.NO_OP_IF_ZERO, find_level=_xtrim_level,
          differs="With `~`, nodes have 100 entries, however long these are.")  # fmt: skip
 def xtrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]."""
-    trimming = _Trimming()
+    """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]."""
+    trimming = Trimming(has_new_options(keyspace))
     at = 2
     while at < len(arguments):
         following = trimming.take_option(arguments, at)
@@ -186,7 +191,11 @@ def xtrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         at = following
     trimming.check(is_needed=True)
     stream = take_stream(keyspace, arguments[1], now_ms)
-    return 0 if stream is None else trimming.trim(keyspace, arguments[1], stream)
+    if stream is None:
+        return 0
+    if trimming.checks_groups:
+        return run_inline(trimming.trim_each(keyspace, arguments[1], stream))
+    return trimming.trim(keyspace, arguments[1], stream)
 
 
 @command(b"XLEN", 2, READ_FAST, "5.0.0", "Returns the number of entries of a stream.",

@@ -35,6 +35,7 @@ from rafter_kv.data_commands import (
     stream_deletion,
     stream_groups,
     stream_info,
+    stream_producers,
     stream_reading,
     streams,
     strings,
@@ -45,7 +46,8 @@ _MODULES: Final = (
     bitfields, bitmaps, blocking, conditional, counters, dump, event_scope, evict, expiry, feeds,
     field_expiry, geo, hashes, hyperloglog, images, inspection, keys, lcs, lists, msetex, rename,
     scripts, sets, sort, sorted_set_algebra, sorted_set_encoding, sorted_set_ranges, sorted_sets,
-    stream_deletion, stream_groups, stream_info, stream_reading, streams, strings, writer,
+    stream_deletion, stream_groups, stream_info, stream_producers, stream_reading, streams, strings,
+    writer,
 )  # fmt: skip
 DATA_SPECS: Final[list[CommandSpec]] = [spec for each in _MODULES for spec in each.command.specs]
 

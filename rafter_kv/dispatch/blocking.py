@@ -129,16 +129,16 @@ class BlockedCommand(KeyWaiter):
 
     def _set_places(self) -> None:
         consumer_group: bytes | None = None
-        database, kind, wanted = self._groups.database, self._blocking.kind, 1
+        database, kind, wanted, claim_ms = self._groups.database, self._blocking.kind, 1, -1
         if self._spec.name == b"XREADGROUP":
             request = ReadRequest(self._command)
-            consumer_group, wanted = request.group, request.count
+            consumer_group, wanted, claim_ms = request.group, request.count, request.claim_ms
         self.places = {}
         is_cross_group = self._is_across or len(self._parts) > 1
         for group, positions in self._parts.items():
             keys = [self._keys[at] for at in positions]
             self.places[group] = AwaitedKeys(
-                group, database, kind, keys, [], consumer_group, wanted, is_cross_group
+                group, database, kind, keys, [], consumer_group, wanted, is_cross_group, claim_ms
             )
 
     def _is_outdated(self) -> bool:

@@ -57,3 +57,13 @@ class KeyedMachine(ServedMachine):
     def count_undelivered(self, database: int, key: bytes, group: bytes, count_max: int) -> int:
         """Count, up to a limit, the entries that are new to a consumer group; -1 if it is gone."""
         raise NotImplementedError
+
+    def count_idle(
+        self, database: int, key: bytes, group: bytes, until_ms: int, count_max: int
+    ) -> tuple[int, int | None]:
+        """Count, up to a limit, the pending entries that were delivered at `until_ms` or before.
+
+        Also returns the next time of delivery. The count may be too high, but not right after an
+        XREADGROUP CLAIM that has found nothing.
+        """
+        raise NotImplementedError

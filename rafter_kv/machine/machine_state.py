@@ -11,7 +11,7 @@ from mypy_extensions import mypyc_attr
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.errors import InvariantError
-from rafter_core.features import FEATURE_LEVEL, PACKED_LEVEL
+from rafter_core.features import FEATURE_LEVEL, PACKED_LEVEL, STREAM_CHUNKS_LEVEL
 from rafter_core.sessions.session import Sessions
 from rafter_core.slices import Slices
 from rafter_kv.data_commands.long_strings import whole_text
@@ -90,6 +90,15 @@ class MachineState(KeyedMachine):
     def is_mid_entry(self) -> bool:
         """See `KeyedMachine`. Reads and snapshots raise InvariantError then."""
         return self._is_mid_entry
+
+    @property
+    def _entry_level(self) -> int:
+        """Kept with the databases, where commands read it."""
+        return self._databases.level
+
+    @_entry_level.setter
+    def _entry_level(self, level: int) -> None:
+        self._databases.level = level
 
     def _check_between_entries(self) -> None:
         if self._is_mid_entry:
@@ -231,7 +240,15 @@ class MachineState(KeyedMachine):
         value = self._databases.find(database).look_at(key, self._timestamp_ms)
         if not isinstance(value, Stream) or (found := value.group(group)) is None:
             return -1
-        return len(value.entries.between(found.last_id + 1, ID_MAX, count_max)[0])
+        return value.entries.count_between(found.last_id + 1, ID_MAX, count_max)
+
+    def count_idle(
+        self, database: int, key: bytes, group: bytes, until_ms: int, count_max: int
+    ) -> tuple[int, int | None]:
+        value = self._databases.find(database).look_at(key, self._timestamp_ms)
+        if not isinstance(value, Stream) or (found := value.group(group)) is None:
+            return 0, None
+        return found.count_queued(until_ms, count_max), found.next_queued_ms(until_ms)
 
     def are_unchanged(self, watched: Sequence[bytes], now_ms: int) -> bool:
         """At the leader, return whether a client's watched keys are unchanged."""
@@ -361,6 +378,7 @@ class MachineState(KeyedMachine):
             self.has_new_formats(),
             self._chunks,
             is_packed=self.feature_level() >= PACKED_LEVEL,
+            has_stream_chunks=self.feature_level() >= STREAM_CHUNKS_LEVEL,
         )
 
     def keep_images_with(self, keep: Callable[[bytes], None]) -> None:

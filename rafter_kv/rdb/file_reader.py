@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import BinaryIO, Final
 
@@ -52,13 +52,20 @@ class RdbFile:
 
     `size_bytes` is the file's length, if known. Raises RdbFileError for another format or for
     corruption, possibly after many keys; the checksum is verified last. The base file of an
-    append-only directory is incomplete by itself, and needs `may_be_base`.
+    append-only directory is incomplete by itself, and needs `may_be_base`. A key of a type that
+    rafter lacks is counted only if it `is_chosen`, given its database and name.
     """
 
     def __init__(
-        self, file: BinaryIO, size_bytes: int | None = None, *, may_be_base: bool = False
+        self,
+        file: BinaryIO,
+        size_bytes: int | None = None,
+        *,
+        may_be_base: bool = False,
+        is_chosen: Callable[[int, bytes], bool] | None = None,
     ) -> None:
         self._may_be_base = may_be_base
+        self._is_chosen = is_chosen
         self._source = Source(b"", file, size_bytes)
         self._key: bytes | None = None
         self.passed_over: Counter[str] = Counter()
@@ -67,6 +74,8 @@ class RdbFile:
         """The first keys whose types rafter lacks."""
         self.libraries: list[bytes] = []
         """The sources of the function libraries so far."""
+        self.is_of_cluster = False
+        """Whether it names slots, as Redis Cluster does from 7.4 on."""
         self.stream_database = 0
         """The database that the replication stream has selected after this file."""
         self.version = self._read_version()
@@ -133,6 +142,8 @@ class RdbFile:
             else:
                 read_length(self._source)  # The name of the module's type, in 54 bits.
                 self._pass_over_module_data()
+            if self._is_chosen is not None and not self._is_chosen(database, key):
+                return
             self.passed_over[ARRAYS if kind == ValueType.ARRAY else MODULE_KEYS] += 1
             if len(self.unread_keys) < NAMED_KEYS_MAX:
                 self.unread_keys.append(key)
@@ -171,6 +182,7 @@ class RdbFile:
                 self._pass_over_module_data()
                 self.passed_over[MODULE_DATA] += 1
             case Record.SLOT:
+                self.is_of_cluster = True
                 for _ in range(3):
                     read_length(source)
             case _:
@@ -179,6 +191,8 @@ class RdbFile:
     def _take_information(self, name: bytes, value: bytes) -> None:
         if name == b"repl-stream-db" and value.isdigit():
             self.stream_database = int(value[:10])
+        elif name == b"slot-info":
+            self.is_of_cluster = True
         elif name == b"aof-base" and value == b"1" and not self._may_be_base:
             raise RdbError(
                 "this is the base file of an append-only directory, without the later changes: "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from itertools import chain
 from typing import Final, cast
 
@@ -15,7 +16,7 @@ from rafter_kv.rdb.spool import Spool, spooled
 from rafter_kv.rdb.stream_writer import write_stream
 from rafter_kv.rdb.types import REDIS_7_0, VALKEY_9, Record, ValueType
 from rafter_kv.rdb.value_writer import write_value
-from rafter_kv.rdb.values import HashData, StreamData, Value
+from rafter_kv.rdb.values import HashData, StreamData, Value, before_redis_8
 from rafter_kv.results import finish
 
 _BUFFER_BYTES: Final = 64 << 10
@@ -26,7 +27,8 @@ class RdbWriter:
 
     The header is written before the content is known, and names the format of Redis 7.0. Redis
     loads every type that it knows whatever the header says, so only a file with expiring hash
-    fields needs 7.4. With `for_valkey`, the file is for Valkey 9, which encodes these differently.
+    fields needs 7.4, and one with the state of XADD IDMP or XNACK needs 8.8. With `for_valkey`, the
+    file is for Valkey 9, which encodes such fields differently and lacks that state.
     """
 
     def __init__(self, write: Callable[[bytes], object], *, for_valkey: bool = False) -> None:
@@ -50,6 +52,9 @@ class RdbWriter:
             self._put(b"%c%b" % (Record.DATABASE, write_length(entry.database)))
         if entry.expires_ms is not None:
             self._put(b"%c%b" % (Record.EXPIRY_MS, entry.expires_ms.to_bytes(8, "little")))
+        if self._for_valkey and isinstance(entry.value, StreamData):
+            more = map(before_redis_8, entry.more)
+            entry = replace(entry, value=before_redis_8(entry.value), more=more)
         first, second = entry.value, next(entry.more, None)
         if second is None and not (isinstance(first, HashData) and first.deadlines):
             kind, chunks = write_value(first)

@@ -31,6 +31,8 @@ _VERSIONS: Final = {
     ValueType.STREAM: 9,
     ValueType.STREAM_2: 10,
     ValueType.EXPIRING_HASH: REDIS_7_4,
+    ValueType.STREAM_4: 13,
+    ValueType.STREAM_5: 14,
 }
 _VERSION_OLDEST: Final = 6
 """The version of Redis 2.6, which introduced RESTORE."""
@@ -61,6 +63,7 @@ def dump(value: Value) -> bytes:
 
     Redis restores it from version 2.6 on, sorted sets from 4.0 and streams from 5.0 on; a stream
     from which entries were removed, or that counts more, needs 7.0, and expiring fields need 7.4.
+    The state of XADD IDMP needs 8.6, and entries that XNACK has released need 8.8.
     """
     kind, chunks = write_value(value)
     version = _VERSIONS.get(ValueType(kind), _VERSION_OLDEST)

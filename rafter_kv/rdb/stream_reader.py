@@ -13,8 +13,11 @@ from rafter_kv.rdb.source import Source
 from rafter_kv.rdb.types import ValueType
 from rafter_kv.rdb.values import (
     ID_ZERO,
+    NOBODY,
     Consumer,
     ConsumerGroup,
+    ProducerData,
+    Request,
     StreamData,
     StreamEntry,
     StreamId,
@@ -91,22 +94,18 @@ def _read_rest(
         yield from _read_consumers(kind, source, group)
         stream.groups.append(group)
     if kind >= ValueType.STREAM_4:
-        yield from _skip_producers(source)
+        yield from _read_producers(source, stream.producers)
 
 
-def _skip_producers(source: Source) -> Iterator[None]:
-    """Skip what Redis 8.6 remembers for XADD IDMP, an option that rafter does not have."""
-    read_length(source)  # for how long
-    read_length(source)  # how many
+def _read_producers(source: Source, producers: ProducerData) -> Iterator[None]:
+    producers.duration_seconds, producers.count_max = read_length(source), read_length(source)
     for _ in range(read_count(source)):
-        read_string(source)
+        producer = read_string(source)
         yield
         for _ in range(read_count(source)):
-            read_string(source)
-            _read_id(source)
+            producers.requests.append(Request(producer, read_string(source), _read_id(source)))
             yield
-    read_length(source)  # entries added
-    read_length(source)  # duplicates
+    producers.added_count, producers.duplicate_count = read_length(source), read_length(source)
 
 
 def _read_consumers(kind: int, source: Source, group: ConsumerGroup) -> Iterator[None]:
@@ -123,12 +122,12 @@ def _read_consumers(kind: int, source: Source, group: ConsumerGroup) -> Iterator
         for _ in range(read_count(source)):
             pending.assign(_parse_id(source.take(16)), name)
             yield
-    # XNACK releases entries. XPENDING of Redis lists them under the empty name.
     released = read_count(source) if kind >= ValueType.STREAM_5 else 0
     if released and all(consumer.name for consumer in group.consumers):
-        group.consumers.insert(0, Consumer(b"", 0, -1))
+        group.consumers.insert(0, NOBODY)
     for _ in range(released):
-        pending.assign(_parse_id(source.take(16)), b"")
+        group.released.append(_parse_id(source.take(16)))
+        pending.assign(group.released[-1], NOBODY.name)
         yield
     if not pending.is_assigned:
         raise RdbError("a group has given an entry to no consumer")

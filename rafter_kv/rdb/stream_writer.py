@@ -13,7 +13,9 @@ from rafter_kv.rdb.primitives import write_length
 from rafter_kv.rdb.types import ValueType
 from rafter_kv.rdb.values import (
     ID_ZERO,
+    NOBODY,
     ConsumerGroup,
+    ProducerData,
     StreamData,
     StreamEntry,
     StreamId,
@@ -57,18 +59,24 @@ def write_stream(
     if node:
         take_node((yield from _stream_node(node)))
     kind = ValueType.STREAM if _is_plain(stream, count, first_id) else ValueType.STREAM_2
+    if any(group.released for group in stream.groups):
+        kind = ValueType.STREAM_5
+    elif stream.producers != ProducerData():
+        kind = ValueType.STREAM_4
     chunks.insert(0, write_length(nodes))
     chunks += (write_length(count), _write_id(stream.last_id))
-    if kind == ValueType.STREAM_2:
+    if kind >= ValueType.STREAM_2:
         chunks += (_write_id(first_id), _write_id(stream.max_deleted_id))
         chunks.append(write_length(stream.entries_added))
     chunks.append(write_length(len(stream.groups)))
     for group in stream.groups:
         chunks += (write_length(len(group.name)), group.name, _write_id(group.last_id))
-        if kind == ValueType.STREAM_2:
+        if kind >= ValueType.STREAM_2:
             read = group.entries_read
             chunks.append(write_length(_UINT64_MAX if read is None else read))
-        yield from _write_consumers(group, chunks)
+        yield from _write_consumers(kind, group, chunks)
+    if kind >= ValueType.STREAM_4:
+        yield from _write_producers(stream.producers, chunks)
     return kind, chunks
 
 
@@ -90,7 +98,16 @@ def _raw_id(entry_id: StreamId) -> bytes:
     return entry_id[0].to_bytes(8, "big") + entry_id[1].to_bytes(8, "big")
 
 
-def _write_consumers(group: ConsumerGroup, chunks: list[bytes]) -> Generator[int, None, None]:
+def _write_consumers(
+    kind: int, group: ConsumerGroup, chunks: list[bytes]
+) -> Generator[int, None, None]:
+    released: set[StreamId] = set()
+    released_chunks = [write_length(len(group.released))]
+    for begin in range(0, len(group.released), _PENDING_PER_SLICE):
+        ids = group.released[begin : begin + _PENDING_PER_SLICE]
+        released.update(ids)
+        released_chunks.append(b"".join(map(_raw_id, ids)))
+        yield STEPS_PER_SLICE
     chunks.append(write_length(len(group.pending)))
     owned = {consumer.name: [bytearray()] for consumer in group.consumers}
     pending = iter(group.pending)
@@ -101,20 +118,42 @@ def _write_consumers(group: ConsumerGroup, chunks: list[bytes]) -> Generator[int
             raw_ids = owned[entry.consumer]
             if len(raw_ids[-1]) >= _CHUNK_BYTES:
                 raw_ids.append(bytearray())
-            raw_ids[-1] += raw_id
+            if entry.id not in released:
+                raw_ids[-1] += raw_id
             chunk += raw_id + struct.pack("<q", entry.delivered_ms)
             chunk += write_length(entry.deliveries)
         chunks.append(bytes(chunk))
         yield STEPS_PER_SLICE
-    chunks.append(write_length(len(group.consumers)))
-    for consumer in group.consumers:
+    consumers = [each for each in group.consumers if not (released and each == NOBODY)]
+    chunks.append(write_length(len(consumers)))
+    for consumer in consumers:
         raw_ids = owned[consumer.name]
         chunks += (write_length(len(consumer.name)), consumer.name)
-        chunks += (struct.pack("<q", consumer.seen_ms), write_length(sum(map(len, raw_ids)) // 16))
+        chunks.append(struct.pack("<q", consumer.seen_ms))
+        if kind >= ValueType.STREAM_3:
+            chunks.append(struct.pack("<q", consumer.active_ms))
+        chunks.append(write_length(sum(map(len, raw_ids)) // 16))
         for chunk in raw_ids:
             chunks.append(bytes(chunk))
             chunk.clear()
             yield STEPS_PER_SLICE
+    if kind >= ValueType.STREAM_5:
+        chunks += released_chunks
+
+
+def _write_producers(producers: ProducerData, chunks: list[bytes]) -> Generator[int, None, None]:
+    by_producer: dict[bytes, list[bytes]] = {}
+    for producer, name, entry_id in producers.requests:
+        record = write_length(len(name)) + name + _write_id(entry_id)
+        by_producer.setdefault(producer, []).append(record)
+        yield 1
+    chunks += map(write_length, (producers.duration_seconds, producers.count_max, len(by_producer)))
+    for producer, records in by_producer.items():
+        head = write_length(len(producer)) + producer + write_length(len(records))
+        chunks.append(b"".join([head, *records]))
+        yield 1 + len(records) // 8
+        records.clear()
+    chunks += (write_length(producers.added_count), write_length(producers.duplicate_count))
 
 
 def _stream_node(entries: list[StreamEntry]) -> Generator[int, None, bytes]:

@@ -7,7 +7,7 @@ they were read from, so that equal payloads give equal values on all replicas.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
 StreamId: TypeAlias = tuple[int, int]
@@ -83,6 +83,10 @@ class Consumer(NamedTuple):
     """When it was last given something, as Unix time; -1 for never."""
 
 
+NOBODY: Final = Consumer(b"", 0, -1)
+"""The consumer of released entries, unless a real one has the empty name."""
+
+
 @dataclass
 class ConsumerGroup:
     """A consumer group of a stream."""
@@ -95,6 +99,28 @@ class ConsumerGroup:
     consumers: list[Consumer] = field(default_factory=list)
     pending: PendingEntries = field(default_factory=list)
     """In the order of the IDs."""
+    released: list[StreamId] = field(default_factory=list)
+    """The pending entries that XNACK has released, in that order. See NOBODY."""
+
+
+class Request(NamedTuple):
+    """What a stream remembers of an XADD IDMP."""
+
+    producer: bytes
+    name: bytes
+    id: StreamId
+
+
+@dataclass
+class ProducerData:
+    """The state of XADD IDMP in a stream. The defaults are those of Redis."""
+
+    duration_seconds: int = 100
+    count_max: int = 100
+    added_count: int = 0
+    duplicate_count: int = 0
+    requests: list[Request] = field(default_factory=list)
+    """Those of one producer are in their order."""
 
 
 @dataclass
@@ -109,6 +135,7 @@ class StreamData:
     entries_added: int = 0
     """How many entries were ever added."""
     groups: list[ConsumerGroup] = field(default_factory=list)
+    producers: ProducerData = field(default_factory=ProducerData)
 
 
 Value: TypeAlias = bytes | ListData | SetData | HashData | SortedSetData | StreamData
@@ -138,6 +165,19 @@ def is_empty(value: Value) -> bool:
             return not members
         case _:
             return False
+
+
+def before_redis_8(value: Value) -> Value:
+    """Return a value without the state of XADD IDMP and XNACK; the same object if it has none.
+
+    Released entries then belong to the consumer with the empty name.
+    """
+    if not isinstance(value, StreamData) or (
+        value.producers == ProducerData() and not any(group.released for group in value.groups)
+    ):
+        return value
+    groups = [replace(group, released=[]) for group in value.groups]
+    return replace(value, groups=groups, producers=ProducerData())
 
 
 def entries_read_until(

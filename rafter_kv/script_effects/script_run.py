@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from mypy_extensions import mypyc_attr
 
+from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.command_spec import CommandSpec
 from rafter_kv.data_commands.arguments import parse_integer
@@ -33,6 +34,7 @@ from rafter_kv.results import (
     NOT_AN_INTEGER,
     OK,
     OUT_OF_MEMORY,
+    SYNTAX_ERROR,
     Arguments,
     CommandError,
     Result,
@@ -284,6 +286,11 @@ class ScriptRun(ScriptCalls):
         if spec.level > 1 and spec.level > self._environment.front_end.feature_level:
             return _UNKNOWN
         name = command[0] = spec.name
+        level = self._environment.front_end.feature_level
+        if level < FEATURE_LEVEL and spec.needed_level(command) >= max(
+            level + 1, ENTRY_RULES_LEVEL
+        ):
+            return SYNTAX_ERROR  # as the replicas would find
         try:
             if name not in _CALLABLE:
                 return self._call_server(command)

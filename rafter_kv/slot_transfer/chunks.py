@@ -26,8 +26,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
+from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.data_commands.table import OPERATIONS
+from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS
 from rafter_kv.results import (
     CommandError,
     LongResult,
@@ -73,7 +74,11 @@ def import_chunk(databases: Databases, chunk: bytes) -> Work:
         elif kind == REPLAY and record[5][0] == SET_FIELDS:
             yield from _set_fields(databases.open(record[1]), record[5])
         elif kind == REPLAY:
+            # The source has accepted its options, even if this leader has yet to learn the level.
+            level = databases.level
+            databases.level = FEATURE_LEVEL if _is_newer(record[5], level) else level
             yield from _replay(databases.open(record[1]), *record[2:])
+            databases.level = level
         elif kind == RECORDS:
             cost += databases.open(record[1]).import_hidden(record[2], record[3])
         elif kind == FEED:
@@ -89,6 +94,11 @@ def import_chunk(databases: Databases, chunk: bytes) -> Work:
         if cost >= STEPS_PER_SLICE:
             yield cost
             cost = 0
+
+
+def _is_newer(command: Arguments, level: int) -> bool:
+    needed = DATA_COMMANDS[command[0]].needed_level(command)
+    return needed >= ENTRY_RULES_LEVEL and needed > level
 
 
 def _import_key(databases: Databases, kind: int, record: list[Any]) -> None:

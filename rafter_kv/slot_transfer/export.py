@@ -16,6 +16,7 @@ import msgspec
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.slot_transfer import chunks
 from rafter_kv.slot_transfer.narrowing import narrowed
+from rafter_kv.state.key_frames import chunked_parts
 from rafter_kv.state.slot_state import KeyObserver
 from rafter_kv.state.table.hashing import BUCKET_COUNT, bucket_of
 from rafter_kv.state.table.records import keys_in
@@ -56,11 +57,15 @@ class Export(KeyObserver):
     """
 
     def __init__(
-        self, databases: Databases, follows_all: bool = False, is_packed: bool = False
+        self,
+        databases: Databases,
+        follows_all: bool = False,
+        is_packed: bool = False,
+        has_stream_chunks: bool = False,
     ) -> None:
         """With `follows_all` small collections are treated as large ones: correct, but slow.
 
-        `is_packed` selects the records of feature level 3.
+        `is_packed` selects the records of feature level 3, `has_stream_chunks` those of level 4.
         """
         moving = databases.migration.moving
         assert moving is not None, "EXPORT was applied"
@@ -69,6 +74,7 @@ class Export(KeyObserver):
         self._databases = databases
         self._follows_all = follows_all
         self._is_packed = is_packed
+        self._has_stream_chunks = has_stream_chunks
         self.walked = 0
         """The buckets that the first round has reached."""
         self.is_round_over = self.has_begun_rest = False
@@ -212,7 +218,7 @@ class Export(KeyObserver):
             fields = (value.number, 0 if self._is_packed else len(value), value.data)
             yield _encode((chunks.PACKED, database, key, deadline_ms, *fields))
         else:
-            yield from _parts(value, self._is_packed)
+            yield from _parts(value, self._is_packed, self._has_stream_chunks)
             yield _encode((chunks.BUILT, database, key, deadline_ms))
 
     def _rest(self, has_scripts: bool, has_functions: bool) -> Generator[bytes, None, None]:
@@ -228,7 +234,7 @@ class Export(KeyObserver):
             yield _encode((chunks.LIBRARIES, store.libraries))
 
 
-def _parts(value: Value, is_packed: bool) -> Iterator[bytes]:
+def _parts(value: Value, is_packed: bool, has_stream_chunks: bool) -> Iterator[bytes]:
     """Yield the parts of a value as it is now, whatever is written to it meanwhile."""
     if isinstance(value, bytes):
         for begin in range(0, len(value), PART_BYTES):
@@ -240,7 +246,8 @@ def _parts(value: Value, is_packed: bool) -> Iterator[bytes]:
         value.readers += 1
         try:
             kind = NUMBERS[type(value)]
-            for part in value.packed_parts() if is_packed else value.image_parts():
+            parts = chunked_parts(value, has_stream_chunks) if is_packed else value.image_parts()
+            for part in parts:
                 yield _encode((chunks.PART, -kind if is_packed else kind, _encode(part)))
                 yield from [b""] * 256
         finally:

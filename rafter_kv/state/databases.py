@@ -10,6 +10,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence, Sized
 from typing import Final
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.results import Arguments, word_at
 from rafter_kv.state.feed_set import FeedSet
 from rafter_kv.state.key_changes import FLUSHED
@@ -57,6 +58,7 @@ class Databases(Siblings):
         "first",
         "keep_image",
         "lazy_free",
+        "level",
         "mark",
         "migration",
         "script_host",
@@ -75,6 +77,8 @@ class Databases(Siblings):
         self.script_host = None
         self.keep_image = _keep_none
         self.mark = self.set_writer = _keep_none
+        self.level = FEATURE_LEVEL
+        """The feature level whose rules commands follow: that of the entry being applied."""
         self.feeds = FeedSet()
         self.migration = SlotState()
 
@@ -196,6 +200,15 @@ class Databases(Siblings):
             self._others[number] = keyspace
         else:
             self.first = keyspace
+
+
+def entry_level(keyspace: KeySpace) -> int:
+    """Return the feature level whose rules apply to a write."""
+    try:
+        databases = keyspace.databases
+    except AttributeError:  # it holds copies of values, and belongs to no group
+        return FEATURE_LEVEL
+    return databases.level if isinstance(databases, Databases) else FEATURE_LEVEL
 
 
 def _absent(watched: dict[bytes, int], *keyspaces: KeySpace) -> dict[bytes, int]:

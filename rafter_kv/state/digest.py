@@ -15,6 +15,7 @@ from rafter_kv.state.databases import Databases
 from rafter_kv.state.removed import dropped
 from rafter_kv.state.table.frozen_keys import REPLICA_CHECK, FrozenKeys
 from rafter_kv.values.collection import Collection, Value
+from rafter_kv.values.entry_chunk import pack_fields
 from rafter_kv.values.kinds import EXPIRING_HASH, NUMBERS
 from rafter_kv.values.long_string import LongString
 from rafter_kv.values.packed_collection import PackedCollection
@@ -133,10 +134,18 @@ def _members(value: Collection) -> Iterator[Any]:
 def _stream_members(stream: Stream) -> Iterator[Any]:
     yield hex(stream.last_id)
     for entry_id, fields in stream.entries.items():
-        yield "entry", hex(entry_id), fields
+        yield "entry", hex(entry_id), pack_fields(fields)
     for name, group in stream.groups.items():
         yield "group", name, hex(group.last_id)
         for consumer in group.consumers.members():
             yield "consumer", name, consumer
         for entry_id, pending in group.pending.items():
             yield "pending", name, hex(entry_id), pending[0], pending[2]
+        for at, (_, entry_id) in enumerate(
+            () if group.released is None else group.released.items()
+        ):
+            yield "released", name, at, hex(entry_id)
+    if stream.producers is not None:
+        yield "producers", stream.producers.duration_seconds, stream.producers.count_max
+        for producer, request, entry_id in stream.producers.records():
+            yield "request", producer, request, hex(entry_id)

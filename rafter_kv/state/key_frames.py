@@ -1,7 +1,7 @@
 """Encodes the keys of one bucket as frames. `rafter_kv.state.snapshots` describes the format."""
 
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -13,6 +13,7 @@ from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.kinds import NUMBERS
 from rafter_kv.values.long_string import LongString
 from rafter_kv.values.packed_collection import PackedCollection
+from rafter_kv.values.stream import Stream
 
 _ARRAY_OF_2, _ARRAY_OF_3, _ARRAY_OF_6 = b"\x92", b"\x93", b"\x96"
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
@@ -31,8 +32,19 @@ def page_bodies(number: int, pages: list[bytes]) -> Iterator[Body]:
             give_way()
 
 
+def chunked_parts(value: Collection, has_stream_chunks: bool) -> Iterator[list[Any]]:
+    """Return the `packed_parts` of a value. Those of streams have chunks from feature level 4."""
+    if has_stream_chunks and isinstance(value, Stream):
+        return value.chunk_parts()
+    return value.packed_parts()
+
+
 def key_bodies(
-    values: dict[bytes, Value], deadlines: dict[bytes, int], is_packed: bool, is_chunked: bool
+    values: dict[bytes, Value],
+    deadlines: dict[bytes, int],
+    is_packed: bool,
+    is_chunked: bool,
+    has_stream_chunks: bool,
 ) -> Iterator[Body]:
     """Yield frames that exceed a chunk by one value at most. The flags allow PACKED and CHUNKED."""
     items: list[bytes | int | None] = []
@@ -47,7 +59,9 @@ def key_bodies(
             yield [_encode([FrameKind.PACKED, value.number, key, deadlines.get(key), value.data])]
             continue
         if isinstance(value, Collection):
-            yield from _collection_bodies(key, value, deadlines.get(key), is_chunked)
+            yield from _collection_bodies(
+                key, value, deadlines.get(key), is_chunked, has_stream_chunks
+            )
             continue
         if len(value) > CHUNK_BYTES:
             yield _large_body(key, views_of(value), deadlines.get(key))
@@ -62,7 +76,11 @@ def key_bodies(
 
 
 def _collection_bodies(
-    key: bytes, value: Collection, deadline_ms: int | None, is_chunked: bool
+    key: bytes,
+    value: Collection,
+    deadline_ms: int | None,
+    is_chunked: bool,
+    has_stream_chunks: bool,
 ) -> Iterator[Body]:
     number = value.number if isinstance(value, PackedCollection) else NUMBERS[type(value)]
     fields = (FrameKind.CHUNKED if is_chunked else FrameKind.COLLECTION, number, key, deadline_ms)
@@ -71,7 +89,9 @@ def _collection_bodies(
         yield [head, value.data, _encode(True)]
         return
     # Encode each part at once, while its members are in the CPU cache.
-    parts = map(_encode, value.packed_parts() if is_chunked else value.image_parts())
+    parts = map(
+        _encode, chunked_parts(value, has_stream_chunks) if is_chunked else value.image_parts()
+    )
     part = next(parts)
     while True:
         following = next(parts, None)

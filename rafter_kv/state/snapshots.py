@@ -18,7 +18,7 @@ The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
 - PAGES `[13, bucket, index, [page, …]]`, the pages of a bucket from an index on, before its other
   keys (`rafter_kv.state.table.records`);
 - PACKED `[14, kind, key, deadline_ms or nil, data]`, a `PackedCollection`;
-- CHUNKED `[15, …]`, like COLLECTION, with the parts of `Collection.packed_parts`;
+- CHUNKED `[15, …]`, like COLLECTION, with the parts of `key_frames.chunked_parts`;
 - FEED `[16, record]`, one of `FeedSet.records`;
 - END `[3, sessions, keys, deadlines]`, the counts, last.
 
@@ -75,6 +75,7 @@ class PreparedSnapshot:
         "_expires_count",
         "_feeds",
         "_forgotten",
+        "_has_stream_chunks",
         "_hidden",
         "_is_chunked",
         "_is_packed",
@@ -97,6 +98,7 @@ class PreparedSnapshot:
         chunks: Sequence[bytes] = (),
         is_backup: bool = False,
         is_packed: bool = False,
+        has_stream_chunks: bool = False,
     ) -> None:
         """With `names_forgotten` the image may need format 2 for the forgotten sessions alone.
 
@@ -104,6 +106,7 @@ class PreparedSnapshot:
         CHUNKED frames, so that a restore can decode a large collection one part at a time.
         """
         self._is_packed, self._is_chunked = is_packed, is_packed and not is_backup
+        self._has_stream_chunks = has_stream_chunks
         moving = databases.migration.moving
         self._hidden: MovingSlots | None = None
         if is_backup and moving is not None and moving.is_hidden:
@@ -164,7 +167,9 @@ class PreparedSnapshot:
                 for _, _, deadline_ms in decode(select_slots(page, self._hidden.mask, 1)):
                     self._omit(deadline_ms)
         yield from page_bodies(number, pages)
-        yield from key_bodies(values, deadlines, self._is_packed, self._is_chunked)
+        yield from key_bodies(
+            values, deadlines, self._is_packed, self._is_chunked, self._has_stream_chunks
+        )
         # This may hold the last references to values that were removed meanwhile.
         large = dropped(values.values())
         values.clear()

@@ -2,42 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence, Sized
+import zlib
+from collections.abc import Iterator, Sequence, Sized
 from typing import Any, Final
 
 import msgspec
 
 from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
 from rafter_kv.values.consumer_group import UNKNOWN, Consumer, ConsumerGroup, Pending
-from rafter_kv.values.id_table import (
-    ENTRY_BYTES,
-    ID_MAX,
-    SEQUENCE_BITS,
-    SEQUENCE_MAX,
-    IdTable,
-    SealedChunk,
-)
+from rafter_kv.values.entry_chunk import EntryChunk, pack_fields, unpack_fields
+from rafter_kv.values.entry_table import EntryTable
+from rafter_kv.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
+from rafter_kv.values.producers import Producers
 from rafter_kv.values.table import Table
 
 EMPTY_BYTES: Final = 900
+ENTRY_BYTES: Final = 110
+"""The nominal size of an entry besides its fields."""
 
 _ITEMS_MAX: Final = PART_ITEMS // 4
 _SEGMENT_BYTES: Final = PART_BYTES // 4
 _ITEM_BYTES: Final = PART_BYTES // (2 * PART_ITEMS)
 """The weight of an item, chosen so that a chunk takes as long as for other collections."""
-_HEAD, _, _GROUP, _CONSUMERS, _PENDING, _SEALED = range(6)
+_HEAD, _, _GROUP, _CONSUMERS, _PENDING, _SEALED, _CHUNK, _PRODUCERS, _RECORDS = range(9)
 ENTRIES: Final = 1
 """The kind of the segments of an image that have entries: see `image_parts`."""
 _GOES_ON: Final = -1
-
-pack_fields: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
-"""Packs the names and values of an entry, in turn: a tenth of the memory of as many objects."""
-unpack_fields: Final[Callable[[bytes], Any]] = msgspec.msgpack.Decoder().decode
-"""Returns the list that was packed."""
+_NO_CONSUMER: Final = -1
 
 
 class Stream(Collection):
-    """Entries in `entries`, their fields packed, and in `groups` a `ConsumerGroup` by name.
+    """Entries in `entries`, and in `groups` a `ConsumerGroup` by name.
 
     Both are for reading: change them here, and groups by way of `own_group` and `settle`. Unlike
     other collections, a stream stays when it is empty.
@@ -46,18 +41,21 @@ class Stream(Collection):
     __slots__ = (
         "_generation",
         "_groups_bytes",
+        "_queues_bytes",
         "_restored",
         "_restored_names",
+        "_skipped_id",
         "added_count",
         "entries",
         "groups",
         "last_id",
         "max_deleted_id",
+        "producers",
     )
 
     def __init__(self) -> None:
         super().__init__()
-        self.entries = IdTable()
+        self.entries = EntryTable()
         self.groups = Table()
         self.last_id = 0
         """The last assigned ID, even if its entry was deleted."""
@@ -65,8 +63,11 @@ class Stream(Collection):
         """The highest deleted ID, ignoring trimming."""
         self.added_count = 0
         """How many entries were ever added."""
+        self.producers: Producers | None = None
+        """None until XADD IDMP or XCFGSET is used."""
         self._generation = 0
-        self._groups_bytes = 0
+        self._groups_bytes = self._queues_bytes = 0
+        self._skipped_id = -1  # the highest that `skip` was told
         # While it is read from an image: the group whose parts are coming, its consumers' names.
         self._restored: ConsumerGroup | None = None
         self._restored_names: list[bytes] = []
@@ -83,13 +84,21 @@ class Stream(Collection):
         return True
 
     @property
+    def is_packable(self) -> bool:
+        """Never: it is compact as it is, and unpacking would decode every entry."""
+        return False
+
+    @property
     def size_bytes(self) -> int:
-        entries = self.entries
-        return EMPTY_BYTES + ENTRY_BYTES * len(entries) + entries.size_bytes + self._groups_bytes
+        return ENTRY_BYTES * len(self.entries) + self.entries.size_bytes + self._other_bytes()
 
     @property
     def memory_bytes(self) -> int:
-        return self.size_bytes - self.entries.saved_bytes
+        return self.entries.memory_bytes + self._queues_bytes + self._other_bytes()
+
+    def _other_bytes(self) -> int:
+        producers_bytes = 0 if self.producers is None else self.producers.size_bytes
+        return EMPTY_BYTES + self._groups_bytes + producers_bytes
 
     def has_news(self, seen: bytes) -> bool:
         """See `Collection`. An empty `seen` is below all IDs."""
@@ -101,16 +110,24 @@ class Stream(Collection):
     def append(self, entry_id: int, fields: Sequence[bytes]) -> None:
         """Add an entry above `last_id`; `fields` has names and values in turn."""
         assert entry_id > self.last_id, "IDs grow"
-        self.entries.put(entry_id, pack_fields(fields))
+        if entry_id <= self._skipped_id:  # after XSETID, a pending entry may exist again
+            self._drop_queues()
+        self.entries.append(entry_id, fields if isinstance(fields, list) else [*fields])
         self.last_id = entry_id
         self.added_count += 1
 
     def remove(self, entry_id: int) -> bool:
         """Delete an entry; return whether it existed."""
-        if self.entries.pop(entry_id) is None:
+        if not self.entries.pop(entry_id):
             return False
         self.max_deleted_id = max(self.max_deleted_id, entry_id)
         return True
+
+    def own_producers(self) -> Producers:
+        """Return `producers`, creating them if needed."""
+        if self.producers is None:
+            self.producers = Producers(self._generation)
+        return self.producers
 
     # -- groups
 
@@ -139,12 +156,27 @@ class Stream(Collection):
         size_bytes = group.size_bytes
         self._groups_bytes += size_bytes - group.counted_bytes
         group.counted_bytes = size_bytes
+        self._queues_bytes += group.queue_bytes - group.counted_queue_bytes
+        group.counted_queue_bytes = group.queue_bytes
 
     def remove_group(self, name: bytes) -> list[Sized]:
         """Remove an existing consumer group, and return its large parts for lazy freeing."""
         group: ConsumerGroup = self.groups.pop(name)
         self._groups_bytes -= len(name) + group.counted_bytes
+        self._queues_bytes -= group.counted_queue_bytes
         return group.allocations()
+
+    def skip(self, entry_id: int) -> None:
+        """Record that a pending entry has left the queue of a group because it does not exist."""
+        self._skipped_id = max(self._skipped_id, entry_id)
+
+    def _drop_queues(self) -> None:
+        self._skipped_id = -1
+        for name in [*self.groups.members()]:
+            group = self.own_group(name)
+            assert group is not None, "it is in the table"
+            group.drop_queue()
+            self.settle(group)
 
     # -- how far a group has read
 
@@ -182,7 +214,7 @@ class Stream(Collection):
     # -- images
 
     def fork(self) -> Stream:
-        """See `Collection`. The entries cost a pointer to every few thousand."""
+        """See `Collection`. The entries cost two pointers to every hundred."""
         other = Stream()
         other._generation = self._generation + 1
         other.entries = self.entries.fork(other._generation)
@@ -190,7 +222,10 @@ class Stream(Collection):
         other.last_id = self.last_id
         other.max_deleted_id = self.max_deleted_id
         other.added_count = self.added_count
-        other._groups_bytes = self._groups_bytes
+        if self.producers is not None:
+            other.producers = self.producers.fork(other._generation)
+        other._groups_bytes, other._queues_bytes = self._groups_bytes, self._queues_bytes
+        other._skipped_id = self._skipped_id
         return other
 
     def image_parts(self) -> Iterator[list[Any]]:
@@ -200,11 +235,14 @@ class Stream(Collection):
         pending entries. IDs are two numbers. A chunk is `[removed, ms, sequence, fields, …]`;
         GOES_ON instead of the number stands for the chunk that the last segment ended with. If
         the chunk's last entry was deleted, `[removed, ms, sequence]` stands there, with that ID.
+
+        Only commands of feature level 4 lead to pending entries with NO_CONSUMER, and to the last
+        segments, which hold the producers.
         """
         return self._parts(False)
 
-    def packed_parts(self) -> Iterator[list[Any]]:
-        """Like `image_parts`, with a segment for each sealed chunk."""
+    def chunk_parts(self) -> Iterator[list[Any]]:
+        """Like `image_parts`, with chunks as they are stored. From feature level 4 on."""
         return self._parts(True)
 
     def _parts(self, is_packed: bool) -> Iterator[list[Any]]:
@@ -230,18 +268,19 @@ class Stream(Collection):
         segment: list[Any] = [ENTRIES]
         size_bytes = 0
         for chunk in self.entries.chunks:
-            if is_packed and isinstance(chunk, SealedChunk):
+            stored = chunk.stored() if is_packed and chunk.memory_bytes < PART_BYTES else None
+            if stored is not None:
                 if len(segment) > 1:
                     yield segment, size_bytes
                     segment, size_bytes = [ENTRIES], 0
-                sizes = len(chunk), chunk.removed, chunk.size_bytes
-                ends = _halves(chunk.last_id), _halves(chunk.popped_id)
-                yield [_SEALED, chunk.data, *sizes, *ends], len(chunk.data) + 8 * _ITEM_BYTES
+                head = _halves(chunk.base_id), chunk.names, chunk.removed, _halves(chunk.popped_id)
+                yield [_CHUNK, *head, *stored], chunk.memory_bytes + 4 * _ITEM_BYTES
                 continue
             run: list[Any] = [chunk.removed]
-            if chunk.popped_id > chunk.ids[-1]:
+            if chunk.popped_id > chunk.id_at(-1):
                 run = [[chunk.removed, *_halves(chunk.popped_id)]]
-            for entry_id, fields in zip(chunk.ids, chunk.values, strict=True):
+            for at in range(len(chunk)):
+                entry_id, fields = chunk.id_at(at), pack_fields(chunk.fields_at(at))
                 if size_bytes > _SEGMENT_BYTES:
                     if len(run) > 1:
                         segment.append(run)
@@ -256,6 +295,8 @@ class Stream(Collection):
         for name, group in self.groups.items():
             for segment in _group_segments(name, group):
                 yield segment, _ITEM_BYTES * len(segment)
+        if self.producers is not None:
+            yield from _producer_segments(self.producers)
 
     def _take_segment(self, kind: int, *items: Any) -> None:  # noqa: ANN401 - what an image holds
         if kind == _HEAD:
@@ -266,9 +307,18 @@ class Stream(Collection):
             for removed, *entries in items:
                 self._restore_entries(removed, entries)
         elif kind == _SEALED:
-            data, count, removed, size_bytes, last, popped = items
-            chunk = SealedChunk(data, count, removed, size_bytes, _joined(*last), _joined(*popped))
-            self.entries.restore_sealed(chunk)
+            self._restore_sealed(items[0], items[2], _joined(*items[5]))
+        elif kind == _CHUNK:
+            chunk = EntryChunk(self._generation, _joined(*items[0]), [*items[1]])
+            chunk.removed, chunk.popped_id = items[2], _joined(*items[3])
+            chunk.load(*items[4:])
+            self.entries.restore_chunk(chunk)
+        elif kind == _PRODUCERS:
+            own = self.own_producers()
+            own.duration_seconds, own.count_max, own.added_count, own.duplicate_count = items
+        elif kind == _RECORDS:
+            for name, request, ms, sequence in items:
+                self.own_producers().remember(name, request, _joined(ms, sequence))
         elif kind == _GROUP:
             self._restore_group(*items)
         elif self._restored is None or kind not in (_CONSUMERS, _PENDING):
@@ -283,15 +333,28 @@ class Stream(Collection):
     def _restore_entries(self, removed: int | list[int], items: list[Any]) -> None:
         if not items:
             raise ValueError("a chunk has no entries")
+        count, popped_id = 0, 0
         if isinstance(removed, list):
             count, ms, sequence = removed
-            self.entries.begin_chunk(count, _joined(ms, sequence))
-        elif removed != _GOES_ON:
-            self.entries.begin_chunk(removed)
+            popped_id = _joined(ms, sequence)
+        else:
+            count = removed
         for ms, sequence, fields in zip(items[::3], items[1::3], items[2::3], strict=True):
             if type(fields) is not bytes:
                 raise TypeError("the fields of an entry are packed")
-            self.entries.restore(_joined(ms, sequence), fields)
+            self.entries.restore(_joined(ms, sequence), unpack_fields(fields), count, popped_id)
+            count = _GOES_ON
+
+    def _restore_sealed(self, data: bytes, removed: int, popped_id: int) -> None:
+        """Read a chunk of feature level 3: compressed `[IDs of 16 bytes each, [fields, …]]`."""
+        try:
+            ids, entries = msgspec.msgpack.decode(zlib.decompress(data))
+        except zlib.error as error:
+            raise ValueError(f"a chunk is damaged: {error}") from error
+        for at, fields in enumerate(entries):
+            entry_id = int.from_bytes(ids[16 * at : 16 * at + 16], "big")
+            self.entries.restore(entry_id, unpack_fields(fields), removed, popped_id)
+            removed = _GOES_ON
 
     def _restore_group(
         self, name: bytes, ms: int, sequence: int, read_count: int, bucket_count: int
@@ -315,6 +378,9 @@ class Stream(Collection):
     def _restore_pending(self, group: ConsumerGroup, items: Sequence[Any]) -> None:
         fields = [items[at::5] for at in range(5)]
         for ms, sequence, number, time_ms, deliveries in zip(*fields, strict=True):
+            if number == _NO_CONSUMER:
+                group.release(_joined(ms, sequence), deliveries, time_ms)
+                continue
             if not 0 <= number < len(self._restored_names):
                 raise ValueError(f"the group has no consumer {number}")
             name = self._restored_names[number]
@@ -324,17 +390,19 @@ class Stream(Collection):
         allocations = [*self.entries.allocations()]
         for group in self.groups.values():
             allocations += group.allocations()
+        if self.producers is not None:
+            allocations += self.producers.allocations()
         return allocations
 
 
 def _group_segments(name: bytes, group: ConsumerGroup) -> Iterator[list[Any]]:
     """Yield a group's snapshot data. Consumers are numbered in table order."""
     yield [_GROUP, name, *_halves(group.last_id), group.read_count, group.consumers.bucket_count]
-    numbers: dict[bytes, int] = {}
+    numbers: dict[bytes | None, int] = {None: _NO_CONSUMER}
     segment: list[Any] = [_CONSUMERS]
     consumer: Consumer
     for consumer_name, consumer in group.consumers.items():
-        numbers[consumer_name] = len(numbers)
+        numbers[consumer_name] = len(numbers) - 1
         segment += (consumer_name, consumer.seen_ms, consumer.active_ms)
         if len(segment) > _ITEMS_MAX:
             yield segment
@@ -351,6 +419,21 @@ def _group_segments(name: bytes, group: ConsumerGroup) -> Iterator[list[Any]]:
             segment = [_PENDING]
     if len(segment) > 1:
         yield segment
+
+
+def _producer_segments(producers: Producers) -> Iterator[tuple[list[Any], int]]:
+    counts = producers.added_count, producers.duplicate_count
+    yield [_PRODUCERS, producers.duration_seconds, producers.count_max, *counts], _ITEM_BYTES
+    segment: list[Any] = [_RECORDS]
+    size_bytes = 0
+    for name, request, entry_id in producers.records():
+        segment.append([name, request, *_halves(entry_id)])
+        size_bytes += len(name) + len(request) + 8 * _ITEM_BYTES
+        if size_bytes > _SEGMENT_BYTES:
+            yield segment, size_bytes
+            segment, size_bytes = [_RECORDS], 0
+    if len(segment) > 1:
+        yield segment, size_bytes
 
 
 def _halves(entry_id: int) -> tuple[int, int]:

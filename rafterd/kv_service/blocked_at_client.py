@@ -9,7 +9,8 @@ Items of the channel WAITING, to the leader's shard and back:
 
 From feature level 2 on, the BEGIN of XREADGROUP also has its consumer group and its COUNT, and the
 state of a call is CALLED_FOR plus the index of the first ready key. From level 3 on, the BEGIN of a
-cross-group command has these two fields, with nil for no consumer group, followed by true.
+cross-group command has these two fields, with nil for no consumer group, followed by true. From
+level 4 on, that of XREADGROUP CLAIM has all three, and then its idle time.
 
 Lost messages are harmless: a shard registers its waiters again after a leader change or a broken
 link, and the leader then checks the keys.
@@ -38,6 +39,7 @@ _FIELDS: Final[dict[int, list[list[type]]]] = {
         _BEGIN_FIELDS,
         [*_BEGIN_FIELDS, bytes, int],
         [*_BEGIN_FIELDS, bytes, int, bool],
+        [*_BEGIN_FIELDS, bytes, int, bool, int],
         [*_BEGIN_FIELDS, type(None), int, bool],
     ],
     END: [[int, int, int]],
@@ -98,6 +100,7 @@ class ClientKeyWaits(KeyWaits):
         self._all_told: dict[int, tuple[int, int]] = {}
         self._key_counts: dict[tuple[int, bytes], int] = {}
         self._calling: set[int] = set()  # groups of this shard whose calls may have to expire
+        self._claiming: set[int] = set()  # groups of this shard whose waiters claim idle entries
         self._expiry_seconds = 0.0
         # Shards that know this channel, even if this node has not learned the feature level yet.
         self._heard: set[tuple[int, int]] = set()
@@ -181,6 +184,10 @@ class ClientKeyWaits(KeyWaits):
                     self._all_told[group] = present
                 for number in untold[:RETOLD_MAX]:
                     self._tell(group, number, now_seconds)
+        for group in sorted(self._claiming):
+            service = self._services.get(group)
+            if service is None or not service.waiting.advance(service.now_ms()):
+                self._claiming.discard(group)
         if now_seconds >= self._expiry_seconds:
             self._expiry_seconds = now_seconds + CALL_SECONDS
             for group in sorted(self._calling):
@@ -223,18 +230,29 @@ class ClientKeyWaits(KeyWaits):
         service = self._services.get(group)
         if leader == self._node and service is not None and service.is_settled:
             began_us = int(1e6 * waiter.began_seconds)
-            service.waiting.begin((leader, self._shard, number), awaited, began_us)
+            self._enter(service, (leader, self._shard, number), awaited, began_us)
             return
         waited_ms = int(1000 * (now_seconds - waiter.began_seconds))
         item: list[Any] = [BEGIN, group, number, max(0, waited_ms)]
         item += [awaited.database, awaited.kind, awaited.keys, awaited.seen]
-        if awaited.is_cross_group and self.feature_level >= CROSS_GROUP_WAITS_LEVEL:
+        if awaited.claim_ms >= 0:
+            item += [awaited.consumer_group, awaited.wanted, awaited.is_cross_group]
+            item.append(awaited.claim_ms)
+        elif awaited.is_cross_group and self.feature_level >= CROSS_GROUP_WAITS_LEVEL:
             item += [awaited.consumer_group, awaited.wanted, True]
         elif awaited.consumer_group is not None and self.feature_level >= WAIT_DETAILS_LEVEL:
             item += [awaited.consumer_group, awaited.wanted]
         if not self._post(leader, group, item):
             self._groups[group][number] = None
             self._all_told.pop(group, None)
+
+    def _enter(
+        self, service: KvService, waiter: tuple[int, int, int], awaited: AwaitedKeys, began_us: int
+    ) -> None:
+        if awaited.claim_ms >= 0:
+            self._claiming.add(awaited.group)
+            service.waiting.now_ms = service.now_ms()
+        service.waiting.begin(waiter, awaited, began_us)
 
     # Between shards ---------------------------------------------------------------------------
 
@@ -262,7 +280,7 @@ class ClientKeyWaits(KeyWaits):
                 self._send(node, shard, [ANSWER, group, number, int(Answer.NOT_LEADER)])
         elif kind == BEGIN:
             began_us = int(1e6 * self._now_seconds()) - 1000 * item[3]
-            service.waiting.begin((node, shard, number), AwaitedKeys(group, *item[4:]), began_us)
+            self._enter(service, (node, shard, number), AwaitedKeys(group, *item[4:]), began_us)
         else:
             service.waiting.end((node, shard, number))
 

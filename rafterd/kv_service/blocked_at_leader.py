@@ -13,6 +13,7 @@ which would limit a busy queue to one member per commit.
 The consumers of a stream have a line for each consumer group, whose members are the undelivered
 entries. XREAD takes nothing away: its line is ordered by the ID that each waiter has seen, and all
 waiters with older IDs are called. No change of a key visits a waiter that it does not call.
+With CLAIM, a consumer is also in a line whose members are the entries that are idle long enough.
 
 A wake-up reserves members until the waiter ends or registers again, or until `expire_calls` times
 it out. After a timeout, wake-ups for that node reserve nothing until it responds. So a hung node
@@ -47,6 +48,9 @@ CallWaiter = Callable[[WaiterId, bool], None]
 HolderOf = Callable[[list[bytes]], int]
 """Returns the undecided transaction that locks any of the keys, or 0."""
 
+_LineName = str | tuple[bytes, int]
+"""A type, or a consumer group with an idle time or -1."""
+
 _RESERVED_ENTRIES_MAX: Final = 4096
 """Undelivered entries are counted up to this. Further consumers are called as others finish."""
 
@@ -55,9 +59,11 @@ class _Line:
     """The waiters for the same condition on one key."""
 
     __slots__ = (
+        "claim_ms",
         "consumer_group",
         "is_for_all",
         "kind",
+        "name",
         "place",
         "reserved",
         "size",
@@ -65,11 +71,13 @@ class _Line:
         "waves",
     )
 
-    def __init__(self, place: Place, kind: str, consumer_group: bytes | None) -> None:
+    def __init__(self, place: Place, kind: str, name: _LineName) -> None:
         self.place = place
         self.kind = kind
-        self.consumer_group = consumer_group
-        self.is_for_all = kind == "stream" and consumer_group is None
+        self.name = name
+        self.consumer_group = None if isinstance(name, str) else name[0]
+        self.claim_ms = -1 if isinstance(name, str) else name[1]
+        self.is_for_all = name == "stream"
         self.turns: list[tuple[int, WaiterId, bytes]] = []
         """The rank, waiter and seen ID of each uncalled waiter, in ascending order."""
         self.size = 0
@@ -116,6 +124,7 @@ class WaitingList:
     __slots__ = (
         "_call",
         "_candidates",
+        "_claims",
         "_epoch",
         "_holder_of",
         "_is_notifying",
@@ -127,6 +136,7 @@ class WaitingList:
         "_unserved",
         "_unsure",
         "_waiters",
+        "now_ms",
     )
 
     def __init__(self, machine: KeyedMachine, call: CallWaiter, holder_of: HolderOf) -> None:
@@ -135,7 +145,10 @@ class WaitingList:
         self._call = call
         self._holder_of = holder_of
         self._waiters: dict[WaiterId, _Waiter] = {}
-        self._lines: dict[Place, dict[str | bytes, _Line]] = {}  # by type or consumer group
+        self._lines: dict[Place, dict[_LineName, _Line]] = {}
+        self.now_ms = 0
+        """The group's time, as last told. Needed only for CLAIM."""
+        self._claims: dict[_Line, int | None] = {}  # lines for CLAIM, and when each gains a member
         self._reserving: dict[WaiterId, _Waiter] = {}
         # Nodes that have let a call expire, and their shards that were heard from since.
         self._late_nodes: dict[int, set[int]] = {}
@@ -153,7 +166,7 @@ class WaitingList:
 
     def count_at(self, place: Place) -> int:
         """Return how many wait for a key."""
-        return sum([line.size for line in self._lines.get(place, {}).values()])
+        return sum([line.size for line in self._lines.get(place, {}).values() if line.claim_ms < 0])
 
     def begin(self, waiter: WaiterId, awaited: AwaitedKeys, began_us: int) -> None:
         """Put a waiter in line, by the time at which its command began, and call it if it may.
@@ -165,28 +178,31 @@ class WaitingList:
             began_us = earlier.began_us
         freed = self._remove(waiter)
         known = self._waiters[waiter] = _Waiter(awaited, began_us)
+        names = _line_names(awaited)
         for at, key in enumerate(awaited.keys):
-            line = self._line_for(awaited, key)
             seen = awaited.seen[at] if awaited.seen else b"0-0"
-            turn = parse_id(seen) if line.is_for_all else began_us, waiter, seen
-            insort(line.turns, turn)
-            line.size += 1
-            known.turns.append((line, turn))
+            for name in names:
+                line = self._line_for(awaited, key, name)
+                turn = parse_id(seen) if line.is_for_all else began_us, waiter, seen
+                insort(line.turns, turn)
+                line.size += 1
+                known.turns.append((line, turn))
         self._tell(waiter, known, wave)
         if freed is not None:
             self._serve(freed, wave)
         self._notify()
 
-    def _line_for(self, awaited: AwaitedKeys, key: bytes) -> _Line:
-        place, consumer_group = (awaited.database, key), awaited.consumer_group
+    def _line_for(self, awaited: AwaitedKeys, key: bytes, name: _LineName) -> _Line:
+        place = awaited.database, key
         lines = self._lines.get(place)
         if lines is None:
             lines = self._lines[place] = {}
             self._machine.await_key(awaited.database, key)
-        name = awaited.kind if consumer_group is None else consumer_group
         line = lines.get(name)
         if line is None:
-            line = lines[name] = _Line(place, awaited.kind, consumer_group)
+            line = lines[name] = _Line(place, awaited.kind, name)
+            if line.claim_ms >= 0:
+                self._claims[line] = None
         return line
 
     def _tell(self, waiter: WaiterId, known: _Waiter, wave: int) -> None:
@@ -247,7 +263,8 @@ class WaitingList:
             line.size -= 1
             if not line.size:
                 lines = self._lines[line.place]
-                del lines[line.kind if line.consumer_group is None else line.consumer_group]
+                del lines[line.name]
+                self._claims.pop(line, None)
                 if not lines:
                     del self._lines[line.place]
                     self._machine.forget_key(line.place[0], line.place[1])
@@ -282,6 +299,16 @@ class WaitingList:
         self._notify()
         return bool(self._reserving)
 
+    def advance(self, now_ms: int) -> bool:
+        """Call the waiters for entries that have become idle; return whether any still claim."""
+        self.now_ms = now_ms
+        self._last_wave += 1
+        for line, due_ms in [*self._claims.items()]:
+            if due_ms is not None and due_ms <= now_ms:
+                self._serve(line, self._last_wave)
+        self._notify()
+        return bool(self._claims)
+
     def end_all_of(self, node: int, shard: int) -> None:
         """Remove all waiters of a shard that has disconnected or will register again."""
         for waiter in [each for each in self._waiters if each[:2] == (node, shard)]:
@@ -293,6 +320,7 @@ class WaitingList:
             self._machine.forget_key(*place)
         self._waiters.clear()
         self._lines.clear()
+        self._claims.clear()
         self._unsure.clear()
         self._unserved.clear()
         self._reserving.clear()
@@ -338,6 +366,12 @@ class WaitingList:
         if line.consumer_group is None:
             kind, count = machine.kind_of_key(database, key)
             count = count if kind == line.kind else 0
+        elif line.claim_ms >= 0:
+            until_ms = self.now_ms - line.claim_ms
+            count, next_ms = machine.count_idle(
+                database, key, line.consumer_group, until_ms, _RESERVED_ENTRIES_MAX
+            )
+            self._claims[line] = None if next_ms is None else next_ms + line.claim_ms
         else:
             count = machine.count_undelivered(
                 database, key, line.consumer_group, _RESERVED_ENTRIES_MAX
@@ -405,3 +439,10 @@ class WaitingList:
             at = bisect_right(turns, turn)
             if at < len(turns):
                 self._candidates.append(turns[at][1])
+
+
+def _line_names(awaited: AwaitedKeys) -> list[_LineName]:
+    group = awaited.consumer_group
+    if group is None:
+        return [awaited.kind]
+    return [(group, -1)] if awaited.claim_ms < 0 else [(group, -1), (group, awaited.claim_ms)]

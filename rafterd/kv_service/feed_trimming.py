@@ -16,7 +16,7 @@ from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import Result
 from rafter_kv.state.databases import Databases, with_database
 from rafter_kv.state.feed_set import Feed
-from rafter_kv.values.id_table import ENTRY_BYTES, IdTable, SealedChunk
+from rafter_kv.values.entry_table import EntryTable
 from rafter_kv.values.stream import Stream
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lanes import NO_CLIENT
@@ -88,7 +88,7 @@ class FeedTrimming:
         if not isinstance(stream, Stream):
             return 0
         entries = stream.entries
-        entries_bytes = ENTRY_BYTES * len(entries) + entries.size_bytes - entries.saved_bytes
+        entries_bytes = entries.memory_bytes
         allowed_bytes -= size_bytes - entries_bytes  # trimming does not free consumer groups
         bytes_max = min(own_bytes, max(allowed_bytes, reserved_bytes))
         if entries_bytes <= bytes_max or len(entries) < 2:
@@ -122,17 +122,15 @@ def stream_bytes(databases: Databases, feed: Feed) -> int:
     return databases.find(feed.database).bytes_of(feed.stream, 0) or 0
 
 
-def _id_after(entries: IdTable, size_bytes: int) -> int:
+def _id_after(entries: EntryTable, size_bytes: int) -> int:
     """Return an ID that follows the oldest entries of this size. The newest always stays."""
     for chunk in entries.chunks:
-        chunk_bytes = ENTRY_BYTES * len(chunk) + chunk.size_bytes - chunk.saved_bytes
-        if chunk_bytes < size_bytes:
-            size_bytes -= chunk_bytes
-        elif isinstance(chunk, SealedChunk):  # opening it would need more memory
-            return min(chunk.last_id + 1, entries.last_id)
-        else:
-            for entry_id, fields in zip(chunk.ids, chunk.values, strict=True):
-                size_bytes -= ENTRY_BYTES + len(fields)
-                if size_bytes <= 0:
-                    return min(entry_id + 1, entries.last_id)
+        if chunk.memory_bytes < size_bytes:
+            size_bytes -= chunk.memory_bytes
+            continue
+        nominal_bytes = size_bytes * chunk.size_bytes // chunk.memory_bytes
+        for at in range(len(chunk)):
+            nominal_bytes -= chunk.size_at(at)
+            if nominal_bytes <= 0:
+                return min(chunk.id_at(at) + 1, entries.last_id)
     return entries.last_id

@@ -10,7 +10,7 @@ import logging
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_core.features import PACKED_LEVEL
+from rafter_core.features import PACKED_LEVEL, STREAM_CHUNKS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.machine import KeyValueMachine
@@ -201,6 +201,7 @@ class Driver:
             self._machine.databases,
             self._host.buggify("migration.follow_all"),
             self._machine.feature_level() >= PACKED_LEVEL,
+            self._machine.feature_level() >= STREAM_CHUNKS_LEVEL,
         )
         try:
             for rounds in range(ROUNDS_MAX):

@@ -16,7 +16,7 @@ UNORDERED = frozenset((
     b"SMEMBERS", b"SPOP", b"SRANDMEMBER", b"SSCAN", b"SUNION", b"ZSCAN",
 ))  # fmt: skip
 IN_PAGES = frozenset((b"HSCAN", b"SCAN", b"SSCAN", b"ZSCAN"))
-OF_STREAMS = frozenset((b"XINFO", b"XPENDING"))
+OF_STREAMS = frozenset((b"XINFO", b"XPENDING", b"XREADGROUP"))
 SECONDS_LATE = 20
 OF_TIME = {
     b"TTL": SECONDS_LATE, b"EXPIRETIME": SECONDS_LATE,
@@ -48,6 +48,8 @@ def _are_alike(command: Sequence[bytes], *trees: Tree) -> bool:
     if trees[0] == trees[1]:
         return True
     name = command[0].upper()
+    if name == b"EVAL" and len(command) > 3 and command[3] in OF_STREAMS:
+        name = command[3]  # a script that executes its arguments
     if name in OF_TIME and trees[0][0] == trees[1][0] == b":":
         times = int(trees[0][1]), int(trees[1][1])
         return min(times) >= 0 and abs(times[0] - times[1]) <= OF_TIME[name]

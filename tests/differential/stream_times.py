@@ -9,6 +9,12 @@ _SINCE_7_2 = (b"inactive", b"active-time")
 _ELAPSED = (b"idle",)
 _OWN = (b"radix-tree-nodes",)
 """What depends on how the entries are stored."""
+_UNUSED = (
+    {b"nacked-count": b"0"},
+    {b"idmp-duration": b"100", b"idmp-maxsize": b"100", b"pids-tracked": b"0",
+     b"iids-tracked": b"0", b"iids-added": b"0", b"iids-duplicates": b"0"},
+)  # fmt: skip
+"""The fields of Redis 8 that rafter has only if their feature is used."""
 
 
 def steady(tree: Tree, name: bytes) -> Tree:
@@ -27,6 +33,10 @@ def _steady(tree: Tree, now_ms: int) -> Tree:
         if sign == b":" and len(items) > 12:
             return sign, (int(items) - now_ms + _MINUTE_MS // 2) // _MINUTE_MS
         return tree
+    for fields in _UNUSED:
+        run = [each for name, text in fields.items() for each in ((b"$", name), (b":", text))]
+        if run[0] in items and items[(at := items.index(run[0])) : at + len(run)] == run:
+            items = items[:at] + items[at + len(run) :]
     steady: list[Tree] = []
     is_left_out = False
     for at, item in enumerate(items):

@@ -61,7 +61,9 @@ TEMPLATES = {
         XPENDING k g - + n; XCLAIM k g d 0 members; XAUTOCLAIM k g d 0 0 COUNT n; XINFO GROUPS k;
         XGROUP CREATE k h 0; XGROUP SETID k g m; XGROUP DESTROY k h; XGROUP CREATECONSUMER k g d;
         XGROUP DELCONSUMER k g d; XINFO STREAM k FULL; XINFO CONSUMERS k g; XACK k g members;
-        XDELEX k DELREF IDS 2 m m; XACKDEL k g ACKED IDS 2 m m""",
+        XDELEX k DELREF IDS 2 m m; XACKDEL k g ACKED IDS 2 m m; XNACK k g FAIL IDS 2 m m;
+        XREADGROUP GROUP g d CLAIM 0 STREAMS k >; XTRIM k MAXLEN n DELREF; XIDMPRECORD k p m m;
+        XADD k IDMP p m ACKED MAXLEN n * f m; XCFGSET k IDMP-MAXSIZE n""",
     "script": """EVAL source 1 k; EVALSHA sha 1 k; EVAL_RO source 1 k; EVALSHA_RO sha 1 k;
         FCALL pop 1 k; FCALL_RO pick 1 k; SCRIPT LOAD source; SCRIPT EXISTS sha; SCRIPT FLUSH;
         RAFTER.SCRIPT sha; FUNCTION LOAD REPLACE library; FUNCTION DELETE sets; FUNCTION FLUSH;

@@ -22,6 +22,7 @@ class AwaitedKeys(NamedTuple):
     With a `consumer_group` it is ready when that group has undelivered entries, or is gone. The
     command then takes up to `wanted` entries, or all if that is 0. `is_cross_group` means
     that it also has keys in other groups, so that later commands of its shard may overtake it.
+    Unless `claim_ms` is negative, a pending entry that is idle for so long also makes a key ready.
     """
 
     group: int
@@ -32,6 +33,7 @@ class AwaitedKeys(NamedTuple):
     consumer_group: bytes | None = None
     wanted: int = 1
     is_cross_group: bool = False
+    claim_ms: int = -1
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

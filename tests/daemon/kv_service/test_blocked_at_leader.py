@@ -287,3 +287,29 @@ def test_waiters_are_not_called_while_an_entry_is_half_applied() -> None:
     line.machine.is_applying = False
     assert line.push(b"transient", 0) == [2]
     assert line.queued == [1, 2, 3]
+
+
+class IdleEntries(Sizes):
+    """Each stream has one pending entry, delivered at 1,000 ms."""
+
+    def count_idle(
+        self, database: int, key: bytes, group: bytes, until_ms: int, count_max: int
+    ) -> tuple[int, int | None]:
+        return (1, None) if until_ms >= 1000 else (0, 1000)
+
+
+def test_one_consumer_is_called_for_an_entry_that_becomes_idle() -> None:
+    machine, called = IdleEntries(), []
+    machine.set(b"s", 1, "stream")
+    waiting = WaitingList(
+        machine, lambda who, now: called.append(who[2]) if now else None, lambda _: 0
+    )
+    for number, claim_ms in enumerate((-1, 900, 500, 500)):
+        awaited = AwaitedKeys(1, 0, "stream", [b"s"], [b"0-0"], b"g", claim_ms=claim_ms)
+        waiting.begin((1, 0, number), awaited, number)
+    assert waiting.advance(1499)
+    assert called == []
+    assert waiting.advance(1500)
+    assert called == [2]
+    waiting.end_all_of(1, 0)
+    assert not waiting.advance(2000)

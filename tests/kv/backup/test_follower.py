@@ -42,11 +42,11 @@ def test_what_replaying_gets_wrong_is_copied_again(scene: Scene) -> None:
     play(source, "XADD s 1 a b; XADD s 2 a b; XDELEX s IDS 1 1; INCR n")
     play(source, "XGROUP CREATE s g 0; XREADGROUP GROUP g c STREAMS s >; XACKDEL s g IDS 1 2")
     play(source, "MSETEX 2 a 1 b 2 NX EX 999; XADD t 1 a b; XGROUP CREATE t g $")
-    play(source, "XNACK t g FAIL IDS 1 1 FORCE; XACKDEL t g IDS 1 1")  # XNACK is not replayed
+    play(source, "XNACK t g FAIL IDS 1 1 FORCE; XACKDEL t g IDS 1 1")
     wait_for(lambda: not ask(source, "EXISTS", "clock"), "the first deadline has passed")
     follower.finish()
     assert contents(target.port) == contents(source.port)
-    assert (follower.repaired, follower.different) == (3, {})
+    assert (follower.repaired, follower.different) == (2, {})
     play(source, "ARSET array 0 x")
     follower.finish()
     assert [*follower.different] == [(4, b"array")]

@@ -99,11 +99,27 @@ def test_the_summary_names_what_was_left_out(server: RespServer, file: Path) -> 
     assert done.stdout.startswith(b"2 keys imported in ")
     assert done.stderr.decode().splitlines() == [
         "not imported: auxiliary module data (1)",
+        'if the source is a standalone server: its clients need announce_mode = "standalone", or '
+        "some switch to cluster mode; run CONFIG SET announce-mode standalone before they connect",
         "1 keys have expired",
     ]
     assert server.values == {b"a": b"1", b"b": b"2"}
     again = run(server, "import", str(file))
     assert b"2 existing keys were kept" in again.stderr
+
+
+def test_keys_of_modules_fail_an_import_unless_they_may_be_skipped(
+    server: RespServer, file: Path
+) -> None:
+    file.write_bytes(rdb_file(b"\x00\x01a\x011", b"\x07\x04json\x01\x00"))
+    for options in ([str(file)], [str(file), "--dry-run"], ["-", "--dry-run"]):
+        done = run(server, "import", *options, stdin=file.read_bytes())
+        assert (done.returncode, server.values) == (1, {})
+        assert b"1 keys have types that rafter lacks; --skip-unsupported" in done.stderr
+    assert import_piped(server, file.read_bytes()) == 1
+    for options in (["--skip-unsupported"], ["--match", "a"]):
+        assert run(server, "import", str(file), *options).returncode == 0
+    assert server.values == {b"a": b"1"}
 
 
 def test_standard_input_is_read_and_a_dry_run_changes_nothing(
@@ -154,7 +170,7 @@ def test_a_connection_that_breaks_is_opened_again(server: RespServer, file: Path
     server.handlers[b"SET"] = set_
     done = run(server, "import", str(file), "--replace")
     assert (done.returncode, server.values) == (0, {b"a": b"1", b"b": b"2"})
-    assert server.connections == 3, "one asks for the eviction policy"
+    assert server.connections == 4, "two ask for the eviction policy and the announced mode"
 
 
 def test_a_terminal_sees_a_bar_while_the_server_works(server: RespServer, file: Path) -> None:

@@ -17,7 +17,7 @@ from tests.support.waiting import wait_for
 
 
 @contextmanager
-def following(endpoints: str, url: str, log: Path) -> Iterator[Any]:
+def following(endpoints: str, url: str, log: Path, *options: str) -> Iterator[Any]:
     """Follow a server during the block, and then finish with success."""
     with log.open("wb") as file:
         process = warm.start(
@@ -25,6 +25,7 @@ def following(endpoints: str, url: str, log: Path) -> Iterator[Any]:
             "import",
             "--follow",
             url,
+            *options,
             stdout=file,
             stderr=file,
             environment=environment(endpoints),
@@ -66,6 +67,21 @@ def test_it_survives_a_lost_history_and_a_premature_finish(tmp_path: Path) -> No
         play(target, "FLUSHALL")
         play(source, "ACL SETUSER mover -psync")
         assert b"refuses PSYNC: NOPERM" in run(where, "import", "--follow", url).stderr
+
+
+def test_keys_of_unsupported_types_need_a_flag(tmp_path: Path) -> None:
+    with (
+        running_redis(tmp_path, *AT_ONCE, program=need_tool("redis-server")) as source,
+        running_redis(tmp_path) as target,
+    ):
+        play(source, "SET a 1; ARSET array 0 x")
+        where, url = f"127.0.0.1:{target.port}", f"redis://127.0.0.1:{source.port}"
+        refused = run(where, "import", "--follow", url)
+        assert (refused.returncode, ask(target, "DBSIZE")) == (1, 0)
+        assert b"--skip-unsupported" in refused.stderr
+        with following(where, url, tmp_path / "log", "--skip-unsupported"):
+            play(source, "ARSET later 0 x")
+        assert ask(target, "KEYS", "*") == [b"a"]
 
 
 def test_it_follows_a_full_source_with_one_database(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS, READ_OPERAT
 from tests.support.redis_server import running_redis
 
 SINCE_8 = {b"DELEX", b"DELIFEQ", b"DIGEST", *(spec.name for spec in field_expiry.command.specs)}
-SINCE_8 |= {b"MSETEX", b"XACKDEL", b"XDELEX"}
+SINCE_8 |= {b"MSETEX", b"XACKDEL", b"XCFGSET", b"XDELEX", b"XIDMPRECORD", b"XNACK"}
 ARITY_SINCE_7_2 = {b"ZRANK": -3, b"ZREVRANK": -3}
 """What the server that is compared with may be too old for."""
 

@@ -7,13 +7,14 @@ from typing import Any
 import msgpack
 import pytest
 
+from rafter_kv.state.key_frames import chunked_parts
 from rafter_kv.values.collection import PART_BYTES
 from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
-from rafter_kv.values.stream import Stream, pack_fields
+from rafter_kv.values.stream import Stream
 from tests.support.scale import scaled
 
 KINDS = [HashValue, SetValue, SortedSet, ListValue, Stream]
@@ -21,7 +22,7 @@ KINDS = [HashValue, SetValue, SortedSet, ListValue, Stream]
 
 def reloaded(value: Any) -> Any:
     other = type(value)()
-    for part in map(msgpack.packb, value.packed_parts()):
+    for part in map(msgpack.packb, chunked_parts(value, has_stream_chunks=True)):
         assert len(part) < 3 * PART_BYTES
         other.take_packed_part(msgpack.unpackb(part))
     assert other.size_bytes == value.size_bytes
@@ -35,7 +36,7 @@ def add(value: Any, model: Any, member: bytes, text: bytes) -> None:
         model.insert(index, text)
     elif isinstance(value, Stream):
         value.append(value.last_id + (1 << 64), [b"field", text])
-        model[value.last_id] = pack_fields([b"field", text])
+        model[value.last_id] = [b"field", text]
     elif isinstance(value, SetValue):
         assert value.add(member) == (member not in model)
         model[member] = True

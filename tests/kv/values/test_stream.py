@@ -5,11 +5,18 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafter_core.sessions.batch import Batch, pack_payload
+from rafter_core.features import FEATURE_LEVEL
+from rafter_core.sessions.batch import Batch, pack_payload, with_trailer
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.values.id_table import SEQUENCE_BITS
-from rafter_kv.values.stream import Stream, unpack_fields
+from rafter_kv.values.stream import Stream
+
+LEVEL_3_PART = (
+    "939700cd02bd00cd02bc00cd02bd019705c42338119b744481010292a0348c4a8631261de198748431ed0893a5"
+    "059c650900cef50a4f02621092630092640092019400cd02bd00c40992c40166c403373031"
+)
+"""Written by version 0.3.0, with a sealed chunk."""
 
 
 def filled(count: int, size_bytes: int = 5) -> Stream:
@@ -46,8 +53,8 @@ def test_a_stream_round_trips_through_snapshot_parts(count: int, size_bytes: int
     copy = copied(stream)
     assert list(copy.image_parts()) == list(stream.image_parts())
     assert copy.size_bytes == stream.size_bytes
-    assert [chunk.ids for chunk in copy.entries.chunks] == [
-        chunk.ids for chunk in stream.entries.chunks
+    assert [len(chunk) for chunk in copy.entries.chunks] == [
+        len(chunk) for chunk in stream.entries.chunks
     ]
     copied_group, group = copy.group(b"group"), stream.group(b"group")
     assert copied_group is not None
@@ -62,7 +69,9 @@ def test_a_stream_round_trips_through_snapshot_parts(count: int, size_bytes: int
         ([0, 1, 1 << 64, 3, 4, 5, 1], ValueError),
         ([0, 1], ValueError),
         ([1, [0]], ValueError),
-        ([1, [-1, 1, 1, b""]], ValueError),
+        ([1, [-1, 1, 1, b"\x90"]], ValueError),
+        ([5, b"damaged", 1, 0, 1, [1, 1], [0, 0]], ValueError),
+        ([6, [1, 1], [], 0, [0, 0], 0, b"\0\0", b"", [], 0], ValueError),
         ([1, [0, 1, 1, "text"]], TypeError),
         ([2, 5, 1, 1, 1, 1], TypeError),
         ([3, b"consumer", 1, 1], ValueError),
@@ -108,7 +117,7 @@ def test_an_empty_stream_stays() -> None:
 def test_fields_are_packed_and_come_back_in_order() -> None:
     stream = Stream()
     stream.append(1, (b"b", b"1", b"a", b"2", b"b", b"\xff"))
-    assert unpack_fields(stream.entries.get(1)) == [b"b", b"1", b"a", b"2", b"b", b"\xff"]
+    assert stream.entries.get(1) == [b"b", b"1", b"a", b"2", b"b", b"\xff"]
 
 
 # -- as the state machine uses it
@@ -116,7 +125,7 @@ def test_fields_are_packed_and_come_back_in_order() -> None:
 
 def apply(machine: KeyValueMachine, index: int, commands: Sequence[Sequence[bytes]]) -> None:
     payload = pack_payload(1000 * index, [Batch(1, 7, index, index, commands)])
-    machine.update([Update(index, payload, None)])
+    machine.update([Update(index, with_trailer(payload, [1 << 61, [], FEATURE_LEVEL]), None)])
 
 
 LINES = st.sampled_from(
@@ -128,7 +137,10 @@ LINES = st.sampled_from(
         b"XAUTOCLAIM s g b 0 0 COUNT 5", b"XCLAIM s h a 0 1000-3 1000-4 FORCE",
         b"XDEL s 1000-7 2000-0 3000-0", b"XGROUP|CREATE s h 0", b"XGROUP|DESTROY s h",
         b"XGROUP|DELCONSUMER s g a", b"XGROUP|SETID s g 1000-9", b"DEL s",
-        b"XGROUP|CREATE s g 0 MKSTREAM",
+        b"XGROUP|CREATE s g 0 MKSTREAM", b"XNACK s g FAIL IDS 3 1000-2 1000-1 1000-7 FORCE",
+        b"XREADGROUP GROUP g b COUNT 2 CLAIM 2500 STREAMS s >", b"XADD s IDMP p 1 * f v",
+        b"XADD s IDMPAUTO q ACKED MAXLEN 240 * f v", b"XCFGSET s IDMP-DURATION 3",
+        b"XTRIM s MAXLEN 230 DELREF",
     ]
 )  # fmt: skip
 PREPARED = [b"XGROUP|CREATE s g 0 MKSTREAM", *[b"XADD s * f v"] * 250, b"XGROUP|CREATE s h 0"]
@@ -182,3 +194,13 @@ def test_an_image_keeps_the_deleted_end_of_a_chunk() -> None:
     entries = copied(stream).entries
     assert not entries.trim(0, end, 0, is_exact=False)
     assert entries.trim(0, end + 1, 0, is_exact=False)
+
+
+def test_a_chunk_of_feature_level_3_is_read() -> None:
+    stream = Stream()
+    stream.take_packed_part(msgpack.unpackb(bytes.fromhex(LEVEL_3_PART)))
+    assert [*stream.entries.items()] == [
+        (number << SEQUENCE_BITS, [b"f", b"%d" % number]) for number in (98, 99, 701)
+    ]
+    assert (stream.entries.chunks[0].removed, stream.size_bytes) == (98, 1255)
+    assert stream.entries.chunks[0].popped_id == 100 << SEQUENCE_BITS
