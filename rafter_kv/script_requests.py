@@ -7,7 +7,9 @@ RUN user command…
     A scripting command, which the leader evaluates. `user` holds the ACL rules to check, or is
     empty. The result is CROSS_GROUP if the script needs more than this group can give. From
     level 3, `user` may begin with REPORTS_READS: a script that has run then returns [the keys that
-    it has read as msgpack, or nil if they are too many; its reply].
+    it has read as msgpack, or nil if they are too many; its reply]. From level 4,
+    REPORTS_CALLS may come before that: the result is then [calls, what it would be otherwise].
+    `calls` is the msgpack of [number of omitted calls, [[database, command], …]].
 PREPARED token
     Follows HOLD or DECIDE; the leader replaces it with the effects of the transaction's workspace.
 
@@ -56,6 +58,7 @@ from rafter_kv.results import Arguments
 
 RUN: Final = b"RAFTER.RUN"
 REPORTS_READS: Final = b" "
+REPORTS_CALLS: Final = b"\n"
 PREPARED: Final = b"RAFTER.PREPARED"
 OPEN: Final = b"RAFTER.OPEN"
 CALL: Final = b"RAFTER.CALL"

@@ -24,6 +24,7 @@ from rafter_kv.connection.reply_queue import ReplyQueue
 from rafter_kv.connection.routes import ROUTES, Route, counted_name, find_route
 from rafter_kv.connection.sampled_commands import note_keys, sample_command
 from rafter_kv.connection.script_pipelines import submit_scripts
+from rafter_kv.connection.shown_commands import shows_scripts
 from rafter_kv.connection.slot_rules import is_barrier, needs_own_slot, refuse_writes
 from rafter_kv.connection.tracked_commands import end_blocked_read, track
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
@@ -299,7 +300,9 @@ class CommandDispatcher:
                 return position, answered
             sample_command(sampler, connection, command, commands)
             if spec.handler is None:
-                if name in RUNNING_SCRIPTS and groups.coordinator.is_needed(command):
+                if name in RUNNING_SCRIPTS and (
+                    groups.coordinator.is_needed(command) or shows_scripts(connection)
+                ):
                     return submit_scripts(connection, slot, position), answered
                 answered += _scatter(connection, spec, command, slot, position, order)
             else:

@@ -15,7 +15,7 @@ from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.command_spec import CommandSpec, Trait
 from rafter_kv.connection.command_order import CommandOrder
 from rafter_kv.connection.sampled_commands import sample_transaction
-from rafter_kv.connection.shown_commands import show_commands
+from rafter_kv.connection.shown_commands import show_commands, shows_scripts, watch_scripts
 from rafter_kv.connection.slot_rules import is_small
 from rafter_kv.connection.tracked_commands import marks_writes, track_transaction
 from rafter_kv.data_commands.rename import parse_database
@@ -64,8 +64,11 @@ def submit_held(connection: ClientConnection, steps: list[Step], is_tracked: boo
     """Execute commands after the earlier ones are answered, and hold the connection meanwhile."""
     transaction = Transaction(connection, steps, partial(_release, connection))
     transaction.user = connection.user.packed_rules
+    slot = steps[0].slot
     if is_tracked:
         track_transaction(connection, transaction)
+    if shows_scripts(connection) and isinstance(slot, ReplySlot):
+        watch_scripts(connection, transaction, slot)
     connection.hold()
     connection.when_first(partial(connection.front_end.coordinator.submit, transaction))
 
@@ -191,6 +194,8 @@ class _Execution(ReplySlot):
                     self.shorten(step.position)
         own = [self.requests[position] for position in self._own]
         has_reports = track_transaction(connection, transaction, own)
+        if shows_scripts(connection):
+            watch_scripts(connection, transaction, self)
         is_plain = plan(transaction, front_end.table, level).is_plain
         self._holds = has_reports or bool(self._own) or not is_plain
         if self._holds:

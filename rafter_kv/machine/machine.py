@@ -193,7 +193,7 @@ class KeyValueMachine(MachineState):
     def _begin_entry(self, index: int, payload: Payload, batches: list[Batch] | None) -> list[Any]:
         """Advance the clock to an entry's timestamp, and return the fields of its batches."""
         timestamp_ms, items, _, paused, level, _, resumed = payload
-        self._entry_level = level
+        self._entry_level = self._databases.level = level
         self.running_batch = self.running_command = 0
         self._is_mid_entry = True
         if self._chunks or (items and items[0] is None):

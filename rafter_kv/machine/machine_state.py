@@ -91,15 +91,6 @@ class MachineState(KeyedMachine):
         """See `KeyedMachine`. Reads and snapshots raise InvariantError then."""
         return self._is_mid_entry
 
-    @property
-    def _entry_level(self) -> int:
-        """Kept with the databases, where commands read it."""
-        return self._databases.level
-
-    @_entry_level.setter
-    def _entry_level(self, level: int) -> None:
-        self._databases.level = level
-
     def _check_between_entries(self) -> None:
         if self._is_mid_entry:
             raise InvariantError(

@@ -41,7 +41,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.script_effects.overlay import COMMAND_COST, size_of
-from rafter_kv.script_requests import FUNCTION_KIND, REPORTS_READS, SCRIPT_KIND
+from rafter_kv.script_requests import FUNCTION_KIND, REPORTS_CALLS, REPORTS_READS, SCRIPT_KIND
 from rafter_kv.server_commands.info import info_text
 from rafter_kv.server_commands.local_command import find_subcommand
 from rafter_kv.server_commands.permissions import why_forbidden
@@ -68,6 +68,7 @@ _NO_MEMORY: Final = (
     "-OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
 )
 _READ_BYTES_MAX: Final = 1 << 20
+_REPORTED_BYTES_MAX: Final = 512 << 10
 _NAME_LENGTH: Final = 40
 _ONLY_IN_REDIS: Final = frozenset(b"DEBUG FAILOVER MODULE REPLICAOF SHUTDOWN SLAVEOF".split())
 _SPECS: Final[dict[bytes, CommandSpec]] = {
@@ -191,12 +192,17 @@ class ScriptRun(ScriptCalls):
         self._environment = environment
         self._data = data
         self._fiber = fiber
+        self._calls: list[tuple[int, list[bytes]]] | None = None
+        self._calls_bytes = self._omitted_count = 0
+        if user and user.startswith(REPORTS_CALLS):
+            self._calls, user = [], user[1:]
         self._reports_reads = bool(user) and user.startswith(REPORTS_READS)
         self._read_keys: dict[bytes, None] | None = None  # None also once they are too many
         self._read_bytes = 0
         if self._reports_reads:
             self._read_keys, user = {}, user[1:]
         self._user = _unpack_user(user) if user else None
+        self._is_below_level = environment.front_end.feature_level < FEATURE_LEVEL
         self._database = 0
         self._kind = SCRIPT_KIND
         self._began_seconds = environment.now_seconds()
@@ -240,7 +246,9 @@ class ScriptRun(ScriptCalls):
             sampler.keep(sample)
         if self._reports_reads:
             read = self._read_keys
-            return [None if read is None else msgspec.msgpack.encode([*read]), reply]
+            reply = [None if read is None else msgspec.msgpack.encode([*read]), reply]
+        if self._calls is not None:
+            reply = [msgspec.msgpack.encode([self._omitted_count, self._calls]), reply]
         return reply
 
     def _find_program(self, command: Arguments) -> tuple[Program, int]:
@@ -286,11 +294,10 @@ class ScriptRun(ScriptCalls):
         if spec.level > 1 and spec.level > self._environment.front_end.feature_level:
             return _UNKNOWN
         name = command[0] = spec.name
-        level = self._environment.front_end.feature_level
-        if level < FEATURE_LEVEL and spec.needed_level(command) >= max(
-            level + 1, ENTRY_RULES_LEVEL
-        ):
+        if self._is_below_level and self._needs_newer_level(spec, command):
             return SYNTAX_ERROR  # as the replicas would find
+        if self._calls is not None:
+            self._note_call(self._calls, command)
         try:
             if name not in _CALLABLE:
                 return self._call_server(command)
@@ -312,6 +319,17 @@ class ScriptRun(ScriptCalls):
             return error.line
         result = self._data.call(self._database, spec, command)
         return None if isinstance(result, list) and result[:1] == [NO_ARRAY] else result
+
+    def _needs_newer_level(self, spec: CommandSpec, command: list[bytes]) -> bool:
+        level = spec.needed_level(command)
+        return level >= ENTRY_RULES_LEVEL and level > self._environment.front_end.feature_level
+
+    def _note_call(self, calls: list[tuple[int, list[bytes]]], command: list[bytes]) -> None:
+        self._calls_bytes += size_of(command)
+        if self._calls_bytes > _REPORTED_BYTES_MAX:
+            self._omitted_count += 1
+        else:
+            calls.append((self._database, command.copy()))
 
     def is_permitted(self, command: list[bytes]) -> bool | str:
         spec = _find_spec(command)

@@ -173,7 +173,7 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     """Host advertised to clients; by default that of `listen` or, for a wildcard, the peer host."""
     announce_port: Annotated[int, Meta(ge=0, le=65535)] = 0
     """Port advertised to clients, if a port mapping changes that of `listen`."""
-    announce_mode: Literal["cluster", "standalone"] = "cluster"
+    announce_mode: Annotated[Literal["cluster", "standalone"], Redis("announce-mode")] = "cluster"
     """`standalone` hides cluster mode from clients that would refuse cross-slot commands."""
     connections_max: Count = 10_000
     """Connection limit per shard. `CONFIG GET maxclients` shows the node's total."""

@@ -177,7 +177,9 @@ class ClientFront:
         self.settings = {**self.settings, **values}
         self._budget.configure(self.settings)
         is_ordered = values["pipeline-order"] == "connection"
-        self.limits = self.limits._replace(orders_across_groups=is_ordered)
+        self.limits = self.limits._replace(
+            orders_across_groups=is_ordered, announced_mode=self.settings["announce-mode"]
+        )
         self.coordinator.environment.cpu_seconds_max = int(values["busy-reply-threshold"]) / 1000
         self.watch.configure(
             WatchSettings(*[int(values[name]) for name in WATCH_FIELDS]),

@@ -118,3 +118,13 @@ def test_a_parameter_is_read_back_on_another_node(
         one.config_set(name, value)
         wait_for(lambda: two.config_get(name) == {name: value}, "the value is replicated")
         one.config_set(name, "default")
+
+
+def test_the_announced_mode_changes_on_all_nodes(three_nodes: Cluster) -> None:
+    with connect(three_nodes[1].client_port) as one, connect(three_nodes[2].client_port) as two:
+        for value, is_enabled in (("standalone", 0), ("default", 1)):
+            one.config_set("announce-mode", value)
+            wait_for(
+                lambda: two.info("cluster")["cluster_enabled"] == is_enabled,  # noqa: B023
+                "the mode is replicated",
+            )

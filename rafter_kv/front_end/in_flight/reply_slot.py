@@ -166,6 +166,7 @@ class ReplySlot(Replies):
         "replies_sent",
         "request_bytes",
         "requests",
+        "script_calls",
     )
 
     def __init__(self, connection: CommandSource, count: int, request_bytes: int) -> None:
@@ -177,6 +178,8 @@ class ReplySlot(Replies):
         self.command: bytes | None = b""
         self.commands: list[bytes] | None = None
         self.requests: list[list[bytes]] = []
+        self.script_calls: dict[int, bytes] | None = None
+        """For MONITOR: by position, what a script has called. See REPORTS_CALLS."""
         self.database = 0
         self.has_errors = False
         self.is_shortened = False

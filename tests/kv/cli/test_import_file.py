@@ -99,8 +99,11 @@ def test_the_summary_names_what_was_left_out(server: RespServer, file: Path) -> 
     assert done.stdout.startswith(b"2 keys imported in ")
     assert done.stderr.decode().splitlines() == [
         "not imported: auxiliary module data (1)",
-        'if the source is a standalone server: its clients need announce_mode = "standalone", or '
-        "some switch to cluster mode; run CONFIG SET announce-mode standalone before they connect",
+        (
+            "if the source is a standalone server: its clients need "
+            'announce_mode = "standalone", or some switch to cluster mode; '
+            "run CONFIG SET announce-mode standalone before they connect"
+        ),
         "1 keys have expired",
     ]
     assert server.values == {b"a": b"1", b"b": b"2"}
