@@ -217,6 +217,7 @@ class CommandSpec:
     # What the leader checks and converts: see `admission` and `wall_times` in `rafter_kv.machine`.
     stores: Stores | None = None
     expands_to: Callable[[Arguments], int] | None = None  # the size that its key may reach
+    added_bytes: int = 0  # memory that it may add, however short its arguments are
     first_glob: int = 0  # the first argument that may be a glob pattern
     shift_times: ShiftTimes | None = None
     reply_unit_ms: int = 0  # the unit of the Unix times in its reply

@@ -94,7 +94,7 @@ def pfcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
 
 
 @command(b"PFMERGE", -2, GROW, "2.8.9", "Merges HyperLogLogs into one.", _PER_KEY, positions=EACH,
-         access=Access.MERGE)  # fmt: skip
+         access=Access.MERGE, added_bytes=13 << 10)  # fmt: skip
 @incremental
 def pfmerge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """PFMERGE destination [source ...]. The destination is one of the sources."""

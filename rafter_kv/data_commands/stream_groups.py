@@ -99,7 +99,7 @@ def _parse_group_options(arguments: Arguments) -> tuple[bool, int]:
 
 
 @command(b"XGROUP|CREATE", -5, GROW, "5.0.0", "Creates a consumer group.", positions=_SUBCOMMAND,
-         access=Access.WRITE)  # fmt: skip
+         access=Access.WRITE, added_bytes=3 << 10)  # fmt: skip
 def xgroup_create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD count]."""
     key, name, text = arguments[2:5]
@@ -151,7 +151,7 @@ def xgroup_destroy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Res
 
 
 @command(b"XGROUP|CREATECONSUMER", 5, GROW, "6.2.0", "Creates a consumer in a consumer group.",
-         positions=_SUBCOMMAND, access=Access.WRITE)  # fmt: skip
+         positions=_SUBCOMMAND, access=Access.WRITE, added_bytes=1 << 10)  # fmt: skip
 def xgroup_createconsumer(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XGROUP CREATECONSUMER key group consumer."""
     stream, group = _group_of(keyspace, arguments, now_ms)

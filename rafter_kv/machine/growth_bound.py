@@ -23,7 +23,7 @@ from rafter_kv.rdb.inflation import glance_at
 from rafter_kv.results import Arguments, CommandError
 from rafter_kv.script_requests import RUN
 from rafter_kv.state.databases import Databases, split_database
-from rafter_kv.values.consumer_group import PENDING_BYTES
+from rafter_kv.values.consumer_group import PENDING_BYTES, QUEUED_BYTES
 from rafter_kv.values.stream import Stream
 
 MAY_EXPAND: Final = COPYING | EXPANDING | frozenset((b"PFMERGE", b"XREADGROUP"))
@@ -31,11 +31,6 @@ MAY_EXPAND: Final = COPYING | EXPANDING | frozenset((b"PFMERGE", b"XREADGROUP"))
 SMALL_BYTES: Final = 64 << 10
 """Growth up to this is like that of a plain write: it is neither measured nor reserved."""
 
-_FIXED_BYTES: Final = {
-    b"PFMERGE": 13 << 10,
-    b"XGROUP|CREATE": 3 << 10,
-    b"XGROUP|CREATECONSUMER": 1 << 10,
-}
 _MEMBER_BYTES: Final = 200
 """The overhead of a member in a collection that is too small to be compact."""
 _LOOSE_BYTES_MAX: Final = 2048 * _MEMBER_BYTES
@@ -80,7 +75,7 @@ class GrowthBound:
                     self._added[key] = self._added.get(key, 0) + size_bytes
         except CommandError:
             return  # it will fail
-        self.total_bytes += _FIXED_BYTES.get(name, 0)
+        self.total_bytes += spec.added_bytes
 
     def _expand(self, command: Arguments, keys: list[bytes]) -> None:
         name = command[0]
@@ -91,11 +86,13 @@ class GrowthBound:
         elif name in EXPANDING:  # strings, whose estimate is exact
             self._store(keys[0], expanded_bytes(command))
         elif name == b"PFMERGE":
-            self._store(keys[0], _FIXED_BYTES[name])
+            self._store(keys[0], DATA_COMMANDS[name].added_bytes)
         elif name == b"XREADGROUP":
             request = ReadRequest(command)
             for key in [] if request.is_noack else keys:
-                size_bytes = request.count * PENDING_BYTES or self._converted(self._source(key))
+                size_bytes = request.count * (PENDING_BYTES + QUEUED_BYTES) or self._converted(
+                    self._source(key)
+                )
                 self._added[key] = self._added.get(key, 0) + size_bytes
                 self.total_bytes += size_bytes
         elif len(keys) > 1:

@@ -22,7 +22,7 @@ PENDING_BYTES: Final = 160
 """The memory overhead of a group, a consumer and a pending entry."""
 
 _RELEASED_BYTES: Final = 50
-_QUEUED_BYTES: Final = 80
+QUEUED_BYTES: Final = 80
 
 Pending: TypeAlias = tuple[bytes | None, int, int]
 """An entry that was delivered and not acknowledged: (consumer, time of delivery in ms, how many
@@ -97,7 +97,7 @@ class ConsumerGroup:
     @property
     def queue_bytes(self) -> int:
         """The memory of the queue, which `size_bytes` leaves out."""
-        return 0 if self._queue is None else _QUEUED_BYTES * len(self._queue)
+        return 0 if self._queue is None else QUEUED_BYTES * len(self._queue)
 
     def fork(self, generation: int) -> ConsumerGroup:
         """Return a group with the same content, to be changed instead of this one."""
