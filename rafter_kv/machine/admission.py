@@ -16,7 +16,7 @@ from rafter_kv.data_commands.sort import MAX_BYTES, stores_lookups
 from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.machine.batch_rules import REFUSED, TRANSACTION_WITHOUT_MEMORY, refuse_all
 from rafter_kv.machine.growth import COPYING, EXPANDING, Allowance, Growth
-from rafter_kv.machine.growth_bound import MAY_EXPAND
+from rafter_kv.machine.growth_bound import MAY_EXPAND, MAY_REPLY_MUCH
 from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, OTHER, TOGETHER, TRANSACTION, step_of
 from rafter_kv.results import OUT_OF_MEMORY, Arguments, CommandError, printable
 from rafter_kv.state.databases import DATABASE_PREFIXES, Databases, split_database
@@ -33,20 +33,28 @@ _FIRST_PATTERN: Final = {
     name: spec.first_glob for name, spec in DATA_COMMANDS.items() if spec.first_glob
 }
 _GROWING: Final = COPYING | EXPANDING
-_CHECKED: Final = MAY_EXPAND | _STREAM_READS | frozenset(_FIRST_PATTERN)
-_CHECKED_OR_MARK: Final = _CHECKED | frozenset(DATABASE_PREFIXES[1:])
+_CHECKED: Final = (
+    MAY_EXPAND | _STREAM_READS | frozenset(_FIRST_PATTERN) | names_with(Trait.DROPPABLE_REPLY)
+)
+_CHECKED_OR_MARK: Final = _CHECKED | frozenset((*DATABASE_PREFIXES[1:], TOGETHER, TRANSACTION))
 
 
 def needs_check(batch: Batch) -> bool:
     """Return whether `admitted` or a dry run could refuse anything. Called for all writes."""
     if len(batch.commands) > _UNCHECKED_COMMANDS_MAX and batch.commands[0][0] == TOGETHER:
         return step_of(batch.commands)[0] in (b"", HOLD, DECIDE)
+    has_transaction = False
     for command in batch.commands:
         name = command[0]
         if name not in _CHECKED_OR_MARK:
             continue
-        if name in _CHECKED or (len(command) > 1 and command[1] in _CHECKED):
+        if name in (TOGETHER, TRANSACTION):
+            has_transaction = True
+        elif name in _CHECKED or (len(command) > 1 and command[1] in _CHECKED):
             return step_of(batch.commands)[0] != FINISH
+    for command in batch.writes() if has_transaction else ():
+        if split_database(command)[1][0] in MAY_REPLY_MUCH:
+            return step_of(batch.commands)[0] in (b"", HOLD, DECIDE)
     return False
 
 
@@ -82,23 +90,26 @@ def admitted(
     return batch.with_commands(_with_refusals(batch.commands, errors)) if errors else batch
 
 
-def without_expansion(commands: Sequence[Arguments], first: int) -> list[Arguments]:
-    """Refuse the commands from `first` on that may add much, and the transactions with them."""
+def without_expansion(commands: Sequence[Arguments], positions: Sequence[int]) -> list[Arguments]:
+    """Refuse those of some commands that may add or return much, and the transactions with them."""
     if commands[0][0] == TOGETHER:
         return [(REFUSED, TRANSACTION_WITHOUT_MEMORY.encode())] * len(commands)
     names = [split_database(command)[1][0] for command in commands]
-    found = [at for at in range(first, len(names)) if names[at] in MAY_EXPAND]
+    found = [at for at in positions if names[at] in MAY_EXPAND or names[at] in MAY_REPLY_MUCH]
     return _with_refusals(commands, dict.fromkeys(found, OUT_OF_MEMORY))
 
 
-def data_writes(commands: Sequence[Arguments]) -> list[int]:
-    """Return the positions of the writes to this group's keys, without scripts."""
+def measured_positions(batch: Batch) -> list[int]:
+    """Return the logged writes and large reads of this group's keys, without scripts."""
     positions: list[int] = []
-    for at, marked in enumerate(commands):
+    for at in batch.write_positions or [*range(len(batch.commands))]:
+        marked = batch.commands[at]
         if marked[0] == OTHER:
             break
         spec = DATA_COMMANDS.get(split_database(marked)[1][0])
-        if spec is not None and spec.is_write and spec.group != "scripting":
+        if spec is None or spec.group == "scripting":
+            continue
+        if spec.is_write or spec.name in MAY_REPLY_MUCH:
             positions.append(at)
     return positions
 

@@ -2,11 +2,14 @@
 
 The estimate refuses commands, so it must not be much too high. The bound refuses nothing: if it
 does not fit into the free memory, the leader runs the batch in an overlay, and measures.
+
+The replies to logged reads have a bound too, since every replica builds and keeps them.
 """
 
 from typing import Final
 
-from rafter_kv.command_spec import Stores, Trait
+from rafter_kv.command_spec import Access, Stores, Trait
+from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.newer_payloads import RESTORING
 from rafter_kv.data_commands.sort import stores_lookups
 from rafter_kv.data_commands.stream_reading import ReadRequest
@@ -23,6 +26,7 @@ from rafter_kv.rdb.inflation import glance_at
 from rafter_kv.results import Arguments, CommandError
 from rafter_kv.script_requests import RUN
 from rafter_kv.state.databases import Databases, split_database
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX
 from rafter_kv.values.consumer_group import PENDING_BYTES, QUEUED_BYTES
 from rafter_kv.values.stream import Stream
 
@@ -30,6 +34,31 @@ MAY_EXPAND: Final = COPYING | EXPANDING | frozenset((b"PFMERGE", b"XREADGROUP"))
 """Commands that can add far more than their own size."""
 SMALL_BYTES: Final = 64 << 10
 """Growth up to this is like that of a plain write: it is neither measured nor reserved."""
+
+_VALUE_READS: Final = frozenset(
+    name
+    for name, spec in DATA_COMMANDS.items()
+    if "fast" in spec.flags
+    and spec.group in ("string", "hash")
+    and (not spec.is_write or Trait.DROPPABLE_REPLY in spec.traits)
+    and spec.access is not Access.METADATA
+)
+"""They return one value for each key or field."""
+_RANDOM_READS: Final = frozenset(name for name in DATA_COMMANDS if name[1:5] == b"RAND")
+"""With a negative count, they repeat members."""
+MAY_REPLY_MUCH: Final = (
+    _VALUE_READS
+    | names_with(Trait.DROPPABLE_REPLY)
+    | {
+        name
+        for name, spec in DATA_COMMANDS.items()
+        if not (spec.is_write or "fast" in spec.flags or spec.group == "scripting")
+    }
+)
+"""Commands that can return much data without removing it."""
+SMALL_REPLY_BYTES: Final = 4 << 20
+"""The replies to the logged commands of a batch may always be this large."""
+_FEW_READS: Final = 8
 
 _MEMBER_BYTES: Final = 200
 """The overhead of a member in a collection that is too small to be compact."""
@@ -48,7 +77,8 @@ class GrowthBound:
         self._databases = databases
         self.total_bytes = 0
         self.has_sources = False
-        """Whether the total depends on the sizes of keys."""
+        """Whether a bound depends on the sizes of keys, by more than those of a few."""
+        self.reply_bytes = self._reads = 0
         self._follows_script = False
         # By key name, in any database: what commands may have added.
         self._added: dict[bytes, int] = {}
@@ -58,6 +88,8 @@ class GrowthBound:
         command = split_database(marked)[1]
         name = command[0]
         spec = DATA_COMMANDS.get(name)
+        if name in MAY_REPLY_MUCH:
+            self.reply_bytes = min(self.reply_bytes + self._replied(command), UNLIMITED)
         if spec is None or not spec.is_write:
             self._follows_script = self._follows_script or name in (RUN, EFFECTS)
             return
@@ -76,6 +108,26 @@ class GrowthBound:
         except CommandError:
             return  # it will fail
         self.total_bytes += spec.added_bytes
+
+    def _replied(self, command: Arguments) -> int:
+        name = command[0]
+        spec = DATA_COMMANDS[name]
+        if spec.is_keyless:
+            return self._converted(sum([each.used_bytes for each in self._databases.used()]))
+        if spec.patterns(command):
+            return UNLIMITED
+        keys, size_bytes = spec.keys(command), 0
+        repeats = len(command) - 2 if name == b"HMGET" else 1
+        self._reads += repeats * len(keys)
+        for key in keys:
+            key_bytes = self._source(key) if self._reads > _FEW_READS else self._size(key)
+            is_value = name in _VALUE_READS
+            size_bytes += (
+                min(key_bytes, VALUE_BYTES_MAX) if is_value else self._converted(key_bytes)
+            )
+        if name in _RANDOM_READS and len(command) > 2:
+            repeats = max(1, -(parse_integer(command[2]) or 0))
+        return repeats * size_bytes
 
     def _expand(self, command: Arguments, keys: list[bytes]) -> None:
         name = command[0]

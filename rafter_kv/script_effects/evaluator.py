@@ -24,7 +24,12 @@ from rafter_kv.machine.effects import (
     SET_LIBRARY,
     pack_effects,
 )
-from rafter_kv.machine.growth_bound import MAY_EXPAND, SMALL_BYTES
+from rafter_kv.machine.growth_bound import (
+    MAY_EXPAND,
+    MAY_REPLY_MUCH,
+    SMALL_BYTES,
+    SMALL_REPLY_BYTES,
+)
 from rafter_kv.machine.steps import NOT_STARTED, ONLY_KEY, TOGETHER
 from rafter_kv.machine.wall_times import in_group_time, with_wall_times
 from rafter_kv.rdb.inflation import Inflation
@@ -109,8 +114,9 @@ class Evaluator(ScriptData):
         script starts once the batch `is_late`. Commands that do not fit into memory are refused.
         """
         overlay, rewritten = self.overlay, [*commands]
-        first = overlay.savepoint()
-        for at in range(len(commands)) if positions is None else positions:
+        first, earlier_bytes = overlay.savepoint(), self.reply_bytes
+        logged = [*range(len(commands))] if positions is None else positions
+        for at in logged:
             self.position = at
             database, command = split_database(commands[at])
             name = LOW_MEMORY.get(command[0], command[0])
@@ -132,18 +138,21 @@ class Evaluator(ScriptData):
             savepoint = overlay.savepoint() if is_replaced else 0
             try:
                 result = overlay.whole(self.execute(database, command))
+                self.reply_bytes += kept_bytes([result])
+                if name in MAY_REPLY_MUCH:
+                    self._check_replies()
                 if name in MAY_EXPAND or (name != RUN and commands[0][0] == TOGETHER):
                     self._check_memory(0)
             except ScriptStopped:
                 overlay.roll_back(first)
-                return self.rewrite(without_expansion(commands, at), positions, is_late)
+                self.reply_bytes, rest = earlier_bytes, logged[logged.index(at) :]
+                return self.rewrite(without_expansion(commands, rest), positions, is_late)
             if result == CROSS_GROUP and commands[0][0] == TOGETHER:
                 overlay.roll_back(first)
                 return [(REFUSED, CROSS_GROUP.encode())] * len(commands)
             if is_replaced:
                 chunks = overlay.chunks_since(savepoint)
                 rewritten[at] = pack_effects(overlay.now_ms, None, result, chunks)
-            self.reply_bytes += kept_bytes([result])
         return rewritten
 
     def execute(self, database: int, command: Arguments) -> Result:
@@ -190,6 +199,7 @@ class Evaluator(ScriptData):
         if self.overlay.grown_bytes > GROWN_BYTES_MAX:
             raise stopped(f"its writes need more than {GROWN_BYTES_MAX >> 20} MiB of memory")
         self._check_memory(0)
+        self._check_replies()
         if self.overlay.written_bytes + self.reply_bytes > OVERLAY_BYTES_MAX:
             raise stopped(
                 f"with the commands that commit together with it, writes and replies exceed "
@@ -204,6 +214,15 @@ class Evaluator(ScriptData):
             if free_bytes() < wanted_bytes:
                 raise stopped("its writes need more memory than the node has left; see maxmemory")
             self._checked_bytes = grown_bytes
+
+    def _check_replies(self) -> None:
+        """Raise ScriptStopped unless the replicas can keep the replies so far."""
+        free_bytes = self._free_bytes
+        if free_bytes and self.reply_bytes > SMALL_REPLY_BYTES and self.reply_bytes > free_bytes():
+            raise stopped(
+                "the replies to the commands that commit together with it need more memory than "
+                "the node has left; see maxmemory"
+            )
 
     def check_feeds(self, database: int, command: Arguments) -> None:
         """Raise ScriptStopped for a write that matches a feed with a full outbox."""

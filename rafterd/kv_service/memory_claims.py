@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_kv.machine.growth import UNLIMITED, Allowance
-from rafter_kv.machine.growth_bound import SMALL_BYTES, GrowthBound
+from rafter_kv.machine.growth_bound import SMALL_BYTES, SMALL_REPLY_BYTES, GrowthBound
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import keys_of
 from rafter_kv.script_effects.overlay import Overlay
@@ -75,17 +75,17 @@ class MemoryClaims:
             self.free_bytes([*pending, request])
 
     def needs_dry_run(self, request: Request, pending: list[Request], locks: LockedKeys) -> bool:
-        """Return whether an admitted request may add more than is free, despite its estimate."""
+        """Return whether an admitted request may add or return more than is free."""
         bound, writes = GrowthBound(self._machine.databases), request.batch.writes()
         for command in writes:
             bound.add(command)
         own_bytes = bound.total_bytes + self._reserved.get(request, 0)
-        if own_bytes <= SMALL_BYTES and not bound.has_sources:
+        is_small = own_bytes <= SMALL_BYTES and bound.reply_bytes <= SMALL_REPLY_BYTES
+        if is_small and not bound.has_sources:
             return False
         # While it waits, its reservation ends and its sources may grow.
-        if not locks.is_idle and (
-            locks.waiting_count or not locks.are_free(keys_of(writes, KEYS_MAX))
-        ):
+        may_wait = (own_bytes > SMALL_BYTES or bound.has_sources) and not locks.is_idle
+        if may_wait and (locks.waiting_count or not locks.are_free(keys_of(writes, KEYS_MAX))):
             return True
         if pending:
             bound = GrowthBound(self._machine.databases)
@@ -93,4 +93,6 @@ class MemoryClaims:
                 for command in each.batch.writes():
                     bound.add(command)
         free_bytes = self.free_bytes([*pending, request])
-        return bound.total_bytes > max(SMALL_BYTES, free_bytes // _UNMEASURED_SHARE)
+        replies_fit = bound.reply_bytes <= max(SMALL_REPLY_BYTES, free_bytes // 2)
+        adds_much = bound.total_bytes > max(SMALL_BYTES, free_bytes // _UNMEASURED_SHARE)
+        return adds_much or not replies_fit

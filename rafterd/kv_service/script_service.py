@@ -14,7 +14,7 @@ from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_core.slices import Slices
 from rafter_kv.data_commands.feeds import CREATE
-from rafter_kv.machine.admission import data_writes
+from rafter_kv.machine.admission import measured_positions
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import NOT_STARTED, TOGETHER, step_of
@@ -124,8 +124,8 @@ class ScriptService(ScriptHooks):
             claims.reserve(request, 0)
             self._evaluating = request, evaluator
             timed = with_group_times(batch, evaluator.ahead_ms) if evaluator.ahead_ms else batch
-            tried = evaluator.rewrite(timed.commands, data_writes(batch.commands))
-            claims.reserve(request, evaluator.overlay.grown_bytes)
+            tried = evaluator.rewrite(timed.commands, measured_positions(batch))
+            claims.reserve(request, evaluator.overlay.grown_bytes + evaluator.reply_bytes)
             if batch.commands[0][0] == TOGETHER and tried[0][0] == REFUSED:
                 refuse(request, tried[0][1].decode())
             else:
@@ -166,7 +166,7 @@ class ScriptService(ScriptHooks):
                     request.replace(_evaluated(evaluator, batch, is_late))
                 else:  # a duplicate, or there is a gap before it
                     request.replace(_without_writes(batch))
-            self._service.claims.reserve(requests[0], overlay.grown_bytes)
+            self._service.claims.reserve(requests[0], overlay.grown_bytes + evaluator.reply_bytes)
         finally:
             overlay.close()
             self.is_evaluating, self._fiber, self._evaluating = False, None, None

@@ -195,3 +195,37 @@ def test_a_transaction_keeps_its_memory_until_it_ends(is_prepared: bool) -> None
     else:
         bench.wait(2.0)
     assert bench.results("SETRANGE b 700000 x") == [700001]
+
+
+READS = ["GET string", "GETEX string", "LRANGE list 0 -1", "MGET string string", "SORT list BY x*"]
+
+
+@pytest.mark.parametrize("form", ["transaction", "decision", "prepare"])
+@pytest.mark.parametrize("read", READS)
+def test_a_transaction_whose_replies_do_not_fit_is_refused(read: str, form: str) -> None:
+    bench = Limited()
+    errors = run(bench, form, ["INCR n", *[read] * 30])
+    assert errors
+    assert all("OOM" in error for error in errors)
+    assert not run(bench, form, ["INCR n", *[read] * 9])
+    assert bench.results("GET n") == [b"1"]
+    bench.check_follower()
+
+
+def test_a_pipeline_loses_only_the_logged_replies_that_do_not_fit() -> None:
+    small = ["RAFTER.TRANSACTION 2", "INCR n", "GET string"]
+    results = Limited().results(*["GETEX string"] * 30, *small, "INCR n")
+    assert [type(result) for result in results[:30]] == [bytes] * 20 + [str] * 10
+    assert results[31].startswith("-EXECABORT")
+    assert results[33] == 1
+
+
+def test_scripts_stop_once_their_replies_do_not_fit() -> None:
+    results = Limited().results(*[script("return redis.call('GET', 'string')")] * 30)
+    assert [type(result) for result in results] == [bytes] * 21 + [str] * 9
+
+
+def test_reads_of_what_an_earlier_batch_creates_are_counted() -> None:
+    bench = Limited()
+    bench.send("grow", "SETRANGE new 200000 x")
+    assert "OOM" in bench.results([TOGETHER], "INCR n", *["GET new"] * 30)[-1]
