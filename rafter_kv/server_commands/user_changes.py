@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import re
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.features import SETTINGS_LEVEL
+from rafter_kv.costs import pages_of
 from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.front_end.acl.user import DEFAULT_USER
 from rafter_kv.front_end.acl.user_list import EditUnfinished, EditUsers
@@ -29,6 +31,8 @@ if TYPE_CHECKING:
     from rafter_kv.server_commands.command import Commands
 
 _COMMAND_RULE: Final = re.compile(rb"(?:^|[( ])[-+](\w+)")
+_KEEPS_DEFAULT: Final = "-ERR The 'default' user cannot be removed"
+_INLINE_NAMES_MAX: Final = 2048
 
 local: Final = server_commands(group="server")
 
@@ -101,11 +105,28 @@ class _UserEdit:
 @local(b"ACL|DELUSER", -3, ADMIN, "6.0.0", "Removes users, and closes their connections.")
 def _delete_users(connection: ClientConnection, command: list[bytes]) -> Result:
     """ACL DELUSER name …: remove users, and close their connections."""
-    names = command[2:]
-    if DEFAULT_USER in names:
-        return "-ERR The 'default' user cannot be removed"
-    deleted = dict.fromkeys(names, b"")
-    return _change(connection, lambda users: (deleted, sum(map(deleted.__contains__, users))))
+    deleted: dict[bytes, bytes] = {}
+    is_complete = False
+
+    def collect() -> Work:
+        nonlocal is_complete
+        for page in pages_of(islice(command, 2, None)):
+            deleted.update(dict.fromkeys(page, b""))
+            yield len(page)
+        is_complete = True
+
+    def edit(users: Mapping[bytes, bytes]) -> tuple[dict[bytes, bytes], Result]:
+        if not is_complete:
+            raise EditUnfinished
+        if DEFAULT_USER in deleted:
+            raise CommandError(_KEEPS_DEFAULT)
+        return deleted, sum(map(deleted.__contains__, users))
+
+    if len(command) > _INLINE_NAMES_MAX and replicated_settings(connection) is not None:
+        connection.front_end.slices.begin_soon(collect())
+    else:
+        finish(collect())
+    return _KEEPS_DEFAULT if DEFAULT_USER in deleted else _change(connection, edit)
 
 
 def _refusal(error: RulesError) -> str:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
+from rafter_kv.front_end.acl.pattern_index import PatternIndex
 from rafter_kv.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of, key_rule
 from rafter_kv.results import finish
 from rafter_kv.server_commands.command import CATEGORIES, categories_of, find
@@ -27,6 +28,7 @@ NOBODY: Final = User(b"", is_on=False, rules=(b"-@all",), patterns=(), channels=
 """The initial state of a new user."""
 _WITHOUT_EFFECT: Final = frozenset((b"sanitize-payload", b"skip-sanitize-payload"))
 _KEY_RULE: Final = re.compile(rb"(?:%([RW]+))?~(.+)", re.IGNORECASE)
+_PATTERN_RULES: Final = re.compile(rb"([~&])\S++(?: \1\S++)*+")
 _SELECTOR_RULE: Final = re.compile(
     rb"[-+~%&].*(?<!\))|(all|reset)(keys|channels)|(all|no)commands", re.IGNORECASE
 )
@@ -100,6 +102,18 @@ class _Draft:
         else:
             self._switch(word, rule.lower())
 
+    def take_patterns(self, rules: list[bytes]) -> bool:
+        """Apply rules at once if all are `~pattern`, or all `&pattern`; return whether they are."""
+        text = b" ".join(rules)
+        if not _PATTERN_RULES.fullmatch(text) or text.count(b" ") >= len(rules):
+            return False
+        patterns = text[1:].split(b" " + text[:1])
+        if text.startswith(b"~"):
+            self.patterns.update(dict.fromkeys(patterns, READ_WRITE))
+        else:
+            self.channels.update(dict.fromkeys(patterns))
+        return True
+
     def _take_password(self, word: bytes, sign: bytes, rest: bytes) -> None:
         if sign in (b"#", b"!") and not _DIGEST.fullmatch(rest):
             raise _no_rule(word, _NO_DIGEST)
@@ -172,15 +186,20 @@ def _parsing(
 ) -> Incremental[tuple[User, list[bytes]]]:
     """Return a user without its selectors, and their rules, which take far less memory."""
     draft = _Draft()
-    remaining = iter(rules)
-    for rule in remaining:
-        if rule.startswith(b"("):
-            words = yield from _selector_rules(rule, remaining)
-            selector, _ = yield from _parsing(name, words, commands)
-            draft.selectors.append(b" ".join(selector.permissions))
-        else:
-            draft.take(rule)
-        yield CHANGE_COST
+    unread = iter(rules)
+    for words in pages_of(unread):
+        if draft.take_patterns(words):
+            yield len(words)
+            continue
+        remaining = iter(words)
+        for rule in remaining:
+            if rule.startswith(b"("):
+                inner = yield from _selector_rules(rule, chain(remaining, unread))
+                selector, _ = yield from _parsing(name, inner, commands)
+                draft.selectors.append(b" ".join(selector.permissions))
+            else:
+                draft.take(rule)
+            yield CHANGE_COST
     patterns: list[bytes] = []
     limited: list[tuple[bytes, int]] = []
     for page in pages_of(draft.patterns.items()):
@@ -285,16 +304,7 @@ def _named(rule: bytes, commands: Commands) -> set[bytes]:
 
 def _key_matcher(patterns: Mapping[bytes, int]) -> Callable[[bytes, int], bool] | None:
     """Return a predicate for whether a pattern grants access to a key; None if it always does."""
-    if patterns.get(b"*") == READ_WRITE:
-        return None
-    compiled: list[tuple[Callable[[bytes], bool], int]] = []
-
-    def gives(key: bytes, needed: int) -> bool:
-        if not compiled:  # at first use: compiling for all users at once would stall the shard
-            compiled.extend((compile_pattern(each), access) for each, access in patterns.items())
-        return any(access & needed == needed and matches(key) for matches, access in compiled)
-
-    return gives
+    return None if patterns.get(b"*") == READ_WRITE else PatternIndex(patterns).gives
 
 
 def _matcher(patterns: Iterable[bytes]) -> Callable[[bytes], bool] | None:

@@ -121,7 +121,8 @@ class Document(msgspec.Struct):
         # A deletion is remembered only for users that a file or `initial` would bring back.
         known = set(self.initial).union(local, *self.files.values())
         kept = {name: lines[name] for name in sorted(known) if name in lines}
-        kept.update(filter(itemgetter(1), lines.items()))
+        if any(lines.values()):  # far faster for a million deletions
+            kept.update(filter(itemgetter(1), lines.items()))
         for name in [name for name in self.changed if name in lines and name not in kept]:
             del self.changed[name]
         self.changed.update(kept)

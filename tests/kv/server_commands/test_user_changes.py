@@ -1,9 +1,14 @@
+import asyncio
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
+from rafter_kv.front_end.acl.user_list import EditUnfinished, EditUsers, Finish
 from rafter_kv.front_end.monitoring.command_watch import SAVE_USERS
+from rafter_kv.results import CommandError
 from tests.kv.fake_front_end import FakeServer, serving
 from tests.support.raw_client import RawClient
 from tests.support.redis_server import running_redis_cluster
@@ -76,3 +81,28 @@ def test_a_failed_save_is_reported(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         assert client.command(b"ACL", b"SAVE") == b"+OK\r\n"
         assert client.command(b"ACL", b"SAVE") == b"-ERR the disk is full\r\n"
+
+
+@pytest.mark.parametrize(
+    ("last", "reply"),
+    [(b"bob", b":1\r\n"), (b"default", b"-ERR The 'default' user cannot be removed\r\n")],
+)
+def test_many_names_are_collected_after_the_deletion_has_taken_its_place(
+    server: FakeServer, last: bytes, reply: bytes
+) -> None:
+    attempts: list[None] = []
+
+    def change(edit: EditUsers, values: object, finish: Finish) -> None:
+        attempts.append(None)
+        try:
+            finish(edit({b"bob": b"user bob"})[1])
+        except EditUnfinished:
+            asyncio.get_running_loop().call_soon(change, edit, values, finish)
+        except CommandError as error:
+            finish(error.line)
+
+    settings: Any = SimpleNamespace(is_replicated=True, change=change)
+    server.front_end.clients.user_list.cluster = settings
+    with RawClient(server.port) as client:
+        assert client.command(b"ACL", b"DELUSER", *[b"%d" % n for n in range(3000)], last) == reply
+    assert len(attempts) > 1

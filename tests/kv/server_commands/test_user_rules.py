@@ -1,8 +1,12 @@
+import random
 from pathlib import Path
 
 import pytest
 
-from rafter_kv.front_end.acl.user import User, digest_of
+from rafter_kv.algorithms.patterns import compile_pattern
+from rafter_kv.front_end.acl import pattern_index
+from rafter_kv.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of
+from rafter_kv.server_commands import user_rules
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import (
     RulesError,
@@ -99,3 +103,42 @@ def test_an_edited_line_describes_the_user_with_all_the_rules() -> None:
     line = edited_line(b"bob", b"", first.encode().split(), COMMANDS)
     line = edited_line(b"bob", line, second.encode().split(), COMMANDS)
     assert line == described(parse_user(b"bob", rules, COMMANDS))
+
+
+def test_the_index_of_patterns_agrees_with_trying_each() -> None:
+    draw = random.Random(1)
+
+    def word(letters: bytes, least: int) -> bytes:
+        return bytes(draw.choices(letters, k=draw.randint(least, 4)))
+
+    for _ in range(500):
+        patterns = {word(b"aaab**?[]\\", 1): draw.randint(1, 3) for _ in range(draw.randint(0, 5))}
+        index = pattern_index.PatternIndex(patterns)
+        for name in [*patterns, *[word(b"aaab*?[] \\", 0) for _ in range(10)]]:
+            found = [access for each, access in patterns.items() if compile_pattern(each)(name)]
+            for needed in (0, READ, WRITE, READ_WRITE):
+                assert index.gives(name, needed) == any(x & needed == needed for x in found)
+
+
+def test_many_patterns_are_neither_parsed_singly_nor_all_compiled(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    taken: list[bytes] = []
+    compiled: list[bytes] = []
+
+    def compiling(pattern: bytes) -> object:
+        compiled.append(pattern)
+        return compile_pattern(pattern)
+
+    monkeypatch.setattr(user_rules._Draft, "take", lambda _draft, word: taken.append(word))
+    monkeypatch.setattr(pattern_index, "compile_pattern", compiling)
+    bob = user(" ".join(f"~a{n} ~b{n}:* ~c{n}:*:x" for n in range(2000)))
+    assert bob.matches_key is not None
+    names = b"a7", b"b7:z", b"c7:z:x", b"a7x", b"c7:z"
+    assert [bob.matches_key(name, READ) for name in names] == [True] * 3 + [False] * 2
+    assert (len(bob.patterns), taken, compiled) == (6000, [], [b"c7:*:x"])
+
+
+def test_a_selector_may_span_any_number_of_rules() -> None:
+    bob = user(f"(+get {' '.join(f'~a{n}' for n in range(3000))}) ~b")
+    assert (bob.patterns, len(bob.selectors[0].patterns)) == ((b"b",), 3000)
