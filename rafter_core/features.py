@@ -49,3 +49,4 @@ BIT_OPERATORS_LEVEL: Final = 4  # BITOP DIFF, DIFF1, ANDOR and ONE
 SCRIPT_MONITOR_LEVEL: Final = 4  # REPORTS_CALLS
 STREAM_CHUNKS_LEVEL: Final = 4  # snapshots and slot migrations contain `EntryChunk`s
 STREAM_OPTIONS_LEVEL: Final = 4  # IDMP, CLAIM, XNACK and the policies of trimming
+FEED_RESET_LEVEL: Final = 4  # a feed may begin with a `reset` entry

@@ -59,15 +59,22 @@ def _restore(client: Client, feed: Feed) -> None:
     # Consumers may have read beyond the backup. The time in microseconds is above all they saw.
     now: Any = client.call(b"TIME", read_only=True)
     sequence = max(feed.sequence + 2, int(now[0]) * 1_000_000 + int(now[1]))
-    fields = b"event", b"reset", b"key", b"", b"sequence", sequence
-    client.call(b"XADD", feed.stream, b"*", *fields)
     options = feed.definition
     limit: list[bytes | int] = [b"MAXBYTES", options.maxbytes] if options.maxbytes else []
-    client.call(
+    create: list[bytes | str | int] = [
         b"RAFTER.FEED", b"CREATE", feed.stream, b"MATCH", options.pattern,
         b"EVENTS", options.classes, *limit,
-        b"MAXLEN", options.maxlen, b"SEQUENCE", sequence + 1, *[b"VALUES"] * feed.has_values,
-    )  # fmt: skip
+        b"MAXLEN", options.maxlen, *[b"VALUES"] * feed.has_values,
+    ]  # fmt: skip
+    try:
+        client.call(*create, b"SEQUENCE", sequence, b"RESET")
+    except ServerError as error:
+        if "syntax error" not in str(error) and "RESET needs" not in str(error):
+            raise
+        # Below feature level 4, changes between these two commands get no entry.
+        fields = b"event", b"reset", b"key", b"", b"sequence", sequence
+        client.call(b"XADD", feed.stream, b"*", *fields)
+        client.call(*create, b"SEQUENCE", sequence + 1)
 
 
 def _pending_entries(feed: Feed) -> Iterator[Command]:

@@ -21,6 +21,8 @@ LIST: Final = b"RAFTER.FEEDLIST"
 RENEW: Final = b"RAFTER.FEEDRENEW"
 DELIVER: Final = b"RAFTER.FEEDDELIVER"
 CONFIRM: Final = b"RAFTER.FEEDCONFIRM"
+RESET: Final = b"RESET"
+"""An option of CREATE, from feature level 4 on."""
 
 _FLAGS: Final = ("admin", "noscript")
 _TRAITS: Final = Trait.INTERNAL | Trait.NO_DATA
@@ -35,7 +37,7 @@ command: Final = data_commands(
          positions=NONE, routing=Routing.ALL_OK,
          traits=_TRAITS | Trait.GETS_TABLE)  # fmt: skip
 def create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """CREATE definition token last-sequence group table. Repeating it changes nothing."""
+    """CREATE definition token last-sequence [RESET] group table. Repeating it changes nothing."""
     feeds, definition = keyspace.databases.feeds, unpack_definition(arguments[1])
     feed = feeds.find(definition.database, definition.stream)
     if feed is None:
@@ -44,7 +46,9 @@ def create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         feed = Feed(definition, int(arguments[2]))
         feed.sequence = int(arguments[3])
         feeds.advance_clock(now_ms)
-        feeds.add(feed, int(arguments[4]), unpack_table(arguments[5]))
+        feeds.add(feed, int(arguments[-2]), unpack_table(arguments[-1]))
+        if arguments[4] == RESET and feed.is_home:
+            feeds.record(feed, b"reset", b"", b"", b"")
     elif feed.definition != definition:
         return "-ERR this stream already has a feed with other options; drop that first"
     feed.renewed_ms = now_ms

@@ -5,11 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_core.features import FEED_BYTES_LEVEL, FEEDS_LEVEL
+from rafter_core.features import FEED_BYTES_LEVEL, FEED_RESET_LEVEL, FEEDS_LEVEL
 from rafter_kv.algorithms.patterns import literal_prefix
 from rafter_kv.command_spec import Access, Trait
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.feeds import CREATE, DROP, LIST, RENEW
+from rafter_kv.data_commands.feeds import CREATE, DROP, LIST, RENEW, RESET
 from rafter_kv.front_end.acl.user import READ, User
 from rafter_kv.front_end.cluster_settings import reply_later
 from rafter_kv.front_end.in_flight.reply_slot import PENDING, Answers, CommandSource, RepeatedGather
@@ -29,10 +29,11 @@ PATTERN_BYTES_MAX: Final = 1024
 _NUMBER_MAX: Final = 1 << 60
 _FLAGS: Final = ("admin", "noscript", "no_multi")
 _STREAM: Final = (2, 2, 1)
-_OPTIONS: Final = (b"MATCH", b"EVENTS", b"VALUES", b"MAXLEN", b"MAXBYTES", b"TTL", b"SEQUENCE")
+_SWITCHES: Final = (b"VALUES", RESET)
+_OPTIONS: Final = (*_SWITCHES, b"MATCH", b"EVENTS", b"MAXLEN", b"MAXBYTES", b"TTL", b"SEQUENCE")
 _HELP: Final = (
     "CREATE <stream> [MATCH <pattern>] [EVENTS <classes>] [VALUES] [MAXLEN <n>] [TTL <seconds>]",
-    "       [MAXBYTES <n>] [SEQUENCE <first>]",
+    "       [MAXBYTES <n>] [SEQUENCE <first>] [RESET]",
     "    Append each change of matching keys in this database to a stream.",
     "DROP <stream>",
     "    End a feed. Its stream stays, unless the feed has a TTL.",
@@ -61,7 +62,7 @@ def _in_all_groups(
        positions=_STREAM, access=Access.WRITE)  # fmt: skip
 def _create(connection: ClientConnection, command: list[bytes]) -> Result:
     try:
-        definition, first = _parse(connection.database, command)
+        definition, first, is_reset = _parse(connection.database, command)
     except CommandError as error:
         return error.line
     user, front_end = connection.user, connection.front_end
@@ -69,13 +70,17 @@ def _create(connection: ClientConnection, command: list[bytes]) -> Result:
         return "-NOPERM A feed needs read access to all keys that its MATCH pattern can match"
     if definition.maxbytes and front_end.feature_level < FEED_BYTES_LEVEL:
         return f"-ERR MAXBYTES needs feature level {FEED_BYTES_LEVEL}: upgrade and start all nodes"
+    if is_reset and front_end.feature_level < FEED_RESET_LEVEL:
+        return f"-ERR RESET needs feature level {FEED_RESET_LEVEL}: upgrade and start all nodes"
 
     def create(finish: Finish, found: Result) -> None:
         if found not in ("+none", "+stream"):
             finish(found if is_error(found) else WRONG_TYPE)
             return
         numbers = b"%d" % front_end.lanes.new_number(), b"%d" % (first - 1)
-        _in_all_groups(front_end, 0, [CREATE, definition.pack(), *numbers], finish)
+        _in_all_groups(
+            front_end, 0, [CREATE, definition.pack(), *numbers, *[RESET] * is_reset], finish
+        )
 
     return reply_later(
         connection, lambda finish: _ask(connection, [b"TYPE", command[2]], partial(create, finish))
@@ -144,13 +149,13 @@ def _describe(database: int, of_groups: list[Any]) -> Result:
     return [found[stream] for stream in sorted(found)]
 
 
-def _parse(database: int, command: list[bytes]) -> tuple[FeedDefinition, int]:
+def _parse(database: int, command: list[bytes]) -> tuple[FeedDefinition, int, bool]:
     """Return the definition and the first sequence. Raises CommandError."""
     options: dict[bytes, bytes] = {}
     words = iter(command[3:])
     for word in words:
         name = word.upper()
-        value = b"" if name == b"VALUES" else next(words, None)
+        value = b"" if name in _SWITCHES else next(words, None)
         if value is None or name in options or name not in _OPTIONS:
             raise CommandError(SYNTAX_ERROR)
         options[name] = value
@@ -171,7 +176,7 @@ def _parse(database: int, command: list[bytes]) -> tuple[FeedDefinition, int]:
         raise CommandError(f"-ERR Invalid event class character. Use '{CLASS_LETTERS}'.")
     limits = number(b"MAXLEN", MAXLEN_DEFAULT), number(b"TTL", 0), number(b"MAXBYTES", 0)
     feed = FeedDefinition(database, command[2], pattern, classes, b"VALUES" in options, *limits)
-    return feed, number(b"SEQUENCE", 1)
+    return feed, number(b"SEQUENCE", 1), RESET in options
 
 
 def _may_read(user: User, pattern: bytes) -> bool:

@@ -182,6 +182,21 @@ def test_a_restored_feed_reports_the_restore_and_repeats_no_sequence(node, clien
     assert feeds(client)[0]["maxbytes"] == 1 << 20
 
 
+def test_a_restore_reports_no_reset_before_the_feed_runs(node, client, tmp_path):
+    feed(client, "CREATE", "s")
+    cli(node, "backup", str(tmp_path / "backup"))
+    feed(client, "DROP", "s")
+    client.config_resetstat()
+    with ThreadPoolExecutor() as pool:
+        restoring = pool.submit(cli, node, "restore", str(tmp_path / "backup"))
+        client.xread({"s": 0}, block=120_000)
+        assert [each["stream"] for each in feeds(client)] == ["s"]
+        client.set("a", 1)
+        restoring.result()
+    assert [entry.split()[0] for entry in entries(client)] == ["reset", "set"]
+    assert "cmdstat_xadd" not in client.info("commandstats")  # which would be a separate step
+
+
 def test_a_restore_does_not_overwrite_the_stream_of_a_running_feed(node, client, tmp_path):
     feed(client, "CREATE", "s", "MATCH", "a*")
     client.set("a", 1)
