@@ -11,6 +11,7 @@ from typing import Final
 from rafter_core.sessions.batch import Batch
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.expansion import EXPANDED_BYTES_MAX
+from rafter_kv.data_commands.feeds import DELIVER
 from rafter_kv.data_commands.newer_payloads import permitted
 from rafter_kv.data_commands.sort import MAX_BYTES, stores_lookups
 from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
@@ -20,7 +21,7 @@ from rafter_kv.machine.growth_bound import MAY_EXPAND, MAY_REPLY_MUCH
 from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, OTHER, TOGETHER, TRANSACTION, step_of
 from rafter_kv.results import OUT_OF_MEMORY, Arguments, CommandError, printable
 from rafter_kv.state.databases import DATABASE_PREFIXES, Databases, split_database
-from rafter_kv.state.feed_set import FeedSet
+from rafter_kv.state.feed_set import Feed, FeedSet
 
 STREAM_REPEATS_MAX: Final = 16
 PATTERN_BYTES_MAX: Final = 4096
@@ -117,22 +118,28 @@ def measured_positions(batch: Batch) -> list[int]:
 def full_feed_error(feeds: FeedSet, database: int, command: Arguments) -> str:
     """Return why a client's write is refused for a full outbox, or an empty string."""
     for feed in feeds.feeds:
-        spec = DATA_COMMANDS.get(command[0]) if feed.is_full else None
+        spec = DATA_COMMANDS.get(command[0]) if feed.refuses_writes else None
+        if feed.is_blocked and command[0] == DELIVER and feeds.find(database, command[1]) is feed:
+            return _too_many_changes(feed)
         if spec is None or "write" not in spec.flags or Trait.INTERNAL in spec.traits:
             continue
         if database == feed.database or spec.name in (b"MOVE", b"COPY"):
             for key in spec.keys(command):
                 if feed.matches(key) and feeds.find(database, key) is None:
-                    return (
-                        f"-BUSY Too many changes wait for the feed '{printable(feed.stream)}': "
-                        "check its stream and group, or drop it; nothing was executed"
-                    )
+                    return _too_many_changes(feed)
     return ""
+
+
+def _too_many_changes(feed: Feed) -> str:
+    return (
+        f"-BUSY Too many changes wait for the feed '{printable(feed.stream)}': "
+        "check its stream and group, or drop it; nothing was executed"
+    )
 
 
 def within_feed_limits(batch: Batch, feeds: FeedSet) -> Batch:
     """Return a batch with refusals in place of the writes that match a feed with a full outbox."""
-    if not any(feed.is_full for feed in feeds.feeds) or step_of(batch.commands)[0] == FINISH:
+    if not any(x.refuses_writes for x in feeds.feeds) or step_of(batch.commands)[0] == FINISH:
         return batch
     found = [full_feed_error(feeds, *split_database(command)) for command in batch.commands]
     errors = {position: error for position, error in enumerate(found) if error}

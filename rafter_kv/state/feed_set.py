@@ -60,6 +60,8 @@ class Feed:
         self._matcher = None if pattern == self._prefix + b"*" else compile_pattern(pattern)
         self.outbox: deque[Change] = deque()
         self.outbox_bytes = 0
+        self.is_blocked = False
+        """Not replicated: whether the leader refuses changes until the outbox moves again."""
         self.is_home = False
         """Whether this group owns the stream. The following fields count only there."""
         self.sequence = 0
@@ -72,6 +74,11 @@ class Feed:
     def is_full(self) -> bool:
         """Whether the outbox has reached its limit."""
         return self.outbox_bytes >= OUTBOX_BYTES_MAX
+
+    @property
+    def refuses_writes(self) -> bool:
+        """Whether the leader refuses matching writes."""
+        return self.is_blocked or self.is_full
 
     def matches(self, key: bytes) -> bool:
         """Return whether the pattern matches a key."""
@@ -86,6 +93,7 @@ class Feed:
         """Remove the oldest change from the outbox."""
         change = self.outbox.popleft()
         self.outbox_bytes -= size_of(change)
+        self.is_blocked = False
         return change
 
     def next_entry(self) -> list[bytes] | None:

@@ -11,6 +11,7 @@ from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel
 from rafterd.kv_service.blocked_at_client import ClientKeyWaits
 from rafterd.kv_service.blocked_at_leader import WaiterId
+from rafterd.kv_service.feed_backlogs import FeedBacklogs
 from rafterd.kv_service.feed_delivery import FeedDelivery
 from rafterd.kv_service.feed_trimming import FeedTrimming
 from rafterd.kv_service.follower_reads import FollowerReads
@@ -60,6 +61,7 @@ class KvHost(GroupHost):
         self._in_doubt = InDoubtTransactions(self.lanes, self.services)
         self._feeds = FeedDelivery(self.lanes, self.rerouter, self.services)
         self._trimming = FeedTrimming(self.lanes, self.services)
+        self._backlogs = FeedBacklogs(self.services, self._shared.shards)
         self.key_waits = self._make_key_waits()
         self.exchanger.serve_channel(Channel.WAITING, self.key_waits.receive)
 
@@ -98,7 +100,7 @@ class KvHost(GroupHost):
             self._config.client.request_timeout_seconds,
             self._surroundings.environment.buggify,
         )
-        service.deliver_feeds = partial(self._feeds.poll, group)
+        service.deliver_feeds = partial(self._deliver_feeds, group)
         service.trim_feeds = partial(self._trimming.poll, group)
         if self.make_scripts is not None:
             service.scripts = self.make_scripts(service, replica)
@@ -146,6 +148,10 @@ class KvHost(GroupHost):
         super()._link_changed(node, shard, is_up)
         self.key_waits.link_changed(node, shard, is_up)
 
+    def _deliver_feeds(self, group: int) -> None:
+        self._backlogs.watch(group)
+        self._feeds.poll(group)
+
     def trim_feeds(self, configured_bytes: int) -> None:
         """Fit the feeds into the memory just measured, given the node's configured `maxmemory`."""
         own, shared = self._counters, self._shared
@@ -162,3 +168,4 @@ class KvHost(GroupHost):
         limits = [each for each in limits if each[1]]
         scarcest = max(limits, key=lambda each: each[0] / each[1], default=(0, 0))
         self._trimming.follow_memory(*scarcest)
+        self._backlogs.poll(min([limit for _, limit in limits], default=0))

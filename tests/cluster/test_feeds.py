@@ -4,6 +4,7 @@ import asyncio
 import json
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -242,6 +243,29 @@ def test_a_feed_is_trimmed_before_keys_are_evicted_or_refused(client, policy, op
         assert 20 < client.xlen("s") < 300
     finally:
         client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)
+
+
+def test_a_blocked_feed_stops_its_writes_before_it_takes_the_memory_of_keys(client):
+    keys = [f"k{number}" for number in range(6)]
+
+    def is_refused(key):
+        try:
+            return not client.set(key, "v" * 100_000)
+        except redis.ResponseError as error:
+            return str(error).startswith("BUSY Too many changes")
+
+    client.config_set("maxmemory", 32 << 20)
+    try:
+        feed(client, "CREATE", "s", "MATCH", "k*", "VALUES")
+        client.set("s", "no stream")
+        wait_for(lambda: time.sleep(0.05) or all([*map(is_refused, keys)]), "writes are refused")
+        assert feeds(client)[0]["pending"] < 160
+        assert client.set("other", "v" * 100_000)
+        client.delete("s")
+        wait_for(lambda: not any(map(is_refused, keys)), "writes are accepted")
+        assert entries(client)
+    finally:
+        client.config_set("maxmemory", 0)
 
 
 def test_a_transaction_with_a_script_that_reads_the_stream_appends_before_it_returns(client):
