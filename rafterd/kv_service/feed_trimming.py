@@ -1,7 +1,8 @@
 """Trims the streams of change feeds to their MAXBYTES, and before they take the memory of keys.
 
 Each replica judges by the memory of its own node, and sends an ordinary XTRIM with MINID. It does
-no harm if several send one, or if one is late.
+no harm if several send one. A follower may be far behind, so it first asks whether the feed still
+exists: the key may hold another stream by now.
 """
 
 from __future__ import annotations
@@ -9,8 +10,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from rafter_kv.data_commands.feeds import LIST
 from rafter_kv.data_commands.stream_ids import id_text
-from rafter_kv.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
+from rafter_kv.front_end.in_flight.transaction_lanes import (
+    StepResults,
+    TakeResults,
+    TransactionLanes,
+)
 from rafter_kv.machine.growth import UNLIMITED
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import Result
@@ -111,10 +117,25 @@ class FeedTrimming:
             self._lanes.give_back(lane)
             self._trimming.remove(feed.token)
 
+        def send(command: list[bytes], take: TakeResults) -> None:
+            results = StepResults(NO_CLIENT, group, 2, take)
+            self._lanes.submit(lane, group, [[TOGETHER], command], results)
+
+        def listed(_group: int, results: list[Result]) -> None:
+            rows, definition = results[-1], feed.definition.pack()
+            if isinstance(rows, list) and any(
+                isinstance(row, list) and row[0] == definition for row in rows
+            ):
+                send(trim, ended)
+            else:
+                ended(group, results)
+
         self._trimming.add(feed.token)
-        command = with_database(feed.database, [b"XTRIM", feed.stream, b"MINID", id_text(first_id)])
-        results = StepResults(NO_CLIENT, group, 2, ended)
-        self._lanes.submit(lane, group, [[TOGETHER], command], results)
+        trim = with_database(feed.database, [b"XTRIM", feed.stream, b"MINID", id_text(first_id)])
+        if self._services[group].is_settled:
+            send(trim, ended)
+        else:
+            send([LIST], listed)
 
 
 def stream_bytes(databases: Databases, feed: Feed) -> int:
