@@ -130,9 +130,8 @@ class ScriptService(ScriptHooks):
                 refuse(request, tried[0][1].decode())
             else:
                 pairs = zip(tried, batch.commands, strict=True)
-                request.replace(
-                    batch.with_commands([x if x[0] == REFUSED else y for x, y in pairs])
-                )
+                commands = [x if x[0] == REFUSED else y for x, y in pairs]
+                request.replace(request.batch.with_commands(commands))  # a retry may have joined
             request.start_by_ms = 0  # it has started
         finally:
             evaluator.overlay.close()

@@ -7,12 +7,14 @@ from typing import Any
 
 import pytest
 
+from rafter_core.sessions.batch import Batch
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.rdb.payload import dump
 from rafter_kv.rdb.primitives import write_length
 from rafter_kv.rdb.types import ValueType
 from rafter_kv.rdb.values import SetData, StreamData, StreamEntry
 from rafter_kv.results import OK
+from rafterd.library.routing.requests import Request
 from tests.daemon.script_bench import COORDINATOR, Command, ScriptBench, script
 from tests.kv.rdb.test_inflation import compressed
 from tests.kv.rdb.test_payload import sealed
@@ -229,3 +231,15 @@ def test_reads_of_what_an_earlier_batch_creates_are_counted() -> None:
     bench = Limited()
     bench.send("grow", "SETRANGE new 200000 x")
     assert "OOM" in bench.results([TOGETHER], "INCR n", *["GET new"] * 30)[-1]
+
+
+def test_a_step_that_is_renumbered_during_its_dry_run_keeps_the_new_session() -> None:
+    bench = Limited()
+    steps = [[TOGETHER], [b"RAFTER.DECIDE", b"7"], *[[b"SORT", b"set", b"STORE", b"c"]] * 9]
+    bench.send("step", *steps, origin=COORDINATOR)
+    bench.turn()
+    assert bench.scripts.is_evaluating
+    ticket = bench.service.pending_writes()[0].ticket
+    bench.service.submit(Request(Batch(1, 99, 1, 1, steps, None), ticket, 2, COORDINATOR))
+    assert bench.settle() == {"step": 900}
+    assert bench.machine.sessions.last_sequence(99) == 1
