@@ -67,6 +67,6 @@ def test_the_check_of_each_mutant_exists(mutant: Mutant) -> None:
 
 
 def is_test(name: str) -> bool:
-    path, _, function = name.partition("::")
+    path, _, function = name.partition("[")[0].partition("::")
     tree = ast.parse((ROOT / path).read_text("utf-8"))
     return any(isinstance(node, ast.FunctionDef) and node.name == function for node in tree.body)

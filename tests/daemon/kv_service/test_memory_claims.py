@@ -55,7 +55,7 @@ def lines(text: str) -> Callable[[int], list[Command]]:
 
 
 def stream_of_long_names() -> bytes:
-    entries = [StreamEntry((number, 0), [bytes(70_000), b"1"]) for number in (1, 2, 3)]
+    entries = [StreamEntry((number, 0), [bytes(70_000 + number), b"1"]) for number in (1, 2, 3)]
     stream = StreamData(entries)
     stream.last_id, stream.entries_added = entries[-1].id, len(entries)
     return dump(stream)
@@ -70,7 +70,7 @@ WAYS: dict[str, tuple[int, Callable[[int], list[Command]]]] = {
     "compressed string": (12, restoring(sealed(b"\0" + compressed(bytes(200_000))))),
     "compressed elements": (12, restoring(compressed_list(400, 500))),
     "short members": (25, restoring(dump(SetData([b"%d" % n for n in range(900)])))),
-    "repeated field names": (12, restoring(stream_of_long_names())),
+    "long field names": (12, restoring(stream_of_long_names())),
     "short bitmaps": (500, lines("SETBIT c# 32000 1")),
     "copies": (12, lines("COPY string c#")),
     "copies in another database": (12, lines("COPY string c# DB 1")),
