@@ -32,7 +32,7 @@ SIZES = (10, 100, 400, 10_000)
 GROWTH_SIZES = (10_000, 100_000)
 QUADRATIC_SIZES = (10, 100)
 COLUMNS = ("command", "value", "size", "access", "µs", "Redis", "ratio")
-_NO_SNAPSHOTS = {"snapshot": f"log_bytes = {1 << 30}"}
+_SETTINGS = {"snapshot": f"log_bytes = {1 << 30}", "client": "request_timeout_seconds = 60"}
 
 
 def main() -> None:
@@ -77,7 +77,7 @@ def main() -> None:
 def _servers(program: str) -> Iterator[tuple[Server, Server]]:
     with (
         directory_of("costs") as directory,
-        running_cluster(directory, 1, groups=1, shards=1, extra=_NO_SNAPSHOTS) as cluster,
+        running_cluster(directory, 1, groups=1, shards=1, extra=_SETTINGS) as cluster,
         running_redis_port(directory, program=program) as port,
         connect(port) as client,
     ):

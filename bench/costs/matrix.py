@@ -152,10 +152,15 @@ class Matrix:
             calls = [values.next(cell.is_scattered) for _ in range(count)]
             return [each.seconds(cell.sample, calls, cell.is_script) for each in self._servers]
 
-        spent, count, length = spend(1), 1, len(cell.sample.lines)
-        while spent[0] < self._seconds and count < PIPELINE // length:  # also warms up
-            count = min(10 * count, PIPELINE // length)
-            spent = spend(count)
+        length = len(cell.sample.lines)
+        count = PIPELINE // length
+        if cell.sample.work in (Work.BULK, Work.QUADRATIC):
+            slowest = min(spend(1)[0], spend(1)[0])
+            count = 1 if slowest > self._seconds else min(10, count)
+            if count > 1 and spend(count)[0] < self._seconds:
+                count = PIPELINE // length
+        else:
+            spend(count // 4)  # a hot key is unpacked
         rounds = [spend(count)]
         while sum(own for own, _ in rounds) < self._seconds:
             rounds.append(spend(count))

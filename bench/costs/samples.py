@@ -105,6 +105,7 @@ SAMPLES = [
     *_of("string", FEW, "APPEND {k} a"),
     *_of("hyperloglog", FEW, "PFADD {k} {m}", "PFCOUNT {k}"),
     *_of("hyperloglog", BULK, "PFCOUNT {k} {o}", "PFMERGE result {k} {o}"),
+    *_of("hyperloglog", FEW, "PFCOUNT {k}; PFADD {k} new:{u}"),
     *_of("hash", FEW,
          "HGET {k} {m}", "HMGET {k} {m} {m9} missing", "HEXISTS {k} {m}", "HSTRLEN {k} {m}",
          "HLEN {k}", "HRANDFIELD {k}", "HRANDFIELD {k} 5 WITHVALUES", "HSCAN {k} 0",

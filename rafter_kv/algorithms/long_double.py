@@ -10,9 +10,10 @@ from fractions import Fraction
 
 _SIGNIFICAND_BITS = 64
 _EXPONENT_MIN = -16445  # of the smallest subnormal number
-_FINITE_END = 1 << 16384
+_FINITE_BITS = 16384
 _TEXT_BYTES_MAX = 5 * 1024 - 1
 _DIGITS_AFTER_POINT = 17
+_SCALE = 10**_DIGITS_AFTER_POINT
 
 # A larger exponent overflows, or vanishes, whatever the digits before it can make up for.
 _EXPONENT_MAX = 40_000
@@ -34,6 +35,8 @@ def parse(text: bytes) -> Fraction | None:
     """
     if len(text) > _TEXT_BYTES_MAX:
         return None
+    if len(text) < 20 and text.isdigit():  # below 2**64, so exact
+        return Fraction(int(text))
     if _INFINITE.fullmatch(text):
         raise NotFiniteError
     for pattern, base, exponent_base in ((_DECIMAL, 10, 10), (_HEXADECIMAL, 16, 2)):
@@ -45,18 +48,19 @@ def parse(text: bytes) -> Fraction | None:
 
 def add(augend: Fraction, addend: Fraction) -> Fraction:
     """Add as the processor does: the exact sum, rounded once. Raises NotFiniteError."""
-    total = _round(augend + addend)
-    if abs(total) >= _FINITE_END:
+    (a, b), (c, d) = augend.as_integer_ratio(), addend.as_integer_ratio()
+    total = _round(a * d + c * b, b * d)
+    if total is None:
         raise NotFiniteError
     return total
 
 
 def render(value: Fraction) -> bytes:
     """Print with at most 17 digits after the point and no trailing zeros."""
-    scaled = round(abs(value) * 10**_DIGITS_AFTER_POINT)
-    whole, fraction = divmod(scaled, 10**_DIGITS_AFTER_POINT)
+    numerator, denominator = value.as_integer_ratio()
+    whole, fraction = divmod(_nearest(abs(numerator) * _SCALE, denominator), _SCALE)
     text = f"{_decimal(whole)}.{fraction:0{_DIGITS_AFTER_POINT}d}".rstrip("0").rstrip(".")
-    return (b"-" if value < 0 and text != "0" else b"") + text.encode()
+    return (b"-" if numerator < 0 and text != "0" else b"") + text.encode()
 
 
 def _value(match: re.Match[bytes], base: int, exponent_base: int) -> Fraction | None:
@@ -66,26 +70,39 @@ def _value(match: re.Match[bytes], base: int, exponent_base: int) -> Fraction | 
         return Fraction(0)
     if len(exponent) > 8 or abs(int(exponent)) > _EXPONENT_MAX:
         return None
-    value = Fraction(digits, base ** len(fraction)) * Fraction(exponent_base) ** int(exponent)
-    value = _round(-value if sign == b"-" else value)
-    return value if value and abs(value) < _FINITE_END else None
+    power = int(exponent)
+    numerator = digits * exponent_base ** max(power, 0)
+    denominator = base ** len(fraction) * exponent_base ** max(-power, 0)
+    return _round(-numerator if sign == b"-" else numerator, denominator) or None
 
 
-def _round(value: Fraction) -> Fraction:
-    """Round to the nearest number with 64 bits of significand, ties to even."""
-    if not value:
-        return value
-    size = abs(value)
-    exponent = size.numerator.bit_length() - size.denominator.bit_length()
-    if Fraction(2) ** exponent > size:
+def _round(numerator: int, denominator: int) -> Fraction | None:
+    """Round a quotient to 64 bits of significand, ties to even; None if that overflows.
+
+    It computes with integers, since each operation on a `Fraction` takes microseconds.
+    """
+    size = abs(numerator)
+    exponent = size.bit_length() - denominator.bit_length()
+    if denominator << max(exponent, 0) > size << max(-exponent, 0):
         exponent -= 1
-    unit = Fraction(2) ** max(exponent - (_SIGNIFICAND_BITS - 1), _EXPONENT_MIN)
-    return round(value / unit) * unit
+    unit = max(exponent - (_SIGNIFICAND_BITS - 1), _EXPONENT_MIN)
+    up, down = max(unit, 0), max(-unit, 0)
+    significand = _nearest(numerator << down, denominator << up)
+    if significand.bit_length() + unit > _FINITE_BITS:
+        return None
+    return Fraction(significand << up, 1 << down)
+
+
+def _nearest(numerator: int, denominator: int) -> int:
+    """Divide, and round ties to even."""
+    quotient, rest = divmod(numerator, denominator)
+    return quotient + (2 * rest + (quotient & 1) > denominator)
 
 
 # CPython refuses to convert more than 4300 digits at once, as a guard against quadratic time.
 # Here both ends are bounded: a text to 5 KiB, a number to 2**16384 (4933 digits).
 _CHUNK_DIGITS = 4000
+_CHUNK_END = 10**_CHUNK_DIGITS
 
 
 def _integer(digits: bytes, base: int) -> int:
@@ -97,5 +114,5 @@ def _integer(digits: bytes, base: int) -> int:
 
 
 def _decimal(whole: int) -> str:
-    head, tail = divmod(whole, 10**_CHUNK_DIGITS)
+    head, tail = divmod(whole, _CHUNK_END)
     return f"{head}{tail:0{_CHUNK_DIGITS}d}" if head else str(tail)

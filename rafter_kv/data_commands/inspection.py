@@ -1,6 +1,5 @@
 """OBJECT and MEMORY: the encoding and memory use of a value."""
 
-from collections.abc import Iterable
 from typing import Final
 
 from rafter_kv.command_spec import Access
@@ -21,6 +20,7 @@ from rafter_kv.values.long_string import LongString
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 from rafter_kv.values.stream import Stream
+from rafter_kv.values.table import Table
 
 # The limits of Redis, as they are by default.
 _EMBEDDED_BYTES_MAX: Final = 44
@@ -134,16 +134,14 @@ def _encoding(value: Value) -> bytes:
                 return b"int"
             return b"embstr" if len(value) <= _EMBEDDED_BYTES_MAX else b"raw"
         case HashValue():
-            is_packed = len(value) <= _PACKED_FIELDS_MAX and all(
-                _are_short(pair) for pair in value.table.items()
-            )
+            is_packed = len(value) <= _PACKED_FIELDS_MAX and _are_short(value.table)
             packed = b"listpackex" if isinstance(value, ExpiringHash) else b"listpack"
             return packed if is_packed else b"hashtable"
         case SetValue():
             members = value.table.members()
             if len(value) <= _INTEGERS_MAX and all(parse_integer(m) is not None for m in members):
                 return b"intset"
-            is_packed = len(value) <= LISTPACK_MEMBERS_MAX and _are_short(value.table.members())
+            is_packed = len(value) <= LISTPACK_MEMBERS_MAX and _are_short(value.table)
             return b"listpack" if is_packed else b"hashtable"
         case SortedSet():
             return b"listpack" if value.is_compact else b"skiplist"
@@ -152,8 +150,8 @@ def _encoding(value: Value) -> bytes:
     return b"raw"
 
 
-def _are_short(members: Iterable[bytes]) -> bool:
-    return all(len(member) <= LISTPACK_MEMBER_BYTES_MAX for member in members)
+def _are_short(table: Table) -> bool:
+    return table.longest_string() <= LISTPACK_MEMBER_BYTES_MAX
 
 
 def _list_encoding(value: ListValue) -> Incremental[Result]:

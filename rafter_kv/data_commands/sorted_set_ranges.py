@@ -29,7 +29,7 @@ from rafter_kv.results import (
     Result,
 )
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.values.entry_order import EntryOrder
+from rafter_kv.values.entry_order import Order
 from rafter_kv.values.sorted_set import SortedSet
 
 Span: TypeAlias = tuple[int, int]
@@ -63,7 +63,7 @@ class Range:
 
     __slots__ = ()
 
-    def span(self, order: EntryOrder, is_reverse: bool) -> Span:
+    def span(self, order: Order, is_reverse: bool) -> Span:
         """Return where the range is in a `SortedSet.order`, which is not empty."""
         raise NotImplementedError
 
@@ -80,7 +80,7 @@ class RankRange(Range):
         self._first = first
         self._last = last
 
-    def span(self, order: EntryOrder, is_reverse: bool) -> Span:
+    def span(self, order: Order, is_reverse: bool) -> Span:
         """See `Range`. Ranks count from the end if `is_reverse`."""
         size = len(order)
         first = max(self._first + size if self._first < 0 else self._first, 0)
@@ -110,7 +110,7 @@ class ScoreRange(Range):
             return value
         return None if value == inf else nextafter(value, inf)
 
-    def span(self, order: EntryOrder, is_reverse: bool) -> Span:  # noqa: ARG002 - see `Range`
+    def span(self, order: Order, is_reverse: bool) -> Span:  # noqa: ARG002 - see `Range`
         above, below = self._above, self._below
         first = len(order) if above is None else order.position((above, b""))
         end = len(order) if below is None else order.position((below, b""))
@@ -142,14 +142,14 @@ class LexRange(Range):
             raise CommandError("-ERR min or max not valid string range item")
         return 0, text[1:] + b"\0" if is_behind else text[1:]
 
-    def span(self, order: EntryOrder, is_reverse: bool) -> Span:  # noqa: ARG002 - see `Range`
+    def span(self, order: Order, is_reverse: bool) -> Span:  # noqa: ARG002 - see `Range`
         if self._above >= self._below:
             return 0, 0
         first = self._position(order, self._above, order.at(0)[0])
         return first, max(first, self._position(order, self._below, order.at(len(order) - 1)[0]))
 
     @staticmethod
-    def _position(order: EntryOrder, bound: tuple[int, bytes], score: float) -> int:
+    def _position(order: Order, bound: tuple[int, bytes], score: float) -> int:
         side, member = bound
         if side:
             return 0 if side < 0 else len(order)
@@ -307,6 +307,9 @@ def zremrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
     if members is None:
         return 0
     first, end = wanted.span(members.order(), False)
+    if end - first == len(members):
+        keyspace.changed(key, SortedSet(), name.lower())  # which frees the members incrementally
+        return end
     for done in range(first, end, CHANGES_PER_PAGE):
         count = min(end - done, CHANGES_PER_PAGE)
         members.remove_between(first, first + count)

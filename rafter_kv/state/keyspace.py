@@ -29,7 +29,7 @@ from rafter_kv.state.table.frozen_keys import SNAPSHOT, FrozenKeys
 from rafter_kv.state.table.hashing import BUCKET_COUNT
 from rafter_kv.state.table.key_table import KEEP, KeyTable
 from rafter_kv.state.table.records import keys_in
-from rafter_kv.state.unpacked_keys import UnpackedKeys
+from rafter_kv.state.unpacked_keys import TINY_BYTES, UnpackedKeys
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
@@ -399,14 +399,16 @@ class KeySpace:
         if isinstance(value, bytes):
             return value
         if isinstance(value, PackedCollection):
-            stays_packed = not is_write and self._unpacked.stays_packed(value)
-            value = value.unpack()
-            if not stays_packed:
+            is_tiny, value = len(value.data) <= TINY_BYTES, value.unpack()
+            if is_write or not self._unpacked.stays_packed(is_tiny or value.is_in_place):
                 value.epoch = -1
                 self._exchange(key, value)
                 self._use(key)
         else:
             value.is_used = True
+            if value.needs_rest and key not in self._unpacked.keys:
+                value.is_used = False
+                self._use(key)
         if self.field_deadlines is not None and 0 < value.first_deadline_ms() <= now_ms:
             self.seen_expiry_ms = now_ms
             return None if value.is_expired(now_ms) else value
@@ -435,7 +437,7 @@ class KeySpace:
             self._pack(other)
 
     def rest(self) -> bool:
-        """Pack some idle collections; return whether unpacked ones remain.
+        """Pack or compact some idle collections; return whether unpacked ones remain.
 
         To be called about ten times a second.
         """
@@ -450,6 +452,9 @@ class KeySpace:
             packed = pack(value) if value.is_to_stay else None
             if packed is not None:
                 self._exchange(key, packed)
+            else:
+                value.compact()
+                self.table.recount(value)
 
     def _exchange(self, key: bytes, value: Collection) -> None:
         """Store another representation of the same collection."""
@@ -490,7 +495,9 @@ class KeySpace:
         if value is None:
             return empty.data
         if isinstance(value, PackedCollection) and value.number == empty.number:
-            return value.data if self._unpacked.stays_packed(value) else None
+            return (
+                value.data if self._unpacked.stays_packed(len(value.data) <= TINY_BYTES) else None
+            )
         return None
 
     def take_string(self, key: bytes, now_ms: int) -> bytes | None:

@@ -4,11 +4,13 @@ Some writes, such as SPOP, make random choices. Their seed derives from the log 
 of earlier random commands in it.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from xxhash import xxh3_64_intdigest
 
 _SEED_MASK: Final = (1 << 64) - 1
+_digest: Final[Callable[[bytes, int], int]] = xxh3_64_intdigest
 
 
 class SeededRandom:
@@ -23,4 +25,4 @@ class SeededRandom:
     def below(self, limit: int) -> int:
         """Return a uniformly distributed integer from 0 to limit - 1."""
         self._drawn += 1
-        return xxh3_64_intdigest(b"%d" % self._drawn, seed=self._seed) % limit
+        return _digest(b"%d" % self._drawn, self._seed) % limit

@@ -1,4 +1,4 @@
-"""Decides which small collections stay unpacked, by the second-chance algorithm. Not replicated."""
+"""Decides which collections stay unpacked, by the second-chance algorithm. Not replicated."""
 
 from __future__ import annotations
 
@@ -7,10 +7,9 @@ from typing import Final
 
 from rafter_kv.state.table.key_table import KeyTable
 from rafter_kv.values.collection import Collection
-from rafter_kv.values.packed_collection import PackedCollection
 
 TINY_BYTES: Final = 192
-"""Commands can use a packed collection up to this size without storing it unpacked."""
+"""Decoding a packed collection of this size costs less than storing it unpacked."""
 _USES_PER_UNPACKING: Final = 61
 """One use in this many keeps the unpacked value, so hot collections end up unpacked."""
 _SHARE: Final = 8
@@ -18,6 +17,8 @@ _SHARE: Final = 8
 _ONCE_SHARE: Final = 32
 """Collections that were used only once get 1/N of that share."""
 _IDLE_CHECKS: Final = 16
+_SAVING_BYTES_MAX: Final = 128 << 10
+"""About the most that packing or compacting saves, however large a collection is."""
 
 
 class UnpackedKeys:
@@ -30,10 +31,10 @@ class UnpackedKeys:
         """The oldest first."""
         self._uses = 0
 
-    def stays_packed(self, value: PackedCollection) -> bool:
+    def stays_packed(self, is_cheap: bool) -> bool:
         """Count a use of a packed collection, and return whether to leave it packed."""
         self._uses = (self._uses + 1) % _USES_PER_UNPACKING
-        return len(value.data) <= TINY_BYTES and self._uses != 0
+        return is_cheap and self._uses != 0
 
     def add(self, key: bytes, table: KeyTable, bytes_max: int) -> list[bytes]:
         """Add a key, and remove others if they exceed both `bytes_max` and their share."""
@@ -44,7 +45,9 @@ class UnpackedKeys:
         for _ in range(2):  # one more than was added: it may be larger than the others
             oldest = next(iter(keys))
             value = table.get_object(oldest)
-            estimate = len(keys) * value.counted_bytes if isinstance(value, Collection) else limit
+            estimate = limit
+            if isinstance(value, Collection):
+                estimate = len(keys) * min(value.size_bytes, _SAVING_BYTES_MAX)
             if oldest is key or _ONCE_SHARE * estimate <= limit:
                 break
             self._advance(table, estimate <= limit, removed)

@@ -13,6 +13,9 @@ PART_BYTES: Final = 256 << 10
 PART_ITEMS: Final = 1280
 """A snapshot chunk ends after the member that reaches one of these limits. The event loop waits
 while a chunk is built. A packed collection must fit in one."""
+PACKED_MEMBERS_MAX: Final = 512
+"""The most members of a packed collection."""
+_PACKED_NOMINAL_BYTES_MAX: Final = 64 << 10
 LISTPACK_MEMBERS_MAX: Final = 128
 LISTPACK_MEMBER_BYTES_MAX: Final = 64
 """Up to these Redis keeps a set or a sorted set in its compact form, by default."""
@@ -62,6 +65,32 @@ class Collection:
     def memory_bytes(self) -> int:
         """An estimate of the memory in use, which may differ between replicas. Constant time."""
         return self.size_bytes
+
+    @property
+    def is_packable(self) -> bool:
+        """Whether it is small enough to be a `PackedCollection` while it is idle."""
+        return len(self) <= PACKED_MEMBERS_MAX and self.size_bytes <= _PACKED_NOMINAL_BYTES_MAX
+
+    def as_array(self) -> bytes | None:
+        """Return the only one of `image_parts` in msgpack, if there is a shortcut to that."""
+        return None
+
+    def take_array(self, data: bytes) -> bool:  # noqa: ARG002 - overridden
+        """Make an empty collection use packed data in place; return False if it cannot."""
+        return False
+
+    @property
+    def is_in_place(self) -> bool:
+        """Whether it uses packed data that it has not decoded."""
+        return False
+
+    def compact(self) -> None:
+        """Store an idle collection that is not packable in less memory. Readers may continue."""
+
+    @property
+    def needs_rest(self) -> bool:
+        """Whether packing or `compact` may save memory, now or after the next command."""
+        return False
 
     def first_deadline_ms(self) -> int:
         """Return the earliest deadline of a member, 0 if none has one."""

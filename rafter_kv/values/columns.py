@@ -16,6 +16,8 @@ from rafter_kv.values.collection import PART_BYTES
 from rafter_kv.values.untracked import untracked
 
 SHORT_BYTES_MAX: Final = 255
+REPEATED_BYTES_MAX: Final = 64
+"""The `short_bytes_max` of strings that are in two columns, which then share the longer ones."""
 LONG_PART: Final = "long"
 """Begins a part with long strings, which belong to the next column that is loaded."""
 _SLACK_BYTES: Final = 512
@@ -50,9 +52,10 @@ class Strings:
     is the complement of an index in `_long`.
     """
 
-    __slots__ = ("_data", "_garbage_bytes", "_long", "_offsets")
+    __slots__ = ("_data", "_garbage_bytes", "_long", "_offsets", "short_bytes_max")
 
-    def __init__(self, strings: list[bytes]) -> None:
+    def __init__(self, strings: list[bytes], short_bytes_max: int = SHORT_BYTES_MAX) -> None:
+        self.short_bytes_max = short_bytes_max
         self._data = bytearray()
         self._long: list[bytes] = []
         self._garbage_bytes = 0
@@ -70,14 +73,14 @@ class Strings:
     def between(self, start: int, stop: int) -> list[bytes]:
         """Return a slice."""
         offsets: list[int] = self._offsets[start:stop].tolist()
-        if 1024 * len(offsets) < len(self._data):
+        if 512 * len(offsets) < len(self._data):
             return [self.get(start + index) for index in range(len(offsets))]
         data = bytes(self._data)
         return [self._long[~at] if at < 0 else data[at + 1 : at + 1 + data[at]] for at in offsets]
 
     def insert(self, index: int, string: bytes) -> None:
         """Insert a string before an index."""
-        if len(string) > SHORT_BYTES_MAX:
+        if len(string) > self.short_bytes_max:
             self._offsets.insert(index, self._add_long(string))
         else:
             self._offsets.insert(index, len(self._data))
@@ -102,13 +105,13 @@ class Strings:
         del self._offsets[start:stop]
         size_bytes = len(self._data) + _LONG_GARBAGE_BYTES * len(self._long)
         if self._garbage_bytes > size_bytes // 3 + _SLACK_BYTES:
-            fresh = Strings(self.between(0, len(self)))
+            fresh = Strings(self.between(0, len(self)), self.short_bytes_max)
             self._data, self._offsets, self._long = fresh._data, fresh._offsets, fresh._long
             self._garbage_bytes = 0
 
     def copy(self) -> Strings:
         """Return an independent copy."""
-        other = Strings([])
+        other = Strings([], self.short_bytes_max)
         other._data, other._offsets = self._data.copy(), self._offsets[:]
         other._long = untracked(self._long.copy()) if self._long else []
         other._garbage_bytes = self._garbage_bytes
@@ -143,7 +146,7 @@ class Strings:
         offsets: list[int] = []
         at = len(self._data)
         for string in strings:
-            if len(string) > SHORT_BYTES_MAX:
+            if len(string) > self.short_bytes_max:
                 offsets.append(self._add_long(string))
             else:
                 offsets.append(at)

@@ -9,7 +9,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.values.columns import dump_array, load_array, load_strings
+from rafter_kv.values.columns import REPEATED_BYTES_MAX, dump_array, load_array, load_strings
 from rafter_kv.values.order_chunks import ColumnChunk, OrderChunk, TupleChunk
 
 ORDER_PART: Final = "order"
@@ -19,8 +19,32 @@ _CACHED_MAX: Final = 128
 _CHUNK_MIN: Final = 128
 
 
-class EntryOrder:
-    """Entries at the positions 0 to len - 1."""
+class Order:
+    """Entries at the positions 0 to len - 1, for reading."""
+
+    __slots__ = ()
+
+    def __len__(self) -> int:
+        raise NotImplementedError
+
+    def __iter__(self) -> Iterator[Any]:
+        raise NotImplementedError
+
+    def position(self, entry: Any) -> int:  # noqa: ANN401
+        """Return how many entries are below one, which need not be present."""
+        raise NotImplementedError
+
+    def at(self, position: int) -> Any:  # noqa: ANN401
+        """Return the entry at a position; a negative one counts from the end."""
+        raise NotImplementedError
+
+    def between(self, start: int, stop: int) -> list[Any]:
+        """Return the entries in the half-open range from `start` to `stop`, clamped."""
+        raise NotImplementedError
+
+
+class EntryOrder(Order):
+    """An order that is stored, and follows changes."""
 
     __slots__ = ("_cached", "_cached_start", "_chunks", "_count", "_index", "_lasts", "_shared")
 
@@ -71,7 +95,6 @@ class EntryOrder:
         self._resized(number, -1, index == chunk.count)
 
     def position(self, entry: Any) -> int:  # noqa: ANN401
-        """Return how many entries are below one, which need not be present."""
         number = bisect_left(self._lasts, entry)
         if number == len(self._chunks):
             return self._count
@@ -82,12 +105,10 @@ class EntryOrder:
         return position
 
     def at(self, position: int) -> Any:  # noqa: ANN401
-        """Return the entry at a position; a negative one counts from the end."""
         number, offset = self._locate(position % self._count)
         return self._chunks[number].at(offset)
 
     def between(self, start: int, stop: int) -> list[Any]:
-        """Return the entries in the half-open range from `start` to `stop`, clamped."""
         count = min(stop, self._count) - start
         if count <= 0:
             return []
@@ -98,7 +119,7 @@ class EntryOrder:
         while len(found) < count:
             number += 1
             found += self._chunks[number].between(0, count - len(found))
-        if count <= _CACHED_MAX and len(self._chunks) > 1:
+        if count <= _CACHED_MAX and self._count > _TUPLES_MAX:
             self._cached, self._cached_start = found.copy(), start
         return found
 
@@ -114,6 +135,16 @@ class EntryOrder:
             self._resized(number, -count, True)
             left -= count
         return found
+
+    @property
+    def is_compact(self) -> bool:
+        """Whether the entries are stored in columns."""
+        return not self._chunks or isinstance(self._chunks[0], ColumnChunk)
+
+    def compact(self) -> None:
+        """Store the entries in columns."""
+        if not self.is_compact:
+            self._replace(0, 1, _divided(self._chunks[0]))
 
     def fork(self) -> EntryOrder:
         """Return a copy-on-write clone, to be changed instead of this one."""
@@ -138,6 +169,7 @@ class EntryOrder:
         """Append a chunk of `packed_parts`. Raises ValueError or TypeError."""
         _, scores, members = part
         chunk = ColumnChunk(load_array("d", scores), load_strings(members, long))
+        chunk.members.short_bytes_max = REPEATED_BYTES_MAX
         if not 0 < chunk.count == len(chunk.scores):
             raise ValueError("the columns of a sorted set differ in length")
         self._replace(len(self._chunks), len(self._chunks), [chunk])

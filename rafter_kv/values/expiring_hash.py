@@ -7,14 +7,17 @@ from typing import Any, Final
 
 from rafter_kv.costs import CHANGES_PER_PAGE, Incremental
 from rafter_kv.values.collection import packed_memory
-from rafter_kv.values.entry_order import EntryOrder
 from rafter_kv.values.hash_value import EMPTY_BYTES, FIELD_BYTES, HashValue
-from rafter_kv.values.table import Table
+from rafter_kv.values.sorted_set import SortedSet
 
 DEADLINE_MAX: Final = (1 << 46) - 1
 """The latest deadline of a field, as in Redis."""
 _INDEX_BYTES: Final = 1100
 _DEADLINE_BYTES: Final = 150
+_PACKED_FIELDS_MAX: Final = 12
+"""Unpacking builds the index of deadlines, so larger hashes keep it while they are idle."""
+_ARRAYS_BYTES: Final = 900
+_UNKNOWN: Final = -1
 
 
 class ExpiringHash(HashValue):
@@ -24,13 +27,12 @@ class ExpiringHash(HashValue):
     removed: only the methods that take the time hide them.
     """
 
-    __slots__ = ("_deadlines", "_name_bytes", "_order")
+    __slots__ = ("_deadlines", "_first_ms")
 
     def __init__(self) -> None:
         super().__init__()
-        self._deadlines = Table()
-        self._order = EntryOrder()  # of (deadline, field)
-        self._name_bytes = 0  # of the fields with a deadline; both indexes hold a copy
+        self._deadlines = SortedSet()
+        self._first_ms = 0  # or _UNKNOWN
 
     def adopt(self, source: HashValue) -> None:
         """Take over the fields of a plain hash, which must not be used afterwards."""
@@ -43,43 +45,67 @@ class ExpiringHash(HashValue):
 
     @property
     def memory_bytes(self) -> int:
-        if not self.table.is_packed:
+        deadlines, array = self._deadlines, self.table.array
+        if array is None and not self.table.has_columns:
             return self.size_bytes
-        text_bytes = self._bytes + 2 * self._name_bytes
-        return packed_memory(text_bytes, 16 * len(self) + _DEADLINE_BYTES * len(self._deadlines))
+        index = deadlines.table.array
+        index_bytes = deadlines.memory_bytes if index is None else len(index.data)
+        if array is not None:
+            return _ARRAYS_BYTES + len(array.data) + index_bytes
+        own_bytes = packed_memory(self._bytes, 13 * len(self)) + self.table.overhead_bytes
+        return own_bytes + index_bytes
+
+    @property
+    def is_packable(self) -> bool:
+        return len(self.table) <= _PACKED_FIELDS_MAX and super().is_packable
+
+    @property
+    def needs_rest(self) -> bool:
+        return super().needs_rest or self._deadlines.needs_rest
+
+    def as_array(self) -> bytes | None:
+        return None
+
+    def take_array(self, data: bytes) -> bool:  # noqa: ARG002 - see `Collection`
+        return False
+
+    def compact(self) -> None:
+        super().compact()
+        self._deadlines.compact()
 
     def first_deadline_ms(self) -> int:
-        return int(self._order.at(0)[0]) if len(self._deadlines) else 0
+        if self._first_ms == _UNKNOWN:
+            self._first_ms = int(self._deadlines.order().at(0)[0]) if len(self._deadlines) else 0
+        return self._first_ms
 
     def is_expired(self, now_ms: int) -> bool:
-        return 0 < len(self._deadlines) == len(self.table) and self._order.at(-1)[0] <= now_ms
+        deadlines = self._deadlines
+        return 0 < len(deadlines) == len(self.table) and deadlines.order().at(-1)[0] <= now_ms
 
     def expired_count(self, now_ms: int) -> int:
         is_due = 0 < self.first_deadline_ms() <= now_ms
-        return self._order.position((now_ms + 1, b"")) if is_due else 0
+        return self._deadlines.order().position((now_ms + 1, b"")) if is_due else 0
 
     def deadline_ms(self, field: bytes) -> int:
-        deadline_ms: int = self._deadlines.get(field) or 0
-        return deadline_ms
+        return int(self._deadlines.score(field) or 0.0)
 
     def get_at(self, field: bytes, now_ms: int) -> bytes | None:
-        return None if 0 < self.deadline_ms(field) <= now_ms else self.get(field)
+        is_due = 0 < self.first_deadline_ms() <= now_ms and 0 < self.deadline_ms(field) <= now_ms
+        return None if is_due else self.get(field)
 
     def set_deadline(self, field: bytes, deadline_ms: int) -> None:
         """Set the deadline of an existing field."""
-        old_ms = self._deadlines.exchange(field, deadline_ms)
-        if old_ms is not None:
-            self._order.remove((old_ms, field))
-        else:
-            self._name_bytes += len(field)
-        self._order.add((deadline_ms, field))
+        first_ms, old = self._first_ms, self._deadlines.put(field, float(deadline_ms))
+        if first_ms == 0 or deadline_ms <= first_ms:
+            self._first_ms = deadline_ms
+        elif old is not None and old <= first_ms:
+            self._first_ms = _UNKNOWN
 
     def persist(self, field: bytes) -> bool:
-        old_ms = self._deadlines.pop(field)
-        if old_ms is not None:
-            self._order.remove((old_ms, field))
-            self._name_bytes -= len(field)
-        return old_ms is not None
+        old_ms = self.deadline_ms(field)
+        if 0 < old_ms <= self._first_ms:
+            self._first_ms = _UNKNOWN
+        return old_ms > 0 and self._deadlines.remove(field)
 
     def remove(self, field: bytes) -> bool:
         self.persist(field)
@@ -88,9 +114,8 @@ class ExpiringHash(HashValue):
     def remove_expired(self, now_ms: int, count_max: int) -> int:
         """Remove up to `count_max` expired fields, earliest first, and return how many."""
         count = min(count_max, self.expired_count(now_ms))
-        for _, field in self._order.cut(0, count) if count else []:
-            self._deadlines.pop(field)
-            self._name_bytes -= len(field)
+        for _, field in self._deadlines.remove_between(0, count) if count else []:
+            self._first_ms = _UNKNOWN
             super().remove(field)
         return count
 
@@ -104,15 +129,15 @@ class ExpiringHash(HashValue):
     def fork(self) -> ExpiringHash:
         """See `Collection`. Both may be changed: fields expire while a script has a clone."""
         other = ExpiringHash()
-        other._bytes, other._name_bytes = self._bytes, self._name_bytes
-        table, deadlines, order = self.table, self._deadlines, self._order
+        other._bytes, other._first_ms = self._bytes, self._first_ms
+        table, deadlines = self.table, self._deadlines
         for each in (other, self):
-            each.table, each._deadlines, each._order = table.fork(), deadlines.fork(), order.fork()
+            each.table, each._deadlines = table.fork(), deadlines.fork()
         return other
 
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield `[buckets, field, value, deadline, …]`, and then `[field, value, deadline, …]`."""
-        return self.table.image_parts(self.table.bucket_count, 0, self._deadlines)
+        return self.table.image_parts(self.table.bucket_count, 0, self._deadlines.table)
 
     def packed_parts(self) -> Iterator[list[Any]]:
         """See `Collection`. The index of deadlines is rebuilt, so these are `image_parts`."""
@@ -132,7 +157,7 @@ class ExpiringHash(HashValue):
                 self.set_deadline(field, deadline_ms)
 
     def allocations(self) -> list[Sized]:
-        return self.table.allocations() + self._deadlines.allocations() + self._order.allocations()
+        return self.table.allocations() + self._deadlines.allocations()
 
 
 def as_expiring(fields: HashValue) -> ExpiringHash:

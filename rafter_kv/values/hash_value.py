@@ -5,11 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.values.collection import Collection, is_packed_part, packed_memory
+from rafter_kv.values.collection import (
+    PACKED_MEMBERS_MAX,
+    Collection,
+    is_packed_part,
+    packed_memory,
+)
+from rafter_kv.values.packed_array import string_bytes
 from rafter_kv.values.table import Table
 
 _COLUMN_BYTES: Final = 13
-"""The overhead of a member in a packed table."""
+"""The overhead of a member in columns."""
 EMPTY_BYTES: Final = 500
 FIELD_BYTES: Final = 170
 """The memory overhead per field."""
@@ -38,9 +44,35 @@ class HashValue(Collection):
 
     @property
     def memory_bytes(self) -> int:
-        if not self.table.is_packed:
+        if not self.table.has_columns:
             return self.size_bytes
-        return packed_memory(self._bytes, _COLUMN_BYTES * len(self.table))
+        return (
+            packed_memory(self._bytes, _COLUMN_BYTES * len(self.table)) + self.table.overhead_bytes
+        )
+
+    @property
+    def is_packable(self) -> bool:
+        return self.table.fits_array(self._bytes, PACKED_MEMBERS_MAX)
+
+    @property
+    def is_in_place(self) -> bool:
+        return self.table.array is not None
+
+    @property
+    def needs_rest(self) -> bool:
+        return not self.table.has_columns or self.is_packable
+
+    def as_array(self) -> bytes | None:
+        return self.table.as_array(1) if len(self.table) else None
+
+    def take_array(self, data: bytes) -> bool:
+        bucket = self.table.take_array(data, True, PACKED_MEMBERS_MAX)
+        if bucket is not None:
+            self._bytes = string_bytes(data, bucket.begin, 2 * bucket.count, 0)
+        return bucket is not None
+
+    def compact(self) -> None:
+        self.table.compact(self._bytes, PACKED_MEMBERS_MAX)
 
     def get(self, field: bytes) -> bytes | None:
         """Return the value of a field, None if it is not there."""
@@ -99,7 +131,7 @@ class HashValue(Collection):
             self._bytes += len(field) + len(value)
 
     def packed_parts(self) -> Iterator[list[Any]]:
-        return self.table.packed_parts(self._bytes) if self.table.is_packed else self.image_parts()
+        return self.table.packed_parts(self._bytes) or self.image_parts()
 
     def take_packed_part(self, part: list[Any]) -> None:
         if is_packed_part(part):

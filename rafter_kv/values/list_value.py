@@ -2,6 +2,7 @@
 
 The elements lie in chunks of some CHUNK_MEMBERS. Only the first and the last chunk are lists; those
 between are tuples or, if their elements are short, one msgpack array. So a fork shares nearly all.
+The ends of an idle list are arrays too, which the first few commands change in place.
 
 Chunk boundaries are not replicated state: they may differ between replicas.
 """
@@ -11,11 +12,18 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence, Sized
 from typing import Any, Final, TypeAlias
 
-import msgspec
-
 from rafter_kv.costs import COMPARED_PER_STEP, Incremental
-from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection, is_packed_part
+from rafter_kv.values import packed_array
+from rafter_kv.values.bucket import IN_PLACE_BYTES_MAX, USES_MAX
+from rafter_kv.values.collection import (
+    PACKED_MEMBERS_MAX,
+    PART_BYTES,
+    PART_ITEMS,
+    Collection,
+    is_packed_part,
+)
 from rafter_kv.values.columns import encode_exactly
+from rafter_kv.values.packed_array import PACKED_BYTES_MAX, decode, encode
 from rafter_kv.values.untracked import untracked
 
 
@@ -33,6 +41,57 @@ class PackedChunk:
     def __iter__(self) -> Iterator[bytes]:
         return iter(_elements(self))
 
+    def offset(self, index: int) -> int:
+        """Return where an element begins in `data`, or the end."""
+        if index == self.count:
+            return len(self.data)
+        return packed_array.skip(self.data, packed_array.first_offset(self.data), index)
+
+    def between(self, start: int, stop: int) -> list[bytes]:
+        """Return a slice."""
+        count, begin = min(stop, self.count) - start, self.offset(start)
+        end = len(self.data) if stop >= self.count else packed_array.skip(self.data, begin, count)
+        return packed_array.items_between(self.data, begin, end, count)
+
+    def indexes(self, value: bytes) -> list[int]:
+        """Return the indexes of the elements that equal `value`."""
+        data, found = self.data, list[int]()
+        if value in data:
+            item, at, index = encode(value), self.offset(0), 0
+            while (match := packed_array.find(data, at, item, False)) >= 0:
+                index += packed_array.count_between(data, at, match)
+                found.append(index)
+                at, index = match + len(item), index + 1
+        return found
+
+    def has_room(self, value: bytes) -> bool:
+        """Return whether it stays a valid chunk with another element."""
+        bytes_max = max(PACKED_BYTES_MAX, _SHORT_BYTES_MAX * self.count)
+        return self.count + 1 < 2 * CHUNK_MEMBERS and self.size_bytes + len(value) <= bytes_max
+
+    def inserted(self, index: int, value: bytes) -> PackedChunk:
+        """Return a chunk with an element before an index."""
+        at = self.offset(index)
+        data = packed_array.spliced(self.data, at, at, encode(value), 1)
+        return PackedChunk(self.count + 1, self.size_bytes + len(value), data)
+
+    def replaced(self, index: int, value: bytes) -> PackedChunk:
+        """Return a chunk with another element at an index."""
+        at = self.offset(index)
+        old: bytes = packed_array.item_at(self.data, at)
+        end = packed_array.end_of(self.data, at)
+        data = packed_array.spliced(self.data, at, end, encode(value), 0)
+        return PackedChunk(self.count, self.size_bytes + len(value) - len(old), data)
+
+    def without(self, start: int, count: int) -> tuple[PackedChunk, list[bytes]]:
+        """Return a chunk without some elements, and those."""
+        begin = self.offset(start)
+        end = packed_array.skip(self.data, begin, count)
+        removed: list[bytes] = packed_array.items_between(self.data, begin, end, count)
+        size_bytes = self.size_bytes - sum([len(element) for element in removed])
+        data = packed_array.spliced(self.data, begin, end, b"", -count)
+        return PackedChunk(self.count - count, size_bytes, data), removed
+
 
 Chunk: TypeAlias = list[bytes] | tuple[bytes, ...] | PackedChunk
 
@@ -47,6 +106,7 @@ EMPTY_BYTES: Final = 240
 ELEMENT_BYTES: Final = 48
 """The memory overhead per element."""
 _PACKED_ELEMENT_BYTES: Final = 3
+_CHUNK_BYTES: Final = 130
 _SHORT_BYTES_MAX: Final = 128
 """A chunk is packed if its elements have up to this length on average."""
 _CHUNK_PART: Final = "chunk"
@@ -55,7 +115,7 @@ _CHUNK_PART: Final = "chunk"
 class ListValue(Collection):
     """Elements, all bytes, at the indexes 0 to len - 1. Indexes are never negative here."""
 
-    __slots__ = ("_bytes", "_chunks", "_count")
+    __slots__ = ("_bytes", "_chunks", "_count", "_uses")
 
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
         super().__init__()
@@ -63,6 +123,7 @@ class ListValue(Collection):
         self._chunks: list[Chunk] = [[]]
         self._count = 0
         self._bytes = 0
+        self._uses = 0  # changes of packed ends
         for element in elements:
             self.push(element, at_left=False)
 
@@ -79,14 +140,61 @@ class ListValue(Collection):
 
     @property
     def memory_bytes(self) -> int:
-        is_short = self._bytes <= _SHORT_BYTES_MAX * self._count
-        packed = max(0, self._count - 2 * CHUNK_MEMBERS) if is_short else 0
-        return self.size_bytes - (ELEMENT_BYTES - _PACKED_ELEMENT_BYTES) * packed
+        chunks = self._chunks
+        if self._bytes > _SHORT_BYTES_MAX * self._count:
+            return self.size_bytes
+        packed = self._count - _loose_count(chunks[0])
+        if len(chunks) > 1:
+            packed -= _loose_count(chunks[-1])
+        saved_bytes = (ELEMENT_BYTES - _PACKED_ELEMENT_BYTES) * packed
+        return self.size_bytes - saved_bytes + _CHUNK_BYTES * (len(chunks) - 1)
+
+    @property
+    def is_packable(self) -> bool:
+        return self._count <= PACKED_MEMBERS_MAX and self._bytes <= PACKED_BYTES_MAX
+
+    @property
+    def is_in_place(self) -> bool:
+        return isinstance(self._chunks[0], PackedChunk)
+
+    @property
+    def needs_rest(self) -> bool:
+        return self._bytes <= _SHORT_BYTES_MAX * self._count or self.is_packable
+
+    def as_array(self) -> bytes | None:
+        chunk = self._chunks[0]
+        if isinstance(chunk, PackedChunk) and len(self._chunks) == 1:
+            return chunk.data
+        return encode_exactly(self.range(0, self._count)) if self._count else None
+
+    def take_array(self, data: bytes) -> bool:
+        if len(data) > IN_PLACE_BYTES_MAX:
+            return False
+        self._count = packed_array.count_of(data)
+        self._bytes = packed_array.string_bytes(
+            data, packed_array.first_offset(data), self._count, 0
+        )
+        self._chunks[0] = PackedChunk(self._count, self._bytes, data)
+        return True
+
+    def compact(self) -> None:
+        self._uses = 0
+        for number in (0, -1):
+            chunk = self._chunks[number]
+            if not isinstance(chunk, PackedChunk):
+                self._chunks[number] = _sealed([*chunk])
 
     def push(self, value: bytes, at_left: bool) -> None:
         """Add an element at either end."""
         self._count += 1
         self._bytes += len(value)
+        packed = self._packed_end(at_left)
+        if packed is not None:
+            if packed.has_room(value) and packed.size_bytes < PACKED_BYTES_MAX:
+                index = 0 if at_left else packed.count
+                self._chunks[0 if at_left else -1] = packed.inserted(index, value)
+                return
+            self._chunks.insert(0 if at_left else len(self._chunks), [])
         chunk = self._end(at_left)
         if at_left:
             chunk.insert(0, value)
@@ -105,6 +213,8 @@ class ListValue(Collection):
 
     def pop(self, at_left: bool) -> bytes:
         """Remove the first or the last element. The list must not be empty."""
+        if self._packed_end(at_left) is not None:
+            return _elements(self.cut(1, at_left)[0])[0]
         chunk = self._end(at_left)
         value = chunk.pop(0) if at_left else chunk.pop()
         self._count -= 1
@@ -132,7 +242,12 @@ class ListValue(Collection):
         del chunks[first : first + whole]
         if not chunks:
             chunks.append([])
-        if rest:
+        packed = self._packed_end(at_left) if rest else None
+        if packed is not None:
+            kept, elements = packed.without(0 if at_left else packed.count - rest, rest)
+            chunks[0 if at_left else -1] = kept
+            removed.insert(len(removed) if at_left else 0, elements)
+        elif rest:
             end = self._end(at_left)
             if at_left:
                 removed.append(end[:rest])
@@ -150,11 +265,15 @@ class ListValue(Collection):
     def get(self, index: int) -> bytes:
         """Return an element. The cost is linear in the chunks from the nearer end."""
         number, offset = self._find(index)
-        return _elements(self._chunks[number])[offset]
+        return _between(self._chunks[number], offset, offset + 1)[0]
 
     def put(self, index: int, value: bytes) -> None:
         number, offset = self._find(index)
         chunk = self._chunks[number]
+        if isinstance(chunk, PackedChunk) and chunk.has_room(value):
+            changed = self._chunks[number] = chunk.replaced(offset, value)
+            self._bytes += changed.size_bytes - chunk.size_bytes
+            return
         elements = _elements(chunk)
         self._bytes += len(value) - len(elements[offset])
         if isinstance(chunk, list):
@@ -168,15 +287,19 @@ class ListValue(Collection):
             self.push(value, not index)
             return
         number, offset = self._find(index)
-        chunk = [*_elements(self._chunks[number])]
+        self._count += 1
+        self._bytes += len(value)
+        packed = self._chunks[number]
+        if isinstance(packed, PackedChunk) and packed.has_room(value):
+            self._chunks[number] = packed.inserted(offset, value)
+            return
+        chunk = [*_elements(packed)]
         chunk.insert(offset, value)
         if len(chunk) < 2 * CHUNK_MEMBERS:
             self._chunks[number] = _sealed(chunk)
         else:
             left, right = chunk[:CHUNK_MEMBERS], chunk[CHUNK_MEMBERS:]
             self._chunks[number : number + 1] = [_sealed(left), _sealed(right)]
-        self._count += 1
-        self._bytes += len(value)
 
     def remove(self, value: bytes, count: int, from_left: bool) -> Incremental[int]:
         """Remove the first or the last `count` elements that equal `value`; return how many."""
@@ -186,9 +309,20 @@ class ListValue(Collection):
         for step in range(len(chunks)):
             number = step if from_left else len(chunks) - 1 - step
             chunk = chunks[number]
-            found = min(_candidates(chunk, value).count(value), rest)
+            if isinstance(chunk, list) and rest == 1 and len(chunk) > 1:  # a queue in use
+                at = 0 if from_left else len(chunk) - 1
+                while 0 <= at < len(chunk) and chunk[at] != value:
+                    at += 1 if from_left else -1
+                if 0 <= at < len(chunk):
+                    del chunk[at]
+                    rest = 0
+                    break
+                yield len(chunk) // COMPARED_PER_STEP
+                continue
+            indexes = _indexes(chunk, value)
+            found = min(len(indexes), rest)
             if found:
-                chunks[number] = _without(_elements(chunk), value, found, from_left)
+                chunks[number] = _without(chunk, indexes[:found] if from_left else indexes[-found:])
                 changed.append(number)
                 rest -= found
                 if not rest:
@@ -208,10 +342,10 @@ class ListValue(Collection):
     def range(self, begin: int, end: int) -> list[Any]:
         """Return the elements from `begin` to that before `end`. 0 <= begin < end <= len."""
         number, offset = self._find(begin)
-        result: list[Any] = [*_elements(self._chunks[number])[offset : offset + end - begin]]
+        result: list[Any] = [*_between(self._chunks[number], offset, offset + end - begin)]
         while len(result) < end - begin:
             number += 1
-            result += _elements(self._chunks[number])[: end - begin - len(result)]
+            result += _between(self._chunks[number], 0, end - begin - len(result))
         return result
 
     def between(self, begin: int, end: int) -> Iterator[bytes]:
@@ -233,13 +367,11 @@ class ListValue(Collection):
         for chunk in self._chunks if from_left else reversed(self._chunks):
             if looked >= length_max:
                 return
-            found: list[int] = []
-            elements = _candidates(chunk, value)
-            if value in elements:
-                for at, element in enumerate(elements if from_left else reversed(elements), looked):
-                    if at < length_max and element == value:
-                        found.append(at if from_left else self._count - 1 - at)
-            yield found
+            indexes = _indexes(chunk, value)
+            if not from_left:
+                indexes = [len(chunk) - 1 - index for index in reversed(indexes)]
+            found = [looked + index for index in indexes if looked + index < length_max]
+            yield found if from_left else [self._count - 1 - at for at in found]
             looked += len(chunk)
 
     def fork(self) -> ListValue:
@@ -298,6 +430,14 @@ class ListValue(Collection):
     def allocations(self) -> list[Sized]:
         return [*self._chunks]
 
+    def _packed_end(self, at_left: bool) -> PackedChunk | None:
+        """Return the first or the last chunk, if the next change should leave it packed."""
+        chunk = self._chunks[0 if at_left else -1]
+        if not isinstance(chunk, PackedChunk) or self._uses > USES_MAX:
+            return None
+        self._uses += 1
+        return chunk
+
     def _end(self, at_left: bool) -> list[bytes]:
         """Return the first or the last chunk, to be changed in place."""
         number = 0 if at_left else len(self._chunks) - 1
@@ -333,21 +473,34 @@ def _frozen(elements: Sequence[bytes]) -> tuple[bytes, ...]:
 def _sealed(elements: list[bytes]) -> Chunk:
     """Return an immutable chunk. A short list is not worth packing."""
     size_bytes = sum([len(element) for element in elements])
-    if len(elements) < CHUNK_MEMBERS // 2 or size_bytes > _SHORT_BYTES_MAX * len(elements):
+    if len(elements) < _TRACKED_MAX or size_bytes > _SHORT_BYTES_MAX * len(elements):
         return _frozen(elements)
     return PackedChunk(len(elements), size_bytes, encode_exactly(elements))
 
 
 def _elements(chunk: Chunk) -> Sequence[bytes]:
     if isinstance(chunk, PackedChunk):
-        elements: list[bytes] = msgspec.msgpack.decode(chunk.data)
+        elements: list[bytes] = decode(chunk.data)
         return elements
     return chunk
 
 
-def _candidates(chunk: Chunk, value: bytes) -> Sequence[bytes]:
-    """Return the elements of a chunk, or perhaps none if it lacks a value."""
-    return () if isinstance(chunk, PackedChunk) and value not in chunk.data else _elements(chunk)
+def _between(chunk: Chunk, start: int, stop: int) -> Sequence[bytes]:
+    return chunk.between(start, stop) if isinstance(chunk, PackedChunk) else chunk[start:stop]
+
+
+def _loose_count(chunk: Chunk) -> int:
+    return 0 if isinstance(chunk, PackedChunk) else len(chunk)
+
+
+def _indexes(chunk: Chunk, value: bytes) -> list[int]:
+    if isinstance(chunk, PackedChunk):
+        return chunk.indexes(value)
+    found, index = list[int](), -1
+    for _ in range(chunk.count(value)):
+        index = chunk.index(value, index + 1)
+        found.append(index)
+    return found
 
 
 def _bytes_of(chunks: list[Chunk]) -> int:
@@ -357,11 +510,14 @@ def _bytes_of(chunks: list[Chunk]) -> int:
     return total
 
 
-def _without(chunk: Sequence[bytes], value: bytes, count: int, from_left: bool) -> Chunk:
-    """Return a chunk without the first or the last `count` of the elements that equal `value`."""
-    places = [at for at, element in enumerate(chunk) if element == value]
-    removed = set(places[:count] if from_left else places[-count:])
-    return _sealed([element for at, element in enumerate(chunk) if at not in removed])
+def _without(chunk: Chunk, indexes: list[int]) -> Chunk:
+    """Return a chunk without the elements at some indexes."""
+    if isinstance(chunk, PackedChunk) and len(indexes) == 1:
+        return chunk.without(indexes[0], 1)[0]
+    elements = [*_elements(chunk)]
+    for index in reversed(indexes):
+        del elements[index]
+    return _sealed(elements)
 
 
 def _joined(chunks: list[Chunk]) -> list[Chunk]:

@@ -10,7 +10,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sized
 from typing import Any, Final
 
-from rafter_kv.values.columns import Strings
+from rafter_kv.values.columns import REPEATED_BYTES_MAX, Strings
 
 _left: Final[Any] = bisect_left
 
@@ -88,7 +88,7 @@ class TupleChunk(OrderChunk):
     def packed(self, start: int, stop: int) -> ColumnChunk:
         entries = self._entries[start:stop]
         scores = array("d", [entry[0] for entry in entries])
-        return ColumnChunk(scores, Strings([entry[1] for entry in entries]))
+        return ColumnChunk(scores, Strings([entry[1] for entry in entries], REPEATED_BYTES_MAX))
 
     def allocations(self) -> list[Sized]:
         """Return the parts to free incrementally."""
@@ -141,7 +141,8 @@ class ColumnChunk(OrderChunk):
         return ColumnChunk(self.scores[:], self.members.copy())
 
     def packed(self, start: int, stop: int) -> ColumnChunk:
-        return ColumnChunk(self.scores[start:stop], Strings(self.members.between(start, stop)))
+        members = Strings(self.members.between(start, stop), REPEATED_BYTES_MAX)
+        return ColumnChunk(self.scores[start:stop], members)
 
     def allocations(self) -> list[Sized]:
         """Return the parts to free incrementally."""

@@ -1,7 +1,8 @@
 """Idle small collections, stored as their snapshot bytes instead of objects.
 
 A hash of a hundred short fields takes 2 KB like this, and 14 KB as a `HashValue`. The key space
-packs what has not been used for a while, and unpacks it when it is used.
+packs what has not been used for a while. Unpacking takes constant time for the types that can use
+the bytes in place.
 """
 
 from __future__ import annotations
@@ -11,14 +12,12 @@ from typing import Any, Final
 
 import msgspec
 
-from rafter_kv.values.collection import Collection
+from rafter_kv.values.collection import PACKED_MEMBERS_MAX, Collection
 from rafter_kv.values.columns import encode_exactly
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.kinds import EXPIRING_HASH, KINDS, NAMES, NUMBERS
 
-MEMBERS_MAX: Final = 512
-BYTES_MAX: Final = 64 << 10
-"""The largest collection that is packed, which bounds the time to unpack it."""
+MEMBERS_MAX: Final = PACKED_MEMBERS_MAX
 _OBJECT_BYTES: Final = 130
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
 """Writes the same bytes as msgpack's own packer, in half of the time."""
@@ -56,7 +55,8 @@ class PackedCollection(Collection):
     def unpack(self) -> Collection:
         """Return the collection that was packed."""
         value = KINDS[self.number]()
-        value.take_part(_decode(self.data))
+        if not value.take_array(self.data):
+            value.take_part(_decode(self.data))
         return value
 
     def image_parts(self) -> Iterator[list[Any]]:
@@ -69,8 +69,11 @@ class PackedCollection(Collection):
 def pack(value: Collection) -> PackedCollection | None:
     """Return a small collection packed, None for a large one."""
     number = NUMBERS.get(type(value))
-    if number is None or len(value) > MEMBERS_MAX or value.size_bytes > BYTES_MAX:
+    if number is None or not value.is_packable:
         return None
+    array = value.as_array()
+    if array is not None:
+        return PackedCollection(number, array)
     parts = value.image_parts()
     data = encode_exactly(next(parts))
     return None if next(parts, None) is not None else PackedCollection(number, data)

@@ -25,6 +25,7 @@ from rafter_kv.values.sparse_registers import (
     VALUE_MAX,
     SparseRegisters,
     expand,
+    nonzero,
 )
 
 SPARSE_BYTES_MAX: Final = 3000
@@ -39,6 +40,8 @@ _SPARSE: Final = 1
 _STALE: Final = 0x80
 """This bit of the last header byte marks the cached estimate as stale."""
 EMPTY: Final = b"HYLL\x01\0\0\0" + bytes(7) + bytes([_STALE]) + ALL_ZERO
+
+_SPARSE_VALUES: Final = bytes(range(VALUE_MAX + 1))
 
 _SEED: Final = 0xADC83B19
 _INDEX_BITS: Final = 14
@@ -136,7 +139,7 @@ def _raised_dense(header: bytes, value: bytes, places: list[tuple[int, int]]) ->
 def merged(value: bytes, registers: bytes, is_dense_wanted: bool) -> Incremental[bytes]:
     """Return a HyperLogLog with `registers`, none of which may be below its own."""
     header = value[: _HEADER_BYTES - 1] + bytes([value[_HEADER_BYTES - 1] | _STALE])
-    if is_dense_wanted or max(registers) > VALUE_MAX:
+    if is_dense_wanted or registers.translate(None, _SPARSE_VALUES):
         return _dense(header, registers)
     sparse = SparseRegisters(value[_HEADER_BYTES:])
     for first in range(0, REGISTERS, STEPS_PER_SLICE):
@@ -167,24 +170,26 @@ def count_of(value: bytes) -> int:
 @lru_cache(_CACHED_MAX)
 def _cached_estimate(value: bytes) -> int:
     """Stand in for the estimate that Redis keeps in the value. A string caches its own hash."""
-    if is_dense(value):
-        # Three bytes hold four registers.
-        total: i64 = 0
-        zeros: i64 = 0
-        seen: i64 = 0
-        for at in range(i64(_HEADER_BYTES), i64(_DENSE_BYTES), 3):
-            word = i64(value[at]) | i64(value[at + 1]) << 8 | i64(value[at + 2]) << 16
-            seen |= word
-            total += (
-                (_SCALE >> (word & 63))
-                + (_SCALE >> (word >> 6 & 63))
-                + (_SCALE >> (word >> 12 & 63))
-                + (_SCALE >> (word >> 18))
-            )
-            # A top bit survives where a register is 0; the product adds up the four.
-            zeros += ((_TOP_BITS - word & _TOP_BITS) >> 5) * (_TOP_BITS >> 5) >> 18 & 7
-        if not seen & _TOP_BITS:  # no register is above 31, so the sum is exact
-            return _estimate(int(total - zeros * _SCALE) / _SCALE, zeros)
+    if not is_dense(value):
+        counts = [_SCALE >> count for _, count in nonzero(value[_HEADER_BYTES:])]
+        return _estimate(sum(counts) / _SCALE, REGISTERS - len(counts))
+    # Three bytes hold four registers.
+    total: i64 = 0
+    zeros: i64 = 0
+    seen: i64 = 0
+    for at in range(i64(_HEADER_BYTES), i64(_DENSE_BYTES), 3):
+        word = i64(value[at]) | i64(value[at + 1]) << 8 | i64(value[at + 2]) << 16
+        seen |= word
+        total += (
+            (_SCALE >> (word & 63))
+            + (_SCALE >> (word >> 6 & 63))
+            + (_SCALE >> (word >> 12 & 63))
+            + (_SCALE >> (word >> 18))
+        )
+        # A top bit survives where a register is 0; the product adds up the four.
+        zeros += ((_TOP_BITS - word & _TOP_BITS) >> 5) * (_TOP_BITS >> 5) >> 18 & 7
+    if not seen & _TOP_BITS:  # no register is above 31, so the sum is exact
+        return _estimate(int(total - zeros * _SCALE) / _SCALE, zeros)
     return estimate(registers_of(value))
 
 

@@ -1,8 +1,8 @@
 """A sorted set: members with scores, in the order of the scores.
 
 A table holds the members and scores; a snapshot stores that and the encoding. The order is derived.
-Sets of up to UNSORTED_MAX members sort on each use. Up to SORTED_AT_ONCE_MAX members, the order is
-discarded after many changes without a read, so that only ordered reads pay for it.
+A packed set finds it for each command. While the table is a dict, the order is discarded after many
+changes without a read, so that only ordered reads pay for it.
 """
 
 from __future__ import annotations
@@ -21,17 +21,23 @@ from rafter_kv.values.collection import (
     is_packed_part,
     packed_memory,
 )
-from rafter_kv.values.entry_order import ORDER_PART, EntryOrder
+from rafter_kv.values.columns import REPEATED_BYTES_MAX
+from rafter_kv.values.entry_order import ORDER_PART, EntryOrder, Order
 from rafter_kv.values.long_sort import sort_in_slices
+from rafter_kv.values.packed_array import string_bytes
+from rafter_kv.values.packed_order import PackedOrder
 from rafter_kv.values.table import Table
 
 _COLUMN_BYTES: Final = 30
-"""The overhead of a member in a packed table."""
+"""The overhead of a member in columns."""
+_SHARED_BYTES: Final = 56
+"""The further overhead of a long member, which table and order share."""
+_ORDER_BYTES: Final = 800
 EMPTY_BYTES: Final = 420
 MEMBER_BYTES: Final = 95
 """The measured memory overhead per member. The order needs as much again."""
 UNSORTED_MAX: Final = 64
-"""Members that are sorted again each time; half as many are, after there were more."""
+"""Up to this many members, the nominal size counts no order."""
 SORTED_AT_ONCE_MAX: Final = 2048
 """Members that are sorted in one step: a millisecond."""
 _CHANGES_SHARE: Final = 8
@@ -77,18 +83,61 @@ class SortedSet(Collection):
 
     @property
     def memory_bytes(self) -> int:
-        if len(self.table) <= SORTED_AT_ONCE_MAX:
+        count = len(self.table)
+        if not self.table.has_columns or self._order is None or not self._order.is_compact:
             return self.size_bytes
-        return packed_memory(2 * self._bytes, _COLUMN_BYTES * len(self.table))
+        is_shared = self._bytes > REPEATED_BYTES_MAX * count
+        text_bytes = self._bytes + (_SHARED_BYTES * count if is_shared else self._bytes)
+        fixed_bytes = self.table.overhead_bytes + _ORDER_BYTES
+        return packed_memory(text_bytes, _COLUMN_BYTES * count) + fixed_bytes
 
-    def order(self) -> EntryOrder:
+    @property
+    def is_packable(self) -> bool:
+        return self.table.fits_array(self._bytes, LISTPACK_MEMBERS_MAX)
+
+    @property
+    def is_in_place(self) -> bool:
+        return self.table.array is not None
+
+    @property
+    def needs_rest(self) -> bool:
+        order = self._order
+        return (
+            not self.table.has_columns or order is None or not order.is_compact or self.is_packable
+        )
+
+    def as_array(self) -> bytes | None:
+        return self.table.as_array(-1 if self.is_converted else 1) if len(self.table) else None
+
+    def take_array(self, data: bytes) -> bool:
+        bucket = self.table.take_array(data, True, LISTPACK_MEMBERS_MAX)
+        if bucket is not None:
+            self._bytes = string_bytes(data, bucket.begin, bucket.count, bucket.count)
+            self.is_compact = data[bucket.begin - 1] == 1 and self._fits_listpack()
+        return bucket is not None
+
+    def compact(self) -> None:
+        if len(self.table) > SORTED_AT_ONCE_MAX:
+            return
+        self.table.compact(self._bytes, LISTPACK_MEMBERS_MAX)
+        if not self.table.has_columns:
+            self._order = None
+        elif self._order is None or not self._order.is_compact:
+            self._sort().compact()  # anew, to share the long members of the table
+
+    def order(self) -> Order:
         """Return all entries in their order, for reading until the next change."""
         self._changes = 0
-        order = self._order
-        if order is None:
-            order = EntryOrder([(score, member) for member, score in self.table.items()])
-            if len(order) > UNSORTED_MAX:
-                self._order = order
+        if self._order is not None:
+            return self._order
+        bucket = self.table.array
+        if bucket is None or bucket.is_outgrown:
+            return self._sort()
+        bucket.use(2)
+        return PackedOrder(bucket.data, bucket.count)
+
+    def _sort(self) -> EntryOrder:
+        order = self._order = EntryOrder([(score, member) for member, score in self.table.items()])
         return order
 
     def score(self, member: bytes) -> float | None:
@@ -116,10 +165,15 @@ class SortedSet(Collection):
             if order is not None:
                 if old is not None:
                     order.remove((old, member))
+                    member = self._shared(member)
                 order.add((score, member))
         elif len(self.table) > SORTED_AT_ONCE_MAX:
             self.order()
         return old
+
+    def _shared(self, member: bytes) -> bytes:
+        """Return the table's object for a long member, so that it is in memory only once."""
+        return self.table.stored(member) if len(member) > REPEATED_BYTES_MAX else member
 
     def _count(self, member: bytes) -> None:
         """Account for a member that was added to the table."""
@@ -130,8 +184,9 @@ class SortedSet(Collection):
             self.is_compact = False
 
     def _fits_listpack(self) -> bool:
-        return len(self.table) <= LISTPACK_MEMBERS_MAX and (
-            max(map(len, self.table.members()), default=0) <= LISTPACK_MEMBER_BYTES_MAX
+        return (
+            len(self.table) <= LISTPACK_MEMBERS_MAX
+            and self.table.longest_string() <= LISTPACK_MEMBER_BYTES_MAX
         )
 
     @property
@@ -190,12 +245,13 @@ class SortedSet(Collection):
 
     def remove_between(self, start: int, stop: int) -> list[Entry]:
         """Remove the entries from position `start` to before `stop` of the order; return them."""
-        entries: list[Entry] = self.order().cut(start, stop)
+        order = self.order()
+        entries: list[Entry] = (
+            order.cut(start, stop) if isinstance(order, EntryOrder) else order.between(start, stop)
+        )
         for _, member in entries:
             self.table.pop(member)
             self._bytes -= len(member)
-        if len(self.table) <= UNSORTED_MAX // 2:
-            self._order = None
         return entries
 
     def fork(self) -> SortedSet:
@@ -231,10 +287,11 @@ class SortedSet(Collection):
                 self.order()
 
     def packed_parts(self) -> Iterator[list[Any]]:
-        if len(self.table) <= SORTED_AT_ONCE_MAX:
+        parts = self.table.packed_parts(self._bytes)
+        if parts is None or len(self.table) <= SORTED_AT_ONCE_MAX:
             return self.image_parts()
         assert self._order is not None, "a large set always has its order"
-        return chain(self.table.packed_parts(self._bytes), self._order.packed_parts())
+        return chain(parts, self._order.packed_parts())
 
     def take_packed_part(self, part: list[Any]) -> None:
         if not is_packed_part(part):
@@ -244,7 +301,8 @@ class SortedSet(Collection):
         else:
             if self._order is None:
                 self._order, self.is_compact = EntryOrder(), False
-            self._order.take_packed_part(part, self.table.take_long())
+            long = [self._shared(member) for member in self.table.take_long()]
+            self._order.take_packed_part(part, long)
 
     def allocations(self) -> list[Sized]:
         order = self._order
@@ -253,7 +311,7 @@ class SortedSet(Collection):
     def _order_to_change(self) -> EntryOrder | None:
         """Return the order if a change must update it. It may be discarded instead."""
         order, count = self._order, len(self.table)
-        if order is None or count > SORTED_AT_ONCE_MAX:
+        if order is None or count > SORTED_AT_ONCE_MAX or order.is_compact:
             return order
         self._changes += 1
         if _CHANGES_SHARE * self._changes > count:

@@ -122,25 +122,30 @@ def _joined(runs: bytes, at: int) -> bytes:
     return runs
 
 
-def expand(runs: bytes) -> bytes:
-    """Return the registers, a byte for each. Raises CorruptError."""
-    parts: list[bytes] = []
-    left, at = REGISTERS, 0
-    while at < len(runs):
+def nonzero(runs: bytes) -> list[tuple[int, int]]:
+    """Return the index and value of each register above 0. Raises CorruptError."""
+    found: list[tuple[int, int]] = []
+    register = at = 0
+    while at < len(runs) and register <= REGISTERS:
         head = runs[at]
         at += 1
-        value = 0
         if head >= 0x80:
-            value, span = (head >> 2 & 31) + 1, (head & 3) + 1
+            for _ in range((head & 3) + 1):
+                found.append((register, (head >> 2 & 31) + 1))
+                register += 1
         elif head < 0x40:
-            span = head + 1
+            register += head + 1
         else:
-            span = ((head & 0x3F) << 8 | (runs[at] if at < len(runs) else 0)) + 1
+            register += ((head & 0x3F) << 8 | (runs[at] if at < len(runs) else 0)) + 1
             at += 1
-        left -= span
-        if left < 0:
-            break
-        parts.append(bytes([value]) * span)
-    if left:
-        raise CorruptError(f"{REGISTERS - left} registers, and not {REGISTERS}")
-    return b"".join(parts)
+    if register != REGISTERS:
+        raise CorruptError(f"{register} registers, and not {REGISTERS}")
+    return found
+
+
+def expand(runs: bytes) -> bytes:
+    """Return the registers, a byte for each. Raises CorruptError."""
+    registers = bytearray(REGISTERS)
+    for index, value in nonzero(runs):
+        registers[index] = value
+    return bytes(registers)

@@ -1,8 +1,8 @@
 """Members by name, in buckets that split one by one as they fill up: linear hashing.
 
 No operation slows down as the table grows. A single dict of a million would stop the event loop for
-a tenth of a second when it grows. Up to BUCKET_MEMBERS_MAX members there is one dict; beyond, each
-bucket is a compact `MemberBucket`.
+a tenth of a second when it grows. Up to BUCKET_MEMBERS_MAX members there is one bucket, which is a
+dict while it is in use. Beyond, each is a compact `MemberBucket`.
 
 Members are ordered by bucket, then by insertion. Buckets depend only on the writes, and snapshots
 record their number, so all replicas have the same order.
@@ -10,58 +10,59 @@ record their number, so all replicas have the same order.
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sized
-from itertools import chain, islice
-from struct import unpack
+from itertools import chain
 from typing import Any, Final
-
-from xxhash import xxh3_64_digest
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import CHANGE_COST, COPIED_PER_STEP, COPIES, SHARED_COST, pages_of
+from rafter_kv.values import crowded_bucket, packed_array
+from rafter_kv.values.bucket import (
+    IN_PLACE_BYTES_MAX,
+    NO_DIGEST,
+    PLACE_BITS,
+    Bucket,
+    DictBucket,
+    PackedBucket,
+    digest_of,
+    low_bits,
+    reversed_bits,
+)
 from rafter_kv.values.collection import PART_BYTES, PART_ITEMS
-from rafter_kv.values.columns import LONG_PART
-from rafter_kv.values.member_bucket import BUCKET_PART, MemberBucket, load_bucket, tag_of
+from rafter_kv.values.columns import LONG_PART, encode_exactly
+from rafter_kv.values.crowded_bucket import CrowdedBucket
+from rafter_kv.values.member_bucket import (
+    BUCKET_PART,
+    MemberBucket,
+    columns_of,
+    load_bucket,
+    tag_of,
+)
 
 BUCKET_MEMBERS_MAX: Final = 1024
 """Members in a bucket, on average, before the next bucket splits."""
 _BUCKET_MEMBERS_MIN: Final = 128
-_POSITION_BITS: Final = 32
 WHOLE_MAX: Final = 128
 """A table up to this size is scanned in one step regardless of COUNT, as in Redis."""
-_REVERSED_BITS: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
 _TRIES: Final = 64
+_BUCKET_BYTES: Final = 500
 TABLE_PART: Final = "table"
-_NO_BUCKETS: Final[list[MemberBucket]] = []
-_digest: Final[Callable[[bytes], bytes]] = xxh3_64_digest
-
-
-def _low_bits(digest: bytes) -> int:
-    return digest[4] << 24 | digest[5] << 16 | digest[6] << 8 | digest[7]
-
-
-def _placed(members: list[bytes], first: int) -> list[Any]:
-    """Return (place, member) for the members from the place `first` on, in their order.
-
-    A place is the hash with its bits in reverse: a bucket is a range of places, however many.
-    """
-    digests = b"".join(map(xxh3_64_digest, members)).translate(_REVERSED_BITS)
-    pairs: list[Any] = [*zip(unpack(f"<{2 * len(members)}I", digests)[1::2], members, strict=True)]
-    pairs.sort()
-    return pairs[bisect_left(pairs, (first,)) :]
 
 
 class Table:
-    """Members, each with an immutable value. The values have one type, and are never None."""
+    """Members, each with an immutable value. The values have one type, and are never None.
 
-    __slots__ = ("_buckets", "_count", "_long", "_only", "_owned", "_round")
+    Even a read may replace a bucket with another form. It leaves the old one unchanged, so that
+    iterators, forks and other threads are not disturbed.
+    """
+
+    __slots__ = ("_buckets", "_count", "_crowded", "_long", "_owned", "_round")
 
     def __init__(self) -> None:
-        # Either the only bucket, or at least two.
-        self._only: dict[bytes, Any] | None = {}
-        self._buckets = _NO_BUCKETS
+        self._buckets: list[Bucket] = [DictBucket({})]
         self._count = 0
+        # The members of crowded buckets.
+        self._crowded = 0
         # The largest power of two that is not above the number of buckets.
         self._round = 1
         # Buckets that no fork shares; None for all.
@@ -74,22 +75,36 @@ class Table:
     @property
     def bucket_count(self) -> int:
         """The number of buckets. With the ordered members, it determines the table."""
-        return len(self._buckets) or 1
+        return len(self._buckets)
 
     @property
-    def is_packed(self) -> bool:
-        """Whether the members are stored in columns."""
-        return self._only is None
+    def has_columns(self) -> bool:
+        """Whether the members are neither in a dict nor in one array."""
+        return not isinstance(self._buckets[0], (DictBucket, PackedBucket))
+
+    @property
+    def array(self) -> PackedBucket | None:
+        """The only bucket, if that is one array."""
+        bucket = self._buckets[0]
+        return bucket if isinstance(bucket, PackedBucket) else None
+
+    @property
+    def overhead_bytes(self) -> int:
+        """The memory that it needs besides the columns of its members."""
+        return _BUCKET_BYTES * len(self._buckets) + crowded_bucket.MEMBER_BYTES * self._crowded
 
     def get(self, member: bytes) -> Any:  # noqa: ANN401 - what was put
         """Return the value of a member, None if it is not there."""
-        only = self._only
-        if only is not None:
-            return only.get(member)
-        digest = _digest(member)
-        bucket = self._buckets[self._number_of(_low_bits(digest))]
-        index = bucket.find(tag_of(digest), member)
-        return None if index < 0 else bucket.value_at(index)
+        digest = self._digest(member)
+        number = self._number_for(digest)
+        return self._bucket(number).get(member, digest)
+
+    def stored(self, member: bytes) -> bytes:
+        """Return an equal string: the table's own object, if it has one in a column."""
+        digest = self._digest(member)
+        bucket = self._bucket(self._number_for(digest))
+        index = bucket.find(member, digest) if isinstance(bucket, MemberBucket) else -1
+        return member if index < 0 else bucket.member_at(index)
 
     def put(self, member: bytes, value: Any) -> bool:  # noqa: ANN401 - any but None
         """Set the value of a member; return whether the member is new."""
@@ -97,57 +112,70 @@ class Table:
 
     def exchange(self, member: bytes, value: Any) -> Any:  # noqa: ANN401 - any but None
         """Set the value of a member and return the one that it had, None if the member is new."""
-        only, old = self._own_only(), None
-        if only is not None:
-            old = only.get(member)
-            only[member] = value
-        else:
-            digest = _digest(member)
-            bucket, tag = self._own(self._number_of(_low_bits(digest))), tag_of(digest)
-            index = bucket.find(tag, member)
-            if index < 0:
-                bucket.append(tag, member, value)
-            else:
-                old = bucket.value_at(index)
-                bucket.replace(index, value)
+        digest = self._digest(member)
+        number = self._number_for(digest)
+        bucket = self._own(number)
+        if isinstance(bucket, PackedBucket) and not bucket.has_room(member, value):
+            bucket = self._replace(number)
+        old = bucket.exchange(member, digest, value)
         if old is None:
             self._count += 1
-            if self._count > BUCKET_MEMBERS_MAX * self.bucket_count:
+            self._crowded += isinstance(bucket, CrowdedBucket)
+            if self._count > BUCKET_MEMBERS_MAX * len(self._buckets):
                 self._split()
         return old
 
     def pop(self, member: bytes) -> Any:  # noqa: ANN401 - what was put
         """Remove a member and return its value, None if it was not there."""
-        value = self.get(member)
-        if value is None:
-            return None
-        self._count -= 1
-        only = self._own_only()
-        if only is not None:
-            return only.pop(member)
-        digest = _digest(member)
-        bucket = self._own(self._number_of(_low_bits(digest)))
-        bucket.delete(bucket.find(tag_of(digest), member))
-        if self._count < _BUCKET_MEMBERS_MIN * len(self._buckets):
-            self._merge()
+        if self._owned is not None and self.get(member) is None:
+            return None  # without copying its bucket
+        digest = self._digest(member)
+        bucket = self._own(self._number_for(digest))
+        value = bucket.pop(member, digest)
+        if value is not None:
+            self._count -= 1
+            self._crowded -= isinstance(bucket, CrowdedBucket)
+            if len(self._buckets) > 1 and self._count < _BUCKET_MEMBERS_MIN * len(self._buckets):
+                self._merge()
         return value
 
     def members(self) -> Iterator[bytes]:
         """Iterate over the members in their order. The table must not change meanwhile."""
-        only = self._only
-        return chain.from_iterable(map(_keys, self._buckets)) if only is None else iter(only)
+        if len(self._buckets) == 1:
+            return iter(self._buckets[0].keys())
+        return chain.from_iterable(map(_keys, self._buckets))
 
     def values(self) -> Iterator[Any]:
         """Iterate over the values in the order of their members, as `items` does."""
-        if self._only is None:
-            return chain.from_iterable(map(_values, self._buckets))
-        return iter(self._only.values())
+        if len(self._buckets) == 1:
+            return iter(self._buckets[0].values())
+        return chain.from_iterable(map(_values, self._buckets))
 
     def items(self) -> Iterator[tuple[bytes, Any]]:
         """Iterate over members and values in their order. The table must not change meanwhile."""
-        if self._only is None:
-            return zip(self.members(), self.values(), strict=True)
-        return iter(self._only.items())
+        bucket = self._buckets[0]
+        if isinstance(bucket, DictBucket):
+            return iter(bucket.entries.items())
+        if isinstance(bucket, PackedBucket) and bucket.has_values:
+            items = iter(packed_array.decode(bucket.data))
+            next(items)
+            return zip(items, items, strict=True)
+        return zip(self.members(), self.values(), strict=True)
+
+    def longest_string(self) -> int:
+        """Return the greatest length of a member or a value. Takes linear time."""
+        bucket = self._buckets[0]
+        if isinstance(bucket, PackedBucket):
+            return packed_array.longest_string(bucket.data, bucket.begin)
+        longest = 0
+        for bucket in self._buckets:
+            values = bucket.values()
+            strings = bucket.keys()
+            if values and isinstance(values[0], bytes):
+                strings += values
+            for string in strings:
+                longest = max(longest, len(string))
+        return longest
 
     def pick(self, below: Callable[[int], int]) -> bytes:
         """Return a uniformly random member. `below(n)` returns an int from 0 to n - 1.
@@ -155,26 +183,25 @@ class Table:
         The table must not be empty.
         """
         number, place = self._choose(below)
-        only = self._only
-        return self._buckets[number].members.get(place) if only is None else _member_at(only, place)
+        return self._buckets[number].member_at(place)
 
     def _choose(self, below: Callable[[int], int]) -> tuple[int, int]:
         """Like `pick`, but return the member's bucket number and position."""
         buckets = self._buckets
         number, place = 0, 0
-        if not buckets:
+        if len(buckets) == 1:
             place = below(self._count)
         else:
             # A bucket rarely has more than this: each member is then as likely as any other.
             limit = 4 * BUCKET_MEMBERS_MAX
             for _ in range(_TRIES):
                 number, place = below(len(buckets)), below(limit)
-                if place < len(buckets[number]):
+                if place < buckets[number].count:
                     break
             else:
                 number, place = 0, below(self._count)
-                while place >= len(buckets[number]):
-                    place -= len(buckets[number])
+                while place >= buckets[number].count:
+                    place -= buckets[number].count
                     number += 1
         return number, place
 
@@ -191,7 +218,7 @@ class Table:
     def _shuffle(self, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
         members: list[bytes] = []
         for number in range(self.bucket_count):
-            members += self._members_in(number)
+            members += self._buckets[number].keys()
             yield []
         for page in pages_of(range(count)):
             for at in page:
@@ -204,7 +231,8 @@ class Table:
 
     def _draw(self, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
         chosen, left = Table(), abs(count)
-        listed = [*self._only] if self._only is not None and left > 1 else None
+        is_listed = len(self._buckets) == 1 and 32 * left > self._count
+        listed = self._buckets[0].listed() if is_listed and left > 1 else None
         while left:
             page: list[bytes] = []
             for _ in range(min(left, STEPS_PER_SLICE)):
@@ -227,41 +255,85 @@ class Table:
         Positions below 2**32 mean the same however the table changes: a member that exists from the
         first step to the last is returned exactly once. Raises ValueError for another position.
         """
-        if not 0 <= position < 1 << _POSITION_BITS:
+        if not 0 <= position < 1 << PLACE_BITS:
             raise ValueError(f"scan position {position} is out of range")
         found: list[bytes] = []
         count = max(count, WHOLE_MAX if self._count <= WHOLE_MAX else 1)
-        while position < 1 << _POSITION_BITS and len(found) < count:
-            bits = int(f"{position:032b}"[::-1], 2)
-            number = self._number_of(bits)
+        while position < 1 << PLACE_BITS and len(found) < count:
+            number = self._number_of(reversed_bits(position))
             is_split = number >= self._round or number < self.bucket_count - self._round
-            width = _POSITION_BITS - (self._round.bit_length() - (0 if is_split else 1))
-            bucket = self._members_in(number)
+            depth = self._round.bit_length() - (0 if is_split else 1)
+            width = PLACE_BITS - depth
+            bucket = self._bucket(number)
             begin = position >> width << width
-            if begin == position and len(found) + len(bucket) <= count:
-                found += bucket
+            if begin == position and len(found) + bucket.count <= count:
+                found += bucket.keys()
                 position = begin + (1 << width)
                 continue
             if 2 * len(found) >= count:
                 break  # splitting a bucket would cost more than all so far
-            placed = _placed(bucket, position)
-            for at, (place, member) in enumerate(placed):
+            if isinstance(bucket, PackedBucket):
+                bucket.use(4)
+            last = -1
+            for place, member in bucket.placed(position, depth, count - len(found)):
                 # Members with the same scan position are returned together.
-                if len(found) >= count and (not at or placed[at - 1][0] != place):
+                if len(found) >= count and place != last:
                     return place, found
                 found.append(member)
+                last = place
             position = begin + (1 << width)
-        return position & (1 << _POSITION_BITS) - 1, found
+        return position & (1 << PLACE_BITS) - 1, found
 
     def fork(self) -> Table:
         """Return a table with the same members, to be changed instead of this one."""
         other = Table()
         other._buckets = self._buckets.copy()
-        other._count = self._count
+        other._count, other._crowded = self._count, self._crowded
         other._round = self._round
         other._owned = set()
-        other._only = self._only
         return other
+
+    def fits_array(self, payload_bytes: int, members_max: int) -> bool:
+        """Return whether one array should hold it. Columns must shrink to half of the limits."""
+        shift = 1 if self.has_columns else 0
+        return (
+            len(self._buckets) == 1
+            and self._count <= members_max >> shift
+            and payload_bytes <= packed_array.PACKED_BYTES_MAX >> shift
+        )
+
+    def take_array(self, data: bytes, has_values: bool, members_max: int) -> PackedBucket | None:
+        """Make an empty table use a result of `as_array` in place, unless that is too large.
+
+        Older versions packed larger tables, also with several buckets.
+        """
+        bucket = PackedBucket(data, has_values)
+        is_single = data[bucket.begin - 1] in (0x01, 0xFF)
+        if not is_single or bucket.count > members_max or len(data) > IN_PLACE_BYTES_MAX:
+            return None
+        self._buckets[0], self._count = bucket, bucket.count
+        return bucket
+
+    def as_array(self, head: int) -> bytes:
+        """Return the only part of `image_parts` in msgpack. The table is not empty."""
+        bucket = self._buckets[0]
+        if isinstance(bucket, PackedBucket) and bucket.data[bucket.begin - 1] == head & 0xFF:
+            return bucket.data
+        values = bucket.values()
+        if values[0] is True:
+            return encode_exactly([head, *bucket.keys()])
+        items: list[Any] = [head] * (1 + 2 * len(values))
+        items[1::2], items[2::2] = bucket.keys(), values
+        return encode_exactly(items)
+
+    def compact(self, payload_bytes: int, members_max: int) -> None:
+        """Store an idle table in one array, or else in columns. Its values are no objects."""
+        bucket = self._buckets[0]
+        if self._count and self.fits_array(payload_bytes, members_max):
+            has_values = bucket.get(bucket.member_at(0), NO_DIGEST) is not True
+            self._buckets[0], self._crowded = PackedBucket(self.as_array(1), has_values), 0
+        elif self._count and not self.has_columns:
+            self._buckets[0] = columns_of(bucket.keys(), bucket.values())
 
     def image_parts(
         self, head: int, member_bytes: int, deadlines: Table | None = None
@@ -271,6 +343,9 @@ class Table:
         The value True, of sets, is left out. `member_bytes` is added to the size of each member.
         """
         page: list[Any] = [head]
+        ends: Any = deadlines
+        if deadlines is not None and deadlines.array is not None:
+            ends = dict(deadlines.items())  # lookups would make the table replace its array
         size_bytes = 0
         for member, value in self.items():
             page.append(member)
@@ -279,30 +354,35 @@ class Table:
                 page.append(value)
                 size_bytes += len(value) if isinstance(value, bytes) else 0
             if deadlines is not None:
-                page.append(deadlines.get(member) or 0)
+                page.append(int(ends.get(member) or 0))
             if size_bytes > PART_BYTES or len(page) > PART_ITEMS:
                 yield page
                 page, size_bytes = [], 0
         if page:
             yield page
 
-    def packed_parts(self, payload_bytes: int) -> Iterator[list[Any]]:
-        """Yield the parts of a table that `is_packed`; each begins with a `str`."""
-        yield [TABLE_PART, payload_bytes]
-        for bucket in self._buckets:
-            yield from bucket.packed_parts()
+    def packed_parts(self, payload_bytes: int) -> Iterator[list[Any]] | None:
+        """Return the parts of the buckets as stored; each begins with a `str`.
+
+        Returns None unless there are several, all in columns: the format has no other.
+        """
+        buckets = [bucket for bucket in self._buckets.copy() if isinstance(bucket, MemberBucket)]
+        if not 1 < len(buckets) == len(self._buckets):
+            return None
+        parts = chain.from_iterable(map(_parts, buckets))
+        return chain([[TABLE_PART, payload_bytes]], parts)
 
     def take_packed_part(self, part: list[Any]) -> int:
         """Load the next part; return `payload_bytes` for the first, else 0. Raises ValueError."""
         if part[0] == TABLE_PART and not self._count:
             _, payload_bytes = part
-            self._only, self._buckets = None, []
+            self._buckets = []
             return int(payload_bytes)
         if part[0] == LONG_PART:
             self._long = self.take_long() + part[1:]
-        elif part[0] == BUCKET_PART and self._only is None:
+        elif part[0] == BUCKET_PART and (not self._buckets or self.has_columns):
             self._buckets.append(load_bucket(part, self.take_long()))
-            self._count += len(self._buckets[-1])
+            self._count += self._buckets[-1].count
             self._reshaped()
         else:
             raise ValueError(f"a table has no part {part[0]!r} here")
@@ -321,20 +401,16 @@ class Table:
         if self._count or not 1 <= bucket_count <= 1 << 24:
             raise ValueError(f"{bucket_count!r} is no number of buckets")
         if bucket_count > 1:
-            self._only, self._buckets = (
-                None,
-                [MemberBucket("", [], []) for _ in range(bucket_count)],
-            )
+            self._buckets = [MemberBucket("", [], []) for _ in range(bucket_count)]
             self._reshaped()
 
     def restore(self, member: bytes, value: Any) -> None:  # noqa: ANN401 - any but None
         """Append a member without splitting buckets."""
-        if self._only is not None:
-            self._only[member] = value
-        else:
-            digest = _digest(member)
-            self._buckets[self._number_of(_low_bits(digest))].append(tag_of(digest), member, value)
+        digest = self._digest(member)
+        bucket = self._bucket(self._number_for(digest))
+        bucket.append(member, digest, value)
         self._count += 1
+        self._crowded += isinstance(bucket, CrowdedBucket)
 
     @property
     def change_cost(self) -> int:
@@ -343,88 +419,105 @@ class Table:
 
     def allocations(self) -> list[Sized]:
         """Return the buckets, so that they can be freed one by one."""
-        return [*self._buckets] if self._only is None else [self._only]
+        return [*self._buckets]
 
-    def _members_in(self, number: int) -> list[bytes]:
-        return self._buckets[number].keys() if self._only is None else [*self._only]
+    def _digest(self, member: bytes) -> bytes:
+        return NO_DIGEST if len(self._buckets) == 1 else digest_of(member)
+
+    def _number_for(self, digest: bytes) -> int:
+        return self._number_of(low_bits(digest)) if len(digest) else 0
 
     def _number_of(self, bits: int) -> int:
         number = bits & (2 * self._round - 1)
         return number if number < len(self._buckets) else number & (self._round - 1)
 
     def _reshaped(self) -> None:
-        """Update the fields that derive from the counts of all and of shared buckets."""
+        """Update the fields that derive from the buckets."""
         self._round = _power_below(self.bucket_count)
         if self._owned is not None and len(self._owned) == self.bucket_count:
             self._owned = None
 
-    def _own_only(self) -> dict[bytes, Any] | None:
-        """Return the only bucket, which no fork shares then; None if there are several."""
-        if self._owned is not None and self._only is not None:
-            self._only, self._owned = self._only.copy(), None
-            COPIES.cost += self._count // COPIED_PER_STEP
-        return self._only
+    def _count_crowded(self) -> None:
+        self._crowded = sum(
+            [each.count for each in self._buckets if isinstance(each, CrowdedBucket)]
+        )
 
-    def _own(self, number: int) -> MemberBucket:
+    def _bucket(self, number: int) -> Bucket:
+        bucket = self._buckets[number]
+        return self._replace(number) if bucket.is_outgrown else bucket
+
+    def _replace(self, number: int) -> Bucket:
+        """Replace a bucket with the form that suits heavier use."""
+        old = self._buckets[number]
+        if isinstance(old, PackedBucket):
+            new: Bucket = old.decoded()
+        else:
+            new = CrowdedBucket(old.keys(), old.values())
+        self._buckets[number] = new
+        self._count_crowded()
+        return new
+
+    def _own(self, number: int) -> Bucket:
         """Return a bucket that no fork shares."""
-        owned = self._owned
+        bucket, owned = self._bucket(number), self._owned
         if owned is not None and number not in owned:
-            self._buckets[number] = self._buckets[number].copy()
-            COPIES.cost += len(self._buckets[number]) // COPIED_PER_STEP
+            bucket = self._buckets[number] = bucket.copy()
+            COPIES.cost += bucket.count // COPIED_PER_STEP
             owned.add(number)
             self._reshaped()
-        return self._buckets[number]
+        return bucket
 
     def _split(self) -> None:
         """Add a bucket, and move about half of an existing bucket into it."""
-        added, only = self.bucket_count, self._only
+        added = self.bucket_count
         number = added - self._round
-        members = self._members_in(number)
-        values = self._buckets[number].values() if only is None else [*only.values()]
-        digests = [_digest(member) for member in members]
-        halves = []
+        members, values = self._buckets[number].keys(), self._buckets[number].values()
+        digests = [digest_of(member) for member in members]
+        halves: list[Bucket] = []
         for bit in (0, self._round):
-            chosen = [at for at, each in enumerate(digests) if _low_bits(each) & self._round == bit]
+            chosen = [at for at, each in enumerate(digests) if low_bits(each) & self._round == bit]
+            if len(chosen) == len(members) and isinstance(self._buckets[number], CrowdedBucket):
+                halves.append(self._own(number))
+                continue
             tags = "".join([tag_of(digests[at]) for at in chosen])
             names = [members[at] for at in chosen]
             halves.append(MemberBucket(tags, names, [values[at] for at in chosen]))
-        if only is None:
-            self._buckets[number] = halves[0]
-            self._buckets.append(halves[1])
-        else:
-            self._only, self._buckets = None, halves
+        self._buckets[number] = halves[0]
+        self._buckets.append(halves[1])
         if self._owned is not None:
             self._owned.update((number, added))
         self._reshaped()
+        if self._crowded:
+            self._count_crowded()
 
     def _merge(self) -> None:
         """Remove the last bucket, appending its members to the bucket that it was split from."""
-        last = len(self._buckets) - 1
+        last, has_grown = len(self._buckets) - 1, False
         if last == 1:
-            self._only, self._buckets, self._owned = dict(self.items()), _NO_BUCKETS, None
+            self._buckets, self._owned = [DictBucket(dict(self.items()))], None
         else:
-            target = self._own(last - _power_below(last))
-            source = self._buckets.pop()
-            for at, member in enumerate(source.keys()):
-                target.append(source.tags[at], member, source.value_at(at))
+            target, source = self._own(last - _power_below(last)), self._buckets.pop()
+            if source.count > 4 * BUCKET_MEMBERS_MAX and isinstance(target, MemberBucket):
+                target, has_grown = self._replace(last - _power_below(last)), True
+            for member, value in zip(source.keys(), source.values(), strict=True):
+                target.append(member, NO_DIGEST, value)
         if self._owned is not None:
             self._owned.discard(last)
         self._reshaped()
+        if self._crowded or has_grown:
+            self._count_crowded()
 
 
-def _keys(bucket: MemberBucket) -> list[bytes]:
+def _keys(bucket: Bucket) -> list[bytes]:
     return bucket.keys()
 
 
-def _values(bucket: MemberBucket) -> list[Any]:
+def _values(bucket: Bucket) -> list[Any]:
     return bucket.values()
 
 
-def _member_at(bucket: dict[bytes, Any], place: int) -> bytes:
-    """Iterate from the nearer end, since each skipped member costs a memory access."""
-    if 2 * place < len(bucket):
-        return next(islice(bucket, place, None))
-    return next(islice(reversed(bucket), len(bucket) - 1 - place, None))
+def _parts(bucket: MemberBucket) -> Iterator[list[Any]]:
+    return bucket.packed_parts()
 
 
 def _power_below(count: int) -> int:

@@ -17,6 +17,7 @@ from rafter_kv.state.table.hashing import BUCKET_COUNT, BUCKET_MASK, bucket_of
 from rafter_kv.state.table.pages import memory_of
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.hash_value import HashValue
+from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.packed_collection import PackedCollection
 from tests.kv.state.kit import stored_values
 
@@ -315,3 +316,32 @@ def test_hset_changes_a_packed_hash_like_an_unpacked_one(
         stored = keyspace.table.get(b"h")
         assert isinstance(stored, Collection)
         assert collection_digest(stored, 0) == collection_digest(expected, 0)
+
+
+def test_scattered_reads_leave_medium_collections_packed() -> None:
+    keyspace = KeySpace()
+    for number in range(200):
+        hset(keyspace, [b"HSET", b"h%d" % number, *[b"%d" % (at // 2) for at in range(400)]], 0)
+    while keyspace.rest():
+        pass
+    for number in range(200):
+        value = keyspace.read(b"h%d" % number, 0)
+        assert isinstance(value, HashValue)
+        assert value.get(b"150") == b"150"
+        assert value.is_in_place
+    assert packed_count(keyspace) > 190
+
+
+def test_a_collection_is_compact_again_after_each_use_and_packed_once_it_has_shrunk() -> None:
+    keyspace, elements = KeySpace(), ListValue([b"element"] * 900)
+    keyspace.put(b"list", elements)
+    for _ in range(3):
+        assert keyspace.take(b"list", 0) is elements
+        for _ in range(150):
+            elements.pop(True)
+        keyspace.changed(b"list", elements)
+        in_use_bytes = keyspace.used_bytes
+        while keyspace.rest():
+            pass
+        assert keyspace.used_bytes < in_use_bytes / 3
+    assert packed_count(keyspace) == 1

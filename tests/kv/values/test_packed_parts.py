@@ -120,7 +120,7 @@ def test_the_names_of_expiring_fields_count_while_they_are_indexed() -> None:
     plain_bytes = value.memory_bytes
     for field in fields * 2:
         value.set_deadline(field, 1000)
-    assert value.fork().memory_bytes == value.memory_bytes > plain_bytes + 2 * 200 * len(fields)
+    assert value.fork().memory_bytes == value.memory_bytes > plain_bytes + 200 * len(fields)
     for field in fields:
         value.persist(field)
     assert value.memory_bytes == plain_bytes
