@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
+from tests.cluster import kit
 from tests.differential.run import Piece, pieces, run, run_writes
 from tests.differential.servers import Difference, running_servers
 from tests.support.redis_server import MISSING, MISSING_REASON
@@ -30,7 +31,12 @@ def main(arguments: list[str] | None = None) -> int:
     )
     parser.add_argument("--nodes", type=int, default=1, help="how many rafterd has")
     parser.add_argument("--groups", type=int, default=1, help="how many the keys lie in")
+    parser.add_argument(
+        "--moving-connections", action="store_true", help="keep them moving between two shards"
+    )
     options = parser.parse_args(arguments)
+    if options.moving_connections:
+        kit.MODULE = kit.RESTLESS_MODULE
     if MISSING:
         parser.error(MISSING_REASON)
     seed = random.randrange(1 << 32) if options.seed is None else options.seed
@@ -40,7 +46,7 @@ def main(arguments: list[str] | None = None) -> int:
     shares = [parts[first::processes] for first in range(processes)]
     context = multiprocessing.get_context("fork")
     with ProcessPoolExecutor(processes, context) as pool:
-        size = options.nodes, options.groups
+        size = options.nodes, options.groups, 1 + options.moving_connections
         done = [*pool.map(_run_share, shares, [size] * processes)]
     total = sum(count for count, _ in done)
     kinds = {difference.kind for _, found in done for difference in found}
@@ -48,7 +54,7 @@ def main(arguments: list[str] | None = None) -> int:
     return 1 if kinds else 0
 
 
-def _run_share(share: Sequence[Piece], size: tuple[int, int]) -> tuple[int, list[Difference]]:
+def _run_share(share: Sequence[Piece], size: tuple[int, int, int]) -> tuple[int, list[Difference]]:
     """Run some pieces with servers of their own."""
     with (
         tempfile.TemporaryDirectory() as directory,

@@ -175,7 +175,7 @@ def _reply(client: _Client, command: Sequence[bytes]) -> bytes:
 
 @contextlib.contextmanager
 def running_servers(
-    directory: Path, nodes: int = 1, groups: int = 1, program: str | None = None
+    directory: Path, nodes: int = 1, groups: int = 1, shards: int = 1, program: str | None = None
 ) -> Iterator[Servers]:
     """Run two clusters and two servers of Redis, or of `program`, for the length of the block."""
     with contextlib.ExitStack() as stack:
@@ -183,7 +183,7 @@ def running_servers(
         ports: list[tuple[int, int]] = []
         for protocol in PROTOCOLS:
             starting = running_cluster(
-                directory / f"{protocol}", nodes, shards=1, groups=groups, extra=PATIENT
+                directory / f"{protocol}", nodes, shards=shards, groups=groups, extra=PATIENT
             )
             clusters.append(stack.enter_context(starting))
             node = clusters[-1][1]

@@ -154,3 +154,13 @@ def test_a_list_that_is_passed_over_leaves_no_key_watched(tmp_path: Path) -> Non
     with running_servers(tmp_path) as servers:
         assert servers.compare(unordered) is None
         assert servers.compare([(b"MULTI",), (b"EXEC",)]) is None
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
+def test_connections_that_keep_moving_are_answered_as_redis_does() -> None:
+    program = [sys.executable, "-m", "tests.differential", "--seed", "1", "--moving-connections"]
+    program += ["--groups", "2", "--commands", "1500", "--processes", "1"]
+    done = subprocess.run(program, capture_output=True, text=True, timeout=300, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
