@@ -2,7 +2,8 @@
 
 Each shard needs a core, and the load needs some more. On a smaller machine, every process gets an
 emulated core that is several times slower than a real one. That needs a C compiler, and a machine
-that does nothing else. Exits with 1 if clients are slower when they are spread over three nodes.
+that does nothing else. Exits with 1 if other programs have disturbed the run, or if clients are
+slower when they are spread over three nodes.
 """
 
 from __future__ import annotations
@@ -20,8 +21,11 @@ from bench.cores.running import CLIENTS, LAYOUTS, LOADS, Result, emulation, runn
 from bench.pages import ROOT, machine, markdown, publish
 
 PAGE = ROOT / "docs" / "reference" / "scaling.md"
+PLOT = PAGE.with_suffix(".svg")
 USABLE_SHARE = 0.75
 """The part of the real cores that the shards may take. The rest is for the load."""
+OTHER_SHARE_MAX = 0.2
+"""If other programs take more of the real cores, the figures are not published."""
 SPREAD_RATIO_MIN = 0.9
 """Smaller differences between spread clients and those at the leader are noise."""
 
@@ -49,10 +53,16 @@ def main() -> None:
     runs = "one run each" if options.rounds == 1 else f"medians of {options.rounds} runs"
     used = max(result.real_cores for result in results.values())
     note = f"{kind}; {runs}. Nodes and clients share {machine()}; the nodes used up to {used:.1f}."
-    publish({"cores": table(results, note)}, [PAGE] if options.update else [])
+    text = table(results, note)
+    others = max(result.other_cores for result in results.values())
+    if others > OTHER_SHARE_MAX * len(os.sched_getaffinity(0)):
+        print(text)
+        sys.exit(f"these figures are too low: other programs used up to {others:.1f} cores")
+    image = f"![Throughput by number of shards. {kind}]({PLOT.name})"
+    publish({"cores": f"{image}\n\n{text}"}, [PAGE] if options.update else [])
     if options.update:
         rates = {(load, _label(at), who): each.rate for (load, at, who), each in results.items()}
-        PAGE.with_suffix(".svg").write_text(plot(rates, f"{kind}; {runs}"), "utf-8")
+        PLOT.write_text(plot(rates, f"{kind}; {runs}"), "utf-8")
     if slower := slower_when_spread(results):
         sys.exit(f"slower when spread over three nodes: {', '.join(slower)}")
 

@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 
 import redis
 
-from bench.idle import usage_of
 from rafterd.offline_tools.certificates import make_authority, open_authority
 from tests.cluster.kit import HOST, Cluster, Node
 from tests.support.waiting import wait_for
@@ -25,6 +24,7 @@ SPLIT_SECONDS = 3
 QUIET_SECONDS = 3 * SPLIT_SECONDS
 """A layout has settled when no slots have moved for this long."""
 WARM_SECONDS = 2
+TICKS = os.sysconf("SC_CLK_TCK")
 
 
 class Load(NamedTuple):
@@ -61,11 +61,14 @@ CLIENTS = ("plain", "TLS", "cluster")
 
 
 class Result(NamedTuple):
-    """Commands per second, the groups that served them, and the real cores that the nodes used."""
+    """Commands per second, the groups that served them, and what the real cores did meanwhile."""
 
     rate: float
     groups: int
     real_cores: float
+    """The cores that the shards used."""
+    other_cores: float = 0.0
+    """The cores that neither they nor the load used, nor were idle."""
 
 
 def emulation(directory: Path, slowdown: int) -> dict[str, str]:
@@ -91,18 +94,19 @@ class Servers:
 
     def measure(self, load: Load, seconds: float, settle_seconds: float) -> Result:
         """Wait for the layout to settle, and measure. Raises RuntimeError if a command fails."""
-        with self.loaded(load):
+        with self.loaded(load) as generators:
             time.sleep(WARM_SECONDS)
             if self._clients != "cluster" and self._layout.shards > 1:
                 self._settle(settle_seconds)
-            before = self._totals()
+            before, began = self._totals(generators), time.monotonic()
             time.sleep(seconds)
-            commands, cpu, passed = (b - a for a, b in zip(before, self._totals(), strict=True))
-        return Result(commands / passed, self.state()[b"active_groups"], cpu / passed)
+            after, passed = self._totals(generators), time.monotonic() - began
+        rate, used, others = ((b - a) / passed for a, b in zip(before, after, strict=True))
+        return Result(rate, self.state()[b"active_groups"], used, others)
 
     @contextmanager
-    def loaded(self, load: Load) -> Iterator[None]:
-        """Keep a load running. Raises RuntimeError if a command fails."""
+    def loaded(self, load: Load) -> Iterator[list[int]]:
+        """Keep a load running, and yield its processes. Raises RuntimeError if a command fails."""
         is_spread = self._layout.is_spread and self._clients != "cluster"
         nodes = [*self.cluster] if is_spread else [self._first]
         with ExitStack() as stack:
@@ -114,7 +118,7 @@ class Servers:
                 )
                 running.append(stack.enter_context(process))
                 stack.callback(process.kill)
-            yield
+            yield [process.pid for process in running]
             for process in running:
                 if process.poll() is not None:
                     raise RuntimeError(f"the load has failed: {process.communicate()[1].decode()}")
@@ -148,10 +152,17 @@ class Servers:
                 changed, last = time.monotonic(), state
         wait_for(lambda: not self.state()[b"running"], "no slots are moving", 120)
 
-    def _totals(self) -> tuple[float, float, float]:
+    def _totals(self, generators: list[int]) -> tuple[float, float, float]:
+        """Return the commands, and the real CPU time of the shards and of other programs."""
         commands = sum(node.metric("rafter_commands_total") for node in self.cluster)
-        cpu = sum(usage_of(pid)[0] for node in self.cluster for pid in node.shard_pids())
-        return commands, cpu, time.monotonic()
+        used = sum(_cpu_seconds(pid) for node in self.cluster for pid in node.shard_pids())
+        busy_ticks = sum(map(int, Path("/proc/stat").read_text().split(maxsplit=4)[1:4]))
+        return commands, used, busy_ticks / TICKS - used - sum(map(_cpu_seconds, generators))
+
+
+def _cpu_seconds(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / TICKS
 
 
 @contextmanager
