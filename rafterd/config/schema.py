@@ -312,11 +312,13 @@ class ShardingSection(Section, frozen=True):
     """Thresholds of automatic sharding. Use the same values on all nodes."""
 
     split_cpu: Annotated[float, Meta(ge=0.01, le=1)] = 0.8
-    """Split a group whose leader's shard uses this fraction of a core."""
+    """Split a group whose leader's shard uses this fraction of a core, not counting connections
+    that other shards could serve."""
     split_seconds: Annotated[float, Meta(ge=1, le=3600)] = 30.0
     """How long high load must last before a split."""
     free_cores_min: Annotated[float, Meta(ge=0, le=1024)] = 0.5
-    """Split for load only if the machine of another shard has this many idle cores."""
+    """Split for load only if the machine of another shard has this many idle cores. Connections
+    leave the busy shard of the only group at 1.5 times as many."""
     merge_cpu: Annotated[float, Meta(ge=0, le=1)] = 0.2
     """Merge two groups that together use less of a core; at most half of `split_cpu`. 0 is off."""
     merge_seconds: Annotated[float, Meta(ge=1, le=31_536_000)] = 1800.0

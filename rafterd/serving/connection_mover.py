@@ -35,6 +35,8 @@ ACTIVE_SECONDS: Final = 0.2
 SAMPLE_SECONDS: Final = 1.0
 SILENT_SECONDS: Final = 2.0
 """A shard that has not published its load for this long gets no connections."""
+SPREAD_COST: Final = 1.5
+"""Forwarding adds work, so ending the gathering needs more idle cores than a split does."""
 RESTLESS: Final = "connections.move"
 """The `buggify` point at which every connection moves, whatever the load."""
 _NEW: Final = {True: b"tcp", False: b"unix"}
@@ -159,7 +161,7 @@ class ConnectionMover:
         self._load, has_free_core = load, False
         if self._placement.gathers and load.busy >= BUSY:
             free_cores = self._gauge.free_cores(self._now_seconds)
-            has_free_core = free_cores >= self._config.sharding.free_cores_min
+            has_free_core = free_cores >= SPREAD_COST * self._config.sharding.free_cores_min
         roomy = {
             shard: each if self._space(shard) > 0 else each._replace(takes=False)
             for shard, each in others.items()

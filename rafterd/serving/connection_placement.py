@@ -102,9 +102,12 @@ def levelling_targets(own: Load, others: Mapping[int, Load], count: int) -> list
             level = middle
         else:
             high = middle
+    share = _surplus(own, level) / own.movable
+    if share == 1:  # the others will be busier once this shard is relieved
+        high += GAP
     weights = {shard: high - each for shard, each in cooler.items() if each < high}
     given, targets = dict.fromkeys(weights, 0), []
-    for _ in range(int(count * (_surplus(own, level) / own.movable))):
+    for _ in range(int(count * share)):
         targets.append(min(weights, key=lambda shard: (given[shard] + 0.5) / weights[shard]))
         given[targets[-1]] += 1
     return targets

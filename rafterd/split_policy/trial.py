@@ -49,9 +49,8 @@ class Trial:
         return self._harm(self._after[_ROUNDS_MIN:], WORSE)
 
     def _harm(self, after: Sequence[Measurement], factor: float) -> str:
-        before = self._before
-        for name in sorted(before[-1].rates):
-            (rate, wait), (new_rate, new_wait) = _times(before, name), _times(after, name)
+        for name in sorted(self._before[-1].rates):
+            (rate, wait), (new_rate, new_wait) = _times(self._before, name), _times(after, name)
             # Fewer calls alone may be less demand, and more latency alone may be more demand.
             is_slowed = new_rate * factor < rate and new_wait > wait * factor
             is_delayed = new_rate < rate * WORSE and new_wait > wait * _MUCH_WORSE
