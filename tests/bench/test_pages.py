@@ -11,7 +11,9 @@ def test_the_table_of_the_readme_equals_that_of_the_performance_page() -> None:
     assert [*page] == [
         "rates",
         "cpu",
+        "costs",
         "dataset",
+        "member-memory",
         "large-group",
         "migration",
         "several-groups",
