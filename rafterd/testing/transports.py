@@ -108,6 +108,10 @@ class SimTransport(asyncio.Transport):
         elif self._arrived:
             loop.call_soon(self._read)
 
+    def set_protocol(self, protocol: Any) -> None:
+        """Deliver later events to another protocol."""
+        self.protocol = protocol
+
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         """Return the socket or an address."""
         found = {
