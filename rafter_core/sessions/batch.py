@@ -26,10 +26,11 @@ from rafter_core.long_unpacking import unpacking
 from rafter_core.sessions.session import BatchStatus
 
 WORD_MAX: Final = (1 << 64) - 1
-COMMANDS_MAX: Final = 1 << 17
+COMMANDS_MAX: Final = 1 << 20
 """Commands in one batch."""
-_DEFAULT_TRAILER: Final[list[Any]] = [1 << 61, (), 0, 0, ()]
-_TRAILER_TYPES: Final = [int, list, int, int, list]
+COMMANDS_MAX_BELOW_LEVEL_4: Final = 1 << 17
+_DEFAULT_TRAILER: Final[list[Any]] = [1 << 61, (), 0, 0, (), 0]
+_TRAILER_TYPES: Final = [int, list, int, int, list, int]
 _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
 
@@ -77,6 +78,8 @@ class Payload(NamedTuple):
     """How many expired keys the entry may remove; 0 for the fixed number of older levels."""
     resumed: Sequence[bytes]
     """The `paused` keys whose pause ends after the entry's commands, if all its batches ran."""
+    string_bytes_max: int
+    """The length to which its commands may extend a string; 0 for the default of its level."""
 
 
 class BatchOutcome(NamedTuple):
@@ -320,10 +323,11 @@ def unpack_payload(payload: bytes) -> Payload:
         raise PayloadError("an entry must hold a timestamp and batches")
     if [type(field) for field in rest] != _TRAILER_TYPES[: len(rest)]:
         raise PayloadError("an entry has unknown fields after its batches")
-    expiry_ms, paused, level, removals, resumed = rest + _DEFAULT_TRAILER[len(rest) :]
+    trailer = rest + _DEFAULT_TRAILER[len(rest) :]
+    level = trailer[2]
     if level > FEATURE_LEVEL:
         raise PayloadError(f"an entry needs feature level {level}: use a newer version")
-    return new_tuple(Payload, (timestamp_ms, items, expiry_ms, paused, level, removals, resumed))
+    return new_tuple(Payload, (timestamp_ms, items, *trailer))
 
 
 def _interleave(

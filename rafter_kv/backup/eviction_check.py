@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from rafter_kv.backup.import_commands import BATCH_COMMANDS_MAX
+from rafter_kv.backup.import_commands import BATCH_COMMANDS_MAX, for_key
 from rafter_kv.backup.key_copies import TOLERANCE_MS, ask, info_fields
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError
@@ -52,7 +52,7 @@ def wait_for_eviction() -> None:
 
 def absent_keys(client: Client, database: int, keys: list[bytes]) -> list[bytes]:
     """Return the keys that do not exist. Raises RafterError."""
-    found = ask(client, [b"SELECT", database], *([b"EXISTS", key] for key in keys))
+    found = ask(client, [b"SELECT", database], *(for_key(key, [b"EXISTS", key]) for key in keys))
     return [key for key, count in zip(keys, found[1:], strict=True) if not count]
 
 

@@ -18,9 +18,10 @@ from rafter_kv.terminal.printing import complain, printable
 
 DATABASES: Final = 16
 KEY_BYTES_DEFAULT: Final = 64 << 10
-VALUE_BYTES_DEFAULT: Final = 8 << 20
-BYTES_MAX: Final = 16 << 20
-"""No setting allows a longer key, string or member."""
+KEY_BYTES_MAX: Final = 16 << 20
+VALUE_BYTES_DEFAULT: Final = 64 << 20
+BYTES_MAX: Final = 512 << 20
+"""No setting allows a longer string or member."""
 
 
 class Dump(Protocol):
@@ -47,14 +48,9 @@ def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
     warnings = 0
     for entry, database in entries:
         longest = _longest_text(entry, database)
-        # A string is sent in chunks, so value_bytes_max does not limit it.
         for setting, size, default in (
             ("key_bytes_max", len(entry.key), KEY_BYTES_DEFAULT),
-            (
-                "value_bytes_max",
-                0 if isinstance(entry.value, bytes) else longest,
-                VALUE_BYTES_DEFAULT,
-            ),
+            ("value_bytes_max", longest, VALUE_BYTES_DEFAULT),
         ):
             if default < size <= BYTES_MAX and warnings < NAMED_KEYS_MAX:
                 warnings += 1
@@ -63,10 +59,12 @@ def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
 
 def refusal_of(entry: Entry, database: int) -> str:
     """Read an entry, and return why every cluster refuses it, or "". Raises RdbError."""
-    size = max(len(entry.key), _longest_text(entry, database))
-    if size <= BYTES_MAX:
-        return ""
-    return f"a key, string or member of {size:,} bytes exceeds the maximum of {BYTES_MAX:,}"
+    size = _longest_text(entry, database)
+    if len(entry.key) > KEY_BYTES_MAX:
+        return f"a key of {len(entry.key):,} bytes exceeds the maximum of {KEY_BYTES_MAX:,}"
+    if size > BYTES_MAX:
+        return f"a string or member of {size:,} bytes exceeds the maximum of {BYTES_MAX:,}"
+    return ""
 
 
 def _longest_text(entry: Entry, database: int) -> int:

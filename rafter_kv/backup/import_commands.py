@@ -31,6 +31,14 @@ BATCH_COMMANDS_MAX: Final = 500
 BATCH_BYTES_MAX: Final = 1 << 20
 _ARGUMENTS_MAX: Final = 1000
 _CHUNK_BYTES: Final = 1 << 20
+_KEY_BYTES_MAX: Final = 64 << 10
+"""Servers refuse a longer key by default, except from a script."""
+_CALL: Final = b"return redis.pcall(unpack(ARGV))"
+
+
+def for_key(key: bytes, command: Command) -> Command:
+    """Return a command on a key in a form that servers accept, however long the key is."""
+    return command if len(key) <= _KEY_BYTES_MAX else [b"EVAL", _CALL, 0, *command]
 
 
 def whole_key(key: bytes, value: Value, expires_ms: int | None, replace: bool) -> Command:
@@ -88,8 +96,18 @@ def _part(key: bytes, value: Value) -> Iterator[Command]:
 
 
 def _in_chunks(name: bytes, key: bytes, members: Sequence[bytes | str]) -> Iterator[Command]:
-    for start in range(0, len(members), _ARGUMENTS_MAX):
-        yield [name, key, *members[start : start + _ARGUMENTS_MAX]]
+    """Yield commands of bounded size. The members of a hash or a sorted set come in pairs."""
+    width = 2 if name in (b"HSET", b"ZADD") else 1
+    start = size_bytes = 0
+    for end in range(width, len(members) + 1, width):
+        added_bytes = sum(map(len, members[end - width : end]))
+        is_full = end - start > _ARGUMENTS_MAX or size_bytes + added_bytes > _CHUNK_BYTES
+        if is_full and start < end - width:
+            yield [name, key, *members[start : end - width]]
+            start, size_bytes = end - width, 0
+        size_bytes += added_bytes
+    if start < len(members):
+        yield [name, key, *members[start:]]
 
 
 def _stream(key: bytes, parts: Iterator[Value]) -> Iterator[Command]:

@@ -24,6 +24,7 @@ from rafter_kv.backup.import_commands import (
     Command,
     batches,
     commands_of,
+    for_key,
     name_beside,
     whole_key,
 )
@@ -47,7 +48,7 @@ from rafter_kv.rdb.values import (
 
 CONNECTIONS: Final = 4
 ARGUMENT_BYTES_MAX: Final = 4 << 20
-"""Longer strings and payloads are sent in parts: servers take arguments of 8 MiB by default."""
+"""Longer strings and payloads are sent in parts: older servers take 8 MiB by default."""
 PATIENCE_SECONDS: Final = 60.0
 """How long an import may make no progress. An election takes a few seconds."""
 _PAUSE_SECONDS: Final = 0.2
@@ -207,7 +208,7 @@ class Importer:
             self._send_batch()
             batch = self._batch = _Batch(database)
         batch.keys.append(entry.key)
-        batch.commands.append(command)
+        batch.commands.append(for_key(entry.key, command))
         batch.size_bytes += sum(len(text) for text in command if isinstance(text, bytes))
         if len(batch.keys) >= BATCH_COMMANDS_MAX or batch.size_bytes >= BATCH_BYTES_MAX:
             self._send_batch()
@@ -256,9 +257,13 @@ class Importer:
 def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) -> object:
     """Build a large value under a temporary key and rename it; return the last reply."""
     key = entry.key
-    if not replace and client.call(b"EXISTS", key):
-        return None
     name = name_beside(key)
+
+    def call(*command: bytes | str | int, read_only: bool = False) -> object:
+        return client.call(*for_key(name, command), read_only=read_only)
+
+    if not replace and call(b"EXISTS", key):
+        return None
     expected = 0
 
     def counted(part: Value) -> Value:
@@ -268,22 +273,22 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
 
     parts = map(counted, parts)
     try:
-        client.call(b"DEL", name)
+        call(b"DEL", name)
         is_stream = isinstance(entry.value, StreamData)
         for some in [parts] if is_stream else (iter([part]) for part in parts):
-            execute(client, commands_of(name, some))
-        length = client.call(_lasting_length(entry.value)[0], name, read_only=True)
+            execute(client, (for_key(name, each) for each in commands_of(name, some)))
+        length = call(_lasting_length(entry.value)[0], name, read_only=True)
         if isinstance(length, int) and length < expected:
             raise ServerError("ERR the value was evicted while it was written; raise maxmemory")
         if entry.expires_ms is not None:
-            client.call(b"PEXPIREAT", name, entry.expires_ms)
-        reply = client.call(b"RENAME" if replace else b"RENAMENX", name, key)
+            call(b"PEXPIREAT", name, entry.expires_ms)
+        reply = call(b"RENAME" if replace else b"RENAMENX", name, key)
         if reply == 0:
-            client.call(b"DEL", name)
+            call(b"DEL", name)
         return reply
     except RafterError as error:
         with contextlib.suppress(RafterError):
-            client.call(b"DEL", name)
+            call(b"DEL", name)
         if type(error) is ServerError:
             may_expire = entry.expires_ms or (
                 isinstance(entry.value, HashData) and entry.value.deadlines

@@ -22,7 +22,7 @@ from rafter_kv.connection.execution import execute_alone, execute_queued
 from rafter_kv.connection.flow_control import FlowControl
 from rafter_kv.connection.gone_client import GoneClient
 from rafter_kv.connection.queueing import queue_commands
-from rafter_kv.connection.refusals import refuse_long_keys, refuse_unread
+from rafter_kv.connection.refusals import refuse_large_requests, refuse_long_keys, refuse_unread
 from rafter_kv.connection.reply_queue import COMMAND_BYTES, ReplyQueue, free_replies
 from rafter_kv.connection.routes import ROUTES, find_route_before_login, find_route_while_subscribed
 from rafter_kv.connection.shown_commands import show_commands, show_waiting
@@ -35,6 +35,7 @@ from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.server_commands.authentication import user_without_login
 from rafter_kv.server_commands.revocation import may_listen, recheck
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX
 from rafter_kv.transactions.watching import watch_keys
 
 if TYPE_CHECKING:
@@ -253,8 +254,12 @@ class RespConnection(ClientConnection):
         clients.statistics.reads += 1
         if commands:
             clients.commands_total += len(commands)
-            if max(len(data), parser.resumed_bytes if is_resumed else 0) > self._key_bytes_max:
+            if (
+                max(len(data), parser.resumed_bytes if is_resumed else 0) > self._key_bytes_max
+                or request_bytes > VALUE_BYTES_MAX
+            ):
                 refuse_long_keys(commands, self._key_bytes_max)
+                refuse_large_requests(commands, request_bytes, self.front_end)
             if flow.unread is not None and flow.unread.is_refusing:
                 refuse_unread(self, commands, flow.unread.write_buffer_bytes_max)
             if self.queued is not None:

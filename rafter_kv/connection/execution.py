@@ -34,7 +34,7 @@ from rafter_kv.server_commands.local_command import find_subcommand
 from rafter_kv.server_commands.revocation import recheck, revoked_commands
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.transactions.outcomes import DONE
-from rafter_kv.transactions.planner import OF_ONE_REPLICA, plan
+from rafter_kv.transactions.planner import OF_ONE_REPLICA, STEPS_AT_ONCE_MAX, STEPS_PER_PAGE, plan
 
 if TYPE_CHECKING:
     from rafter_core.slices import Work
@@ -106,8 +106,13 @@ def execute_queued(connection: ClientConnection, order: CommandOrder | None) -> 
     sample_transaction(front_end.clients.statistics.sampler, commands, watched)
     fits_batch = not watched and is_small(queued) and not marks_writes(connection)
     execution = _Execution(connection, commands)
-    transaction = Transaction(connection, execution.sort_commands(revoked), execution.end)
+    transaction = Transaction(connection, [], execution.end)
     transaction.watched, transaction.is_atomic = watched, True
+    if len(commands) > STEPS_AT_ONCE_MAX:
+        connection.hold()
+        front_end.slices.begin_soon(execution.submit_in_slices(transaction, revoked))
+        return PENDING
+    execution.sort_commands(transaction.steps, revoked, 0, len(commands))
     transaction.is_small = fits_batch and len(transaction.steps) > 0
     if transaction.is_small and order is not None:
         track_transaction(connection, transaction)
@@ -127,7 +132,17 @@ def _spec_of(command: list[bytes]) -> CommandSpec:
 class _Execution(ReplySlot):
     """Collects the replies to a MULTI's commands into the reply to EXEC."""
 
-    __slots__ = ("_client", "_holds", "_messages", "_own", "_position", "_protocols", "_slot")
+    __slots__ = (
+        "_client",
+        "_holds",
+        "_is_interactive",
+        "_messages",
+        "_own",
+        "_position",
+        "_protocols",
+        "_selected",
+        "_slot",
+    )
 
     def __init__(self, connection: ClientConnection, commands: list[list[bytes]]) -> None:
         super().__init__(connection, len(commands), 0)
@@ -137,16 +152,19 @@ class _Execution(ReplySlot):
         self._protocols: list[int] = []  # of the replies, if HELLO has changed it
         self._messages: dict[int, list[list[bytes]]] | None = None
         self._holds = False
+        self._selected, self._is_interactive = connection.database, -1  # see `sort_commands`
         self.waiting += 1  # until the transaction has ended
         self.requests = commands
         self.began_seconds = self._slot.began_seconds
         self.database = connection.database
 
-    def sort_commands(self, revoked: dict[int, str] | None) -> list[Step]:
-        """Return the commands for the groups. Those in `revoked` get its errors instead."""
-        steps: list[Step] = []
-        database, is_interactive = self.database, -1
-        for position, command in enumerate(self.requests):
+    def sort_commands(
+        self, steps: list[Step], revoked: dict[int, str] | None, begin: int, end: int
+    ) -> None:
+        """Append the next commands for the groups. Those in `revoked` get its errors instead."""
+        database, is_interactive = self._selected, self._is_interactive
+        for position in range(begin, end):
+            command = self.requests[position]
             if revoked is not None and position in revoked:
                 self.note(position, b"")
                 deliver((self,), (position,), (revoked[position],))
@@ -169,7 +187,7 @@ class _Execution(ReplySlot):
             else:
                 command[0] = spec.name
                 steps.append(Step(database, command, self, position))
-        return steps
+        self._selected, self._is_interactive = database, is_interactive
 
     def _is_own(self, spec: CommandSpec, is_interactive: bool) -> bool:
         if spec.handler is None and spec.name != OF_ONE_REPLICA:
@@ -180,8 +198,30 @@ class _Execution(ReplySlot):
 
     def submit(self, transaction: Transaction) -> None:
         """Start the transaction, and hold the connection if later commands could overtake it."""
-        connection = self._client
-        front_end, level = connection.front_end, connection.front_end.feature_level
+        connection, front_end = self._client, self._client.front_end
+        has_reports = self._prepare(transaction)
+        is_plain = plan(transaction, front_end.table, front_end.feature_level).is_plain
+        self._holds = has_reports or bool(self._own) or not is_plain
+        if self._holds:
+            connection.hold()
+        if not self._holds or (is_plain and transaction.steps):
+            front_end.coordinator.submit(transaction)
+        else:
+            connection.when_first(partial(front_end.coordinator.submit, transaction))
+
+    def submit_in_slices(self, transaction: Transaction, revoked: dict[int, str] | None) -> Work:
+        """Sort many commands and start their transaction. The connection is held."""
+        self._holds, count = True, len(self.requests)
+        for begin in range(0, count, STEPS_PER_PAGE):
+            end = min(begin + STEPS_PER_PAGE, count)
+            self.sort_commands(transaction.steps, revoked, begin, end)
+            yield STEPS_PER_PAGE
+        self._prepare(transaction)
+        self._client.when_first(partial(self._client.front_end.coordinator.submit, transaction))
+
+    def _prepare(self, transaction: Transaction) -> bool:
+        """Complete the record of a transaction; return whether its scripts report their reads."""
+        connection, level = self._client, self._client.front_end.feature_level
         if not transaction.is_small:
             transaction.user = connection.user.packed_rules
             names = {*self.names()}
@@ -196,14 +236,7 @@ class _Execution(ReplySlot):
         has_reports = track_transaction(connection, transaction, own)
         if shows_scripts(connection):
             watch_scripts(connection, transaction, self)
-        is_plain = plan(transaction, front_end.table, level).is_plain
-        self._holds = has_reports or bool(self._own) or not is_plain
-        if self._holds:
-            connection.hold()
-        if not self._holds or (is_plain and transaction.steps):
-            front_end.coordinator.submit(transaction)
-        else:
-            connection.when_first(partial(front_end.coordinator.submit, transaction))
+        return has_reports
 
     def end(self, outcome: Outcome) -> None:
         """Take the outcome of the transaction."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import EFFECTS_LEVEL
+from rafter_core.features import EFFECTS_LEVEL, LARGE_REQUESTS_LEVEL
 from rafter_kv.command_spec import Trait
 from rafter_kv.connection.routes import Route, find_route
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
@@ -17,6 +17,7 @@ from rafter_kv.server_commands.client_line import log_refusal
 from rafter_kv.server_commands.local_command import unknown_command
 from rafter_kv.server_commands.permissions import why_forbidden
 from rafter_kv.server_commands.table import commands_with
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from rafter_kv.command_spec import CommandSpec
@@ -60,6 +61,22 @@ def refuse_long_keys(commands: list[list[bytes]], limit: int) -> None:
         route = _valid_route(command)
         if route is not None and any(len(key) > limit for key in route[5].keys(command)):
             commands[position] = RefusedCommand(f"-ERR key exceeds the limit of {limit} bytes")
+
+
+def refuse_large_requests(
+    commands: list[list[bytes]], total_bytes: int, front_end: FrontEnd
+) -> None:
+    """Refuse the commands that are too large for older nodes, while there may be any."""
+    if total_bytes <= VALUE_BYTES_MAX or front_end.feature_level >= LARGE_REQUESTS_LEVEL:
+        return
+    limit = front_end.limits.unanswered_bytes_max
+    for position, command in enumerate(commands):
+        if max(map(len, command)) > VALUE_BYTES_MAX or sum(map(len, command)) > limit:
+            commands[position] = RefusedCommand(
+                f"-ERR a value above {VALUE_BYTES_MAX} bytes or a request above {limit} bytes "
+                f"needs feature level {LARGE_REQUESTS_LEVEL}: upgrade and start all nodes, "
+                "see rafter-cli status"
+            )
 
 
 def refuse_unread(connection: ClientConnection, commands: list[list[bytes]], limit: int) -> None:

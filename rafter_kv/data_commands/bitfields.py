@@ -8,7 +8,13 @@ from rafter_kv.data_commands.bitmaps import parse_bit_offset
 from rafter_kv.data_commands.declare import GROW, READ_FAST, data_commands
 from rafter_kv.data_commands.long_strings import part_of
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, CommandError, Result
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
+from rafter_kv.state.keyspace import KeySpace, Text
+from rafter_kv.state.string_limit import (
+    BAD_BIT_OFFSET,
+    STRING_BYTES_MAX,
+    existing_limit,
+    write_limit,
+)
 
 _PER_STEP: Final = "O(1) for each subcommand."
 
@@ -26,7 +32,7 @@ class _Step(NamedTuple):
     overflow: bytes
 
 
-def _parse(arguments: Arguments) -> list[_Step]:
+def _parse(arguments: Arguments, bytes_max: int) -> list[_Step]:
     """Parse the subcommands. Raises CommandError."""
     steps: list[_Step] = []
     overflow = b"WRAP"
@@ -43,7 +49,7 @@ def _parse(arguments: Arguments) -> list[_Step]:
         if left < (2 if is_read else 3) or name not in (b"GET", b"SET", b"INCRBY"):
             raise CommandError(SYNTAX_ERROR)
         is_signed, width = _parse_type(arguments[at + 1])
-        offset = parse_bit_offset(arguments[at + 2], width)
+        offset = parse_bit_offset(arguments[at + 2], bytes_max, width)
         amount = 0 if is_read else parse_integer(arguments[at + 3])
         if amount is None:
             raise CommandError(NOT_AN_INTEGER)
@@ -55,9 +61,10 @@ def _parse(arguments: Arguments) -> list[_Step]:
 def written_length(arguments: Arguments) -> int:
     """Return the length of string that the writes of a BITFIELD need; 0 if it is malformed."""
     try:
-        ends = [step.offset + step.width for step in _parse(arguments) if step.name != b"GET"]
+        steps = _parse(arguments, STRING_BYTES_MAX)
     except CommandError:
         return 0
+    ends = [step.offset + step.width for step in steps if step.name != b"GET"]
     return (max(ends, default=0) + 7) >> 3
 
 
@@ -114,15 +121,15 @@ def _patch(value: Text, step: _Step, new: int) -> tuple[int, bytes]:
          expands_to=written_length)  # fmt: skip
 def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET | INCRBY ...] ..."""
-    steps = _parse(arguments)
+    steps = _parse(arguments, existing_limit(keyspace))
     key = arguments[1]
     writes = [step for step in steps if step.name != b"GET"]
     if not writes:
         value = keyspace.read_text(key, now_ms) or b""
         return [_read(value, step) for step in steps]
     end = max(step.offset + step.width for step in writes)
-    if end > 8 * VALUE_BYTES_MAX:
-        return "-ERR bit offset is not an integer or out of range"
+    if end > 8 * write_limit(keyspace):
+        return BAD_BIT_OFFSET
     text = keyspace.take_text(key, now_ms)
     length = (end + 7) >> 3
     grows, is_written = text is None or len(text) < length, False
@@ -168,7 +175,7 @@ def _given(step: _Step) -> int:
          _PER_STEP, traits=Trait.PLAIN_READ)  # fmt: skip
 def bitfield_ro(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BITFIELD_RO key [GET type offset ...]."""
-    steps = _parse(arguments)
+    steps = _parse(arguments, existing_limit(keyspace))
     if any(step.name != b"GET" for step in steps):
         return "-ERR BITFIELD_RO only supports the GET subcommand"
     value = keyspace.read_text(arguments[1], now_ms) or b""

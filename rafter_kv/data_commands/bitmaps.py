@@ -19,7 +19,8 @@ from rafter_kv.results import (
     Result,
 )
 from rafter_kv.state.databases import entry_level
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
+from rafter_kv.state.keyspace import KeySpace, Text
+from rafter_kv.state.string_limit import BAD_BIT_OFFSET, existing_limit, write_limit
 from rafter_kv.values.long_string import BLOCK_BYTES
 
 _STEP_BYTES: Final = 8192
@@ -37,17 +38,17 @@ _NEWER_OPERATORS: Final = (b"DIFF", b"DIFF1", b"ANDOR", b"ONE")
 command: Final = data_commands(group="bitmap")
 
 
-def parse_bit_offset(text: bytes, width: int = 0) -> int:
+def parse_bit_offset(text: bytes, bytes_max: int, width: int = 0) -> int:
     """Return an offset in bits; with a width, `#n` is the offset of the n-th field of that width.
 
-    Raises CommandError if it is invalid or beyond the maximum string length.
+    Raises CommandError if it is invalid or beyond a string of `bytes_max`.
     """
     is_counted = width > 0 and text.startswith(b"#")
     offset = parse_integer(text[1:] if is_counted else text)
     if offset is not None and is_counted:
         offset *= width
-    if offset is None or not 0 <= offset < 8 * VALUE_BYTES_MAX:
-        raise CommandError("-ERR bit offset is not an integer or out of range")
+    if offset is None or not 0 <= offset < 8 * bytes_max:
+        raise CommandError(BAD_BIT_OFFSET)
     return offset
 
 
@@ -56,7 +57,7 @@ def parse_bit_offset(text: bytes, width: int = 0) -> int:
 def setbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETBIT key offset value. Copies no more than a block of a long string."""
     key = arguments[1]
-    offset = parse_bit_offset(arguments[2])
+    offset = parse_bit_offset(arguments[2], write_limit(keyspace))
     if arguments[3] not in (b"0", b"1"):
         return "-ERR bit is not an integer or out of range"
     value = keyspace.take_text(key, now_ms)
@@ -71,7 +72,7 @@ def setbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @command(b"GETBIT", 3, READ_FAST, "2.2.0", "Returns a bit of a string.", traits=Trait.PLAIN_READ)
 def getbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETBIT key offset."""
-    offset = parse_bit_offset(arguments[2])
+    offset = parse_bit_offset(arguments[2], existing_limit(keyspace))
     value = keyspace.read_text(arguments[1], now_ms) or b""
     byte = part_of(value, offset >> 3, (offset >> 3) + 1)
     return byte[0] >> (7 - (offset & 7)) & 1 if byte else 0

@@ -45,7 +45,8 @@ from rafter_kv.results import (
     Result,
 )
 from rafter_kv.state.key_usage import FREQUENCY_MAX, FREQUENCY_OF_NEW
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.string_limit import existing_limit, write_limit
 from rafter_kv.state.table.hashing import bucket_of
 from rafter_kv.values.collection import Value
 from rafter_kv.values.hash_value import HashValue
@@ -148,7 +149,9 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
         value = yield from keep_parts(parts, is_converted=payload.startswith(_CONVERTED))
     except RdbError as error:
         return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA
-    if isinstance(value, bytes) and len(value) > VALUE_BYTES_MAX:
+    # Only decompression is bound by the setting: a longer string may be moving between groups.
+    limit = max(write_limit(keyspace), min(len(payload), existing_limit(keyspace)))
+    if isinstance(value, bytes) and len(value) > limit:
         return STRING_TOO_LONG
     if deadline_ms and deadline_ms <= now_ms:
         keyspace.remove(key)

@@ -40,7 +40,8 @@ from rafter_kv.results import (
     Result,
     wrong_arity,
 )
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.string_limit import write_limit
 from rafter_kv.values.long_string import LongString
 
 command: Final = data_commands(group="string")
@@ -237,7 +238,7 @@ def append(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     key, tail = arguments[1], arguments[2]
     value = keyspace.take_text(key, now_ms)
     length = 0 if value is None else len(value)
-    if length and length + len(tail) > VALUE_BYTES_MAX:
+    if length and length + len(tail) > write_limit(keyspace):
         return STRING_TOO_LONG
     return keyspace.write_part(key, value, length, tail, b"append")
 
@@ -283,7 +284,7 @@ def setrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     value = keyspace.take_text(key, now_ms)
     if not patch:
         return 0 if value is None else len(value)
-    if offset + len(patch) > VALUE_BYTES_MAX:
+    if offset + len(patch) > write_limit(keyspace):
         return STRING_TOO_LONG
     return keyspace.write_part(key, value, offset, patch, b"setrange")
 

@@ -23,6 +23,7 @@ from rafter_kv.lua_runtime.redis_api import ScriptError, to_command
 from rafter_kv.lua_runtime.replies import LINE_BYTES_MAX
 from rafter_kv.lua_runtime.stopped import ScriptStopped
 from rafter_kv.lua_runtime.tables import Tables
+from rafter_kv.state.string_limit import STRING_BYTES_MAX
 
 STATUS: Final = 1
 ERROR: Final = 2
@@ -113,7 +114,7 @@ class Bridge:
         self._lua.set_max_memory(0)  # lupa may allocate to pass the exception
 
     def _execute(self, arguments: tuple[LuaValue, ...]) -> LuaValue:
-        command = to_command(arguments)
+        command = to_command(arguments, STRING_BYTES_MAX)
         result = command if isinstance(command, str) else self._meter.call(command)
         if isinstance(result, bytes):
             self._tables.admit(result)
@@ -130,7 +131,7 @@ class Bridge:
         for position, value in table.items():
             size = len(value) if type(value) is bytes else 0
             size_bytes += size
-            if size_bytes > BYTES_MAX:
+            if size_bytes > self._meter.bytes_max:
                 raise ScriptStopped(NO_MEMORY)
             self._meter.spend(1 + (size >> 9))
             arguments[position - 1] = value
@@ -168,7 +169,7 @@ class Bridge:
         self._meter.calls.log(level, text[:LINE_BYTES_MAX])
 
     def _acl_check_cmd(self, *arguments: LuaValue) -> bool:
-        command = to_command(arguments)
+        command = to_command(arguments, STRING_BYTES_MAX)
         answer = command if isinstance(command, str) else self._meter.calls.is_permitted(command)
         if isinstance(answer, str):
             raise ScriptError(answer)

@@ -35,6 +35,10 @@ class ScriptCalls:
         since its last tick, not counting `call`, gets additional ones.
         """
 
+    def reserve_heap(self, _extra_bytes: int, /) -> bool:
+        """Return whether Lua may exceed its usual memory limit by so much, to hold data."""
+        return False
+
     def log(self, level: int, text: bytes) -> None:
         """Handle a line from redis.log. Levels range from 0 (debug) to 3 (warning)."""
 

@@ -13,6 +13,7 @@ from rafter_kv.lua_runtime.internals import thread_at
 from rafter_kv.lua_runtime.lua_state import load_sandbox, new_state
 from rafter_kv.lua_runtime.meter import (
     ALLOCATOR_BYTES_MAX,
+    BYTES_MAX,
     NO_MEMORY,
     SMALL_BYTES,
     TICK_INSTRUCTIONS,
@@ -116,6 +117,8 @@ class Interpreter:
                 raise ScriptStopped(NO_MEMORY) from None
         finally:
             failure, bridge.failure = bridge.failure, None
+            if meter.bytes_max > BYTES_MAX and self.is_small():  # otherwise `collect` does it
+                self._lua.set_max_memory(ALLOCATOR_BYTES_MAX)
             tables.end()
             meter.end()
         if failure is None:

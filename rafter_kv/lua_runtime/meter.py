@@ -1,8 +1,11 @@
 """Accounts for the work and the memory of a running script.
 
 A Lua allocation must never fail inside lupa: the error would jump over C code that has to finish.
-So the limit of the allocator is twice BYTES_MAX, Python checks BYTES_MAX before it creates Lua
+So the allocator allows BYTES_MAX more than the limit, Python checks the limit before it creates Lua
 values, and Lua does the same before it passes any.
+
+The limit is BYTES_MAX, and rises only for arguments and results of commands, while the node has
+memory for them. A script cannot raise it by computing: one operation on a huge string cannot yield.
 """
 
 from __future__ import annotations
@@ -19,13 +22,16 @@ from rafter_kv.results import Result
 BYTES_MAX: Final = 96 << 20
 ALLOCATOR_BYTES_MAX: Final = 2 * BYTES_MAX
 PROCESS_BYTES_MAX: Final = 4 * BYTES_MAX
-"""For all running scripts together. It stops only those above SMALL_BYTES."""
+"""For all running scripts together, besides their raises. It stops only those above SMALL_BYTES."""
+_HEADROOM_BYTES: Final = 32 << 20
+"""What data leaves for the script's own values, if the limit can rise."""
 SMALL_BYTES: Final = 8 << 20
 TICK_INSTRUCTIONS: Final = 20_000
 TICK_COST: Final = 1000
 """The cost between two ticks. Converting one value costs 1."""
 NO_MEMORY: Final = (
-    f"-ERR The script was stopped: it needed more than {BYTES_MAX >> 20} MB of memory"
+    f"-ERR The script was stopped: it needed more than {BYTES_MAX >> 20} MB of memory, besides the "
+    "data that the node had room for"
 )
 _NO_SHARED_MEMORY: Final = (
     "-ERR The script was stopped: running scripts together needed more than {} MB of memory"
@@ -50,6 +56,8 @@ class Meter:
         """The main thread of Lua, once its hook is set."""
         self.is_running = False
         """False between scripts, and while the server has control."""
+        self.bytes_max = BYTES_MAX
+        self._set_max_memory = lua.set_max_memory
         self._get_used_bytes = lua.get_memory_used  # also keeps `thread` valid
         self._collect = lua.globals()[b"collectgarbage"]
         self._cost = 0
@@ -74,6 +82,7 @@ class Meter:
         self.is_running = False
         self.calls = _NO_CALLS
         _active.discard(self)
+        self.bytes_max = BYTES_MAX
         if self._paused_until_bytes:
             self._paused_until_bytes = 0
             self._collect(b"restart")
@@ -150,7 +159,19 @@ class Meter:
         self._unchecked_bytes += size_bytes
         if self._unchecked_bytes > _UNCHECKED_BYTES_MAX:
             self._unchecked_bytes = 0
-            self.check_memory(size_bytes)
+            self.make_room(size_bytes)
+
+    def make_room(self, size_bytes: int) -> None:
+        """Like `check_memory`, for data that may raise the limit."""
+        needed_bytes = size_bytes + _HEADROOM_BYTES
+        is_short = self.used_bytes() + needed_bytes > self.bytes_max
+        if is_short and self.calls.reserve_heap(self.used_bytes() + 2 * needed_bytes - BYTES_MAX):
+            self._finish_collection()
+            wanted_bytes = self.used_bytes() + needed_bytes + _HEADROOM_BYTES
+            if wanted_bytes > self.bytes_max:
+                self.bytes_max = wanted_bytes
+                self._set_max_memory(wanted_bytes + BYTES_MAX)
+        self.check_memory(size_bytes)
 
     def check_memory(self, size_bytes: int) -> None:
         """Raise ScriptStopped unless this many more bytes fit, collecting garbage if necessary."""
@@ -176,9 +197,10 @@ class Meter:
         needed = self.used_bytes() + size_bytes
         if needed <= SMALL_BYTES:
             return ""
-        if needed > BYTES_MAX:
+        if needed > self.bytes_max:
             return NO_MEMORY
-        if sum([meter.used_bytes() for meter in list(_active)]) + size_bytes > PROCESS_BYTES_MAX:
+        shares = [meter.used_bytes() - meter.bytes_max + BYTES_MAX for meter in list(_active)]
+        if sum(shares) + size_bytes > PROCESS_BYTES_MAX:
             return _NO_SHARED_MEMORY.format(PROCESS_BYTES_MAX >> 20)
         return ""
 

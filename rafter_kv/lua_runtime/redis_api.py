@@ -39,7 +39,9 @@ class ScriptError(Exception):
         self.line = line
 
 
-def to_command(arguments: tuple[LuaValue, ...]) -> list[bytes] | str:
+def to_command(
+    arguments: tuple[LuaValue, ...], bytes_max: int = VALUE_BYTES_MAX
+) -> list[bytes] | str:
     """Convert the arguments of redis.call to a command, or return an error."""
     if not arguments:
         return NO_ARGUMENTS
@@ -48,7 +50,7 @@ def to_command(arguments: tuple[LuaValue, ...]) -> list[bytes] | str:
         text = argument if isinstance(argument, bytes) else to_text(argument)
         if text is None:
             return WRONG_ARGUMENTS
-        if len(text) > VALUE_BYTES_MAX:
+        if len(text) > bytes_max:
             return STRING_TOO_LONG
         command.append(text)
     return command

@@ -48,7 +48,7 @@ class Tables(TableBuilder):
             for value in values:
                 size += self.admit(value)
             if size > SMALL_BYTES:
-                self._meter.check_memory(size)
+                self._meter.make_room(size)
             if len(values) > _ASSIGNED_VALUES_MAX:
                 return self._table_from(values)
             table = self._table_from()

@@ -20,7 +20,7 @@ from rafter_kv.machine.growth import COPYING, EXPANDING, Allowance, Growth
 from rafter_kv.machine.growth_bound import MAY_EXPAND, MAY_REPLY_MUCH
 from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, OTHER, TOGETHER, TRANSACTION, step_of
 from rafter_kv.results import OUT_OF_MEMORY, Arguments, CommandError, printable
-from rafter_kv.state.databases import DATABASE_PREFIXES, Databases, split_database
+from rafter_kv.state.databases import DATABASE_PREFIXES, Databases, names_in, split_database
 from rafter_kv.state.feed_set import Feed, FeedSet
 
 STREAM_REPEATS_MAX: Final = 16
@@ -57,6 +57,11 @@ def needs_check(batch: Batch) -> bool:
         if split_database(command)[1][0] in MAY_REPLY_MUCH:
             return step_of(batch.commands)[0] in (b"", HOLD, DECIDE)
     return False
+
+
+def is_plain(batch: Batch) -> bool:
+    """Return whether no command of a batch has to be refused or changed for its own sake."""
+    return _CHECKED.isdisjoint(names_in(batch.commands))
 
 
 def admitted(

@@ -32,6 +32,7 @@ from rafter_kv.results import (
 from rafter_kv.state.databases import Databases, split_database
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.scripts import ScriptStore
+from rafter_kv.state.string_limit import existing_limit
 
 EFFECTS: Final = b"RAFTER.EFFECTS"
 
@@ -80,6 +81,9 @@ def replay(
     `on_command` is called after each write, and with each message to publish.
     """
     now_ms, cost = time_of(effects), 0
+    # The leader that evaluated them has applied its own limit.
+    entry_bytes_max = databases.string_bytes_max
+    databases.string_bytes_max = existing_limit(databases.first)
     sink, entry_ms = databases.first.events, 0
     if sink is not None:
         entry_ms, sink.now_ms = sink.now_ms, now_ms
@@ -105,6 +109,7 @@ def replay(
                 cost = 0
     if sink is not None:
         sink.now_ms = entry_ms
+    databases.string_bytes_max = entry_bytes_max
     reply: Any = effects[3]
     if len(reply) <= WINDOW_BYTES // 2:
         whole: Result = msgpack.unpackb(reply)

@@ -12,6 +12,7 @@ from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.results import OUT_OF_MEMORY, Arguments, CommandError
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.state.string_limit import STRING_BYTES_MAX
 
 GROWTH_BYTES_MAX: Final = 1 << 30
 """Once a batch has added this much, its further commands may add only _SMALL_BYTES each."""
@@ -39,7 +40,7 @@ def expanded_bytes(command: Arguments) -> int:
     """Return the size to which one of EXPANDING may bring its key. Raises CommandError."""
     spec = DATA_COMMANDS[command[0]]
     length = 0 if spec.expands_to is None else max(0, spec.expands_to(command))
-    is_rejected = length > VALUE_BYTES_MAX and spec.group in ("string", "bitmap")
+    is_rejected = length > STRING_BYTES_MAX and spec.group in ("string", "bitmap")
     return 0 if is_rejected else length
 
 

@@ -6,6 +6,8 @@ does not fit into the free memory, the leader runs the batch in an overlay, and 
 The replies to logged reads have a bound too, since every replica builds and keeps them.
 """
 
+from collections import Counter
+from collections.abc import Sequence
 from typing import Final
 
 from rafter_kv.command_spec import Access, Stores, Trait
@@ -25,8 +27,8 @@ from rafter_kv.machine.growth import (
 from rafter_kv.rdb.inflation import glance_at
 from rafter_kv.results import Arguments, CommandError
 from rafter_kv.script_requests import RUN
-from rafter_kv.state.databases import Databases, split_database
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.state.databases import Databases, names_in, split_database
+from rafter_kv.state.string_limit import STRING_BYTES_MAX
 from rafter_kv.values.consumer_group import PENDING_BYTES, QUEUED_BYTES
 from rafter_kv.values.stream import Stream
 
@@ -63,6 +65,7 @@ _FEW_READS: Final = 8
 _MEMBER_BYTES: Final = 200
 """The overhead of a member in a collection that is too small to be compact."""
 _LOOSE_BYTES_MAX: Final = 2048 * _MEMBER_BYTES
+_FOLLOWED_MAX: Final = 8192
 _LOOSE_GROWTH: Final = 64
 _CONVERSION_GROWTH: Final = 4
 """From the most compact type to the least: a set that is stored as a sorted set."""
@@ -82,6 +85,18 @@ class GrowthBound:
         self._follows_script = False
         # By key name, in any database: what commands may have added.
         self._added: dict[bytes, int] = {}
+
+    def add_all(self, commands: Sequence[Arguments]) -> None:
+        """Account for the commands of a batch. Of many plain ones, only the names are looked at."""
+        counts = Counter(names_in(commands)) if len(commands) > _FOLLOWED_MAX else None
+        if counts is None or not (MAY_EXPAND | MAY_REPLY_MUCH).isdisjoint(counts):
+            for command in commands:
+                self.add(command)
+            return
+        for name, count in counts.items():
+            spec = DATA_COMMANDS.get(name)
+            self.total_bytes += 0 if spec is None else count * spec.added_bytes
+        self._follows_script = True  # any key may have grown
 
     def add(self, marked: Arguments) -> None:
         """Account for the next command."""
@@ -123,7 +138,7 @@ class GrowthBound:
             key_bytes = self._source(key) if self._reads > _FEW_READS else self._size(key)
             is_value = name in _VALUE_READS
             size_bytes += (
-                min(key_bytes, VALUE_BYTES_MAX) if is_value else self._converted(key_bytes)
+                min(key_bytes, STRING_BYTES_MAX) if is_value else self._converted(key_bytes)
             )
         if name in _RANDOM_READS and len(command) > 2:
             repeats = max(1, -(parse_integer(command[2]) or 0))

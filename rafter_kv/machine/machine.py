@@ -30,7 +30,7 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
-from rafter_kv.machine.admission import admitted, with_bounded_sorts, with_newer_payloads
+from rafter_kv.machine.admission import admitted, is_plain, with_bounded_sorts, with_newer_payloads
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, replay
 from rafter_kv.machine.feed_writer import FeedWriter
@@ -66,6 +66,7 @@ from rafter_kv.state.databases import split_database
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.expired_fields import remove_expired_fields
 from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.string_limit import STRING_BYTES_MAX, limit_at
 
 DUE_KEYS_PER_UPDATE_MAX: Final = 64
 """Expired keys that one slice removes from each database. Below level 4, an entry has one slice."""
@@ -83,6 +84,8 @@ class KeyValueMachine(MachineState):
         self._watch: KeyWatch | None = None
         self.publish: Callable[[Arguments], None] | None = None
         """Receives the messages that scripts publish, for entries that this replica proposed."""
+        self.value_bytes_max = 0
+        """The setting of this node, for the entries that it proposes: see `string_limit`."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
         self.has_expired_data = False
@@ -105,6 +108,8 @@ class KeyValueMachine(MachineState):
         self, batch: Batch, pending: Sequence[Batch], allowance: Allowance | None = None
     ) -> Batch:
         """Return the batch to propose after `pending`: see `rafter_kv.machine.admission`."""
+        if is_plain(batch):
+            return batch
         if self.feature_level() >= NEWER_PAYLOADS_LEVEL:
             batch = with_newer_payloads(batch)
         allowance = allowance or Allowance()
@@ -192,8 +197,9 @@ class KeyValueMachine(MachineState):
 
     def _begin_entry(self, index: int, payload: Payload, batches: list[Batch] | None) -> list[Any]:
         """Advance the clock to an entry's timestamp, and return the fields of its batches."""
-        timestamp_ms, items, _, paused, level, _, resumed = payload
+        timestamp_ms, items, _, paused, level, _, resumed, string_bytes_max = payload
         self._entry_level = self._databases.level = level
+        self._databases.string_bytes_max = limit_at(level, string_bytes_max)
         self.running_batch = self.running_command = 0
         self._is_mid_entry = True
         if self._chunks or (items and items[0] is None):
@@ -262,6 +268,7 @@ class KeyValueMachine(MachineState):
 
     def _end_entry(self, batches: list[Batch] | None) -> None:
         self._is_mid_entry = False
+        self._databases.string_bytes_max = STRING_BYTES_MAX
         if self._feed_writer is not None:
             self._feed_writer = None
             for keyspace in self._databases.used():

@@ -7,6 +7,7 @@ It is incremental and linear: each byte is looked at once however the stream is 
 processInlineBuffer and processMultibulkBuffer of Redis 7.2.4 (src/networking.c).
 """
 
+import io
 import re
 from typing import Final, NamedTuple
 
@@ -23,6 +24,8 @@ ARGUMENT_OVERHEAD_BYTES: Final = 56
 MANY_ARGUMENTS: Final = 32
 """With more arguments outstanding, a request is parsed in bulk."""
 _DIGITS_MAX: Final = 19
+_LONG_BYTES: Final = 1 << 20
+"""A longer argument is collected apart from the buffer, so that it is never copied whole."""
 _HTTP_REQUEST: Final = re.compile(rb"\S+ (?:/|\*|\w+://)\S* HTTP/\S+")
 """An HTTP request line with any method: a web page may use a command name as the method."""
 _HEX: Final = b"0123456789abcdefABCDEF"
@@ -77,6 +80,8 @@ class SlowParser:
         "_bulk_bytes",
         "_is_refused",
         "_limits",
+        "_long",
+        "_long_bytes",
         "_offset",
         "_remaining",
         "_retained_bytes",
@@ -92,6 +97,8 @@ class SlowParser:
         self._remaining = 0  # arguments still missing of the request that has begun
         self._bulk_bytes = -1  # length of the argument being read; -1: its header comes next
         self._skip_bytes = 0  # of an argument that is thrown away
+        self._long: io.BytesIO | None = None
+        self._long_bytes = 0  # what `_long` has of the argument being read
         self._retained_bytes = 0
         self._is_refused = False
         self.longest_bytes = 0
@@ -229,6 +236,9 @@ class SlowParser:
             self._skip_bytes -= taken
             if self._skip_bytes:
                 return False
+        elif length > _LONG_BYTES and not self._is_refused:
+            if not self._read_long():
+                return False
         else:
             end = offset + length
             if end + 2 > len(buffer):
@@ -243,6 +253,21 @@ class SlowParser:
         if self._retained_bytes > self._limits.query_buffer_bytes_max and self._remaining:
             limit = self._limits.query_buffer_bytes_max
             raise _WireError(f"request exceeds the query buffer limit of {limit} bytes")
+        return True
+
+    def _read_long(self) -> bool:
+        """Take what has arrived of a long argument; return whether it is complete."""
+        if self._long is None:
+            self._long = io.BytesIO()
+        end = self._offset + self._bulk_bytes - self._long_bytes
+        taken = self._long.write(self._buffer[self._offset : end])
+        self._offset += taken
+        self._long_bytes += taken
+        self._retained_bytes += taken
+        if end + 2 > len(self._buffer):
+            return False
+        self._arguments.append(self._long.getvalue())  # this hands over its memory
+        self._long, self._long_bytes, self._offset = None, 0, end + 2
         return True
 
     def _read_inline(self) -> list[bytes] | None:

@@ -24,6 +24,7 @@ from rafter_kv.machine.effects import (
     SET_LIBRARY,
     pack_effects,
 )
+from rafter_kv.machine.growth import GROWTH_BYTES_MAX
 from rafter_kv.machine.growth_bound import (
     MAY_EXPAND,
     MAY_REPLY_MUCH,
@@ -36,6 +37,8 @@ from rafter_kv.rdb.inflation import Inflation
 from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments, CommandError, Result
 from rafter_kv.script_effects.overlay import Overlay
 from rafter_kv.script_effects.script_run import (
+    WRITE_COPIES,
+    WRITTEN_BYTES_ASSURED,
     WRITTEN_BYTES_MAX,
     ScriptData,
     ScriptEnvironment,
@@ -49,12 +52,12 @@ from rafter_kv.state.databases import split_database
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.values.packed_collection import pack
 
-OVERLAY_BYTES_MAX: Final = 2 * WRITTEN_BYTES_MAX
-"""The writes and replies of all scripts that share an overlay."""
+OVERLAY_BYTES_ASSURED: Final = 2 * WRITTEN_BYTES_ASSURED
+"""The writes and replies of all scripts that share an overlay, unless more memory is free."""
 _UNCHECKED_BYTES: Final = 4 << 20
 """What may be added on a full node, by commands that are allowed there."""
-GROWN_BYTES_MAX: Final = 512 << 20
-"""The memory that their writes add. A short command, such as SETRANGE, can add much."""
+GROWN_BYTES_ASSURED: Final = 512 << 20
+"""The same for the memory that they add. A short command, such as SETRANGE, can add much."""
 _ONE_GROUP: Final = SlotTable(1, slot_ranges(1))
 
 Claim = Callable[[Sequence[bytes] | None], bool]
@@ -92,6 +95,7 @@ class Evaluator(ScriptData):
         self._free_bytes = free_bytes
         """Returns the memory that is left beside the overlay's growth."""
         self._checked_bytes = 0
+        self._overlay_bytes_max, self._grown_bytes_max = OVERLAY_BYTES_ASSURED, GROWN_BYTES_ASSURED
         self._functions: tuple[ScriptStore, Functions] | None = None
         self._savepoint = 0
         self.position = 0
@@ -196,15 +200,28 @@ class Evaluator(ScriptData):
 
     def check_size(self) -> None:
         """Raise ScriptStopped if the overlay has outgrown its limits."""
-        if self.overlay.grown_bytes > GROWN_BYTES_MAX:
-            raise stopped(f"its writes need more than {GROWN_BYTES_MAX >> 20} MiB of memory")
+        grown_bytes = self.overlay.grown_bytes
+        size_bytes = self.overlay.written_bytes + self.reply_bytes
+        if grown_bytes > self._grown_bytes_max or size_bytes > self._overlay_bytes_max:
+            self._raise_limits()
+        if grown_bytes > self._grown_bytes_max:
+            raise stopped(f"its writes need more than {self._grown_bytes_max >> 20} MiB of memory")
         self._check_memory(0)
         self._check_replies()
-        if self.overlay.written_bytes + self.reply_bytes > OVERLAY_BYTES_MAX:
+        if size_bytes > self._overlay_bytes_max:
             raise stopped(
                 f"with the commands that commit together with it, writes and replies exceed "
-                f"{OVERLAY_BYTES_MAX >> 20} MiB; send fewer at a time"
+                f"{self._overlay_bytes_max >> 20} MiB; send fewer at a time"
             )
+
+    def _raise_limits(self) -> None:
+        """Allow what the group's replica with the least free memory can hold."""
+        if self._free_bytes is not None:
+            free_bytes = min(self._free_bytes(), self._environment.free_bytes())
+            share_bytes = (free_bytes + self.overlay.grown_bytes) // WRITE_COPIES
+            self._grown_bytes_max = max(GROWN_BYTES_ASSURED, min(share_bytes, GROWTH_BYTES_MAX))
+            most_bytes = WRITTEN_BYTES_MAX + OVERLAY_BYTES_ASSURED
+            self._overlay_bytes_max = max(OVERLAY_BYTES_ASSURED, min(share_bytes, most_bytes))
 
     def _check_memory(self, wanted_bytes: int) -> None:
         """Raise ScriptStopped unless the overlay's growth fits, with some bytes more."""

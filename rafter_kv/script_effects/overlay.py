@@ -32,7 +32,15 @@ from rafter_kv.machine.effects import (
     change_store,
     unseeded,
 )
-from rafter_kv.results import OK, Arguments, LongCommand, LongResult, Result, finish
+from rafter_kv.results import (
+    OK,
+    STRING_TOO_LONG,
+    Arguments,
+    LongCommand,
+    LongResult,
+    Result,
+    finish,
+)
 from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.state.databases import DATABASE_PREFIXES, DATABASES, Databases, split_database
 from rafter_kv.state.event_sink import EventSink
@@ -40,6 +48,7 @@ from rafter_kv.state.feed_set import FeedSet
 from rafter_kv.state.keyspace import KeySpace, type_name
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.seeded_random import SeededRandom
+from rafter_kv.state.string_limit import BAD_BIT_OFFSET, STRING_BYTES_DEFAULT
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.set_value import SetValue
@@ -56,6 +65,7 @@ _PICKS_MAX: Final = 16
 _DEFERRED_MAX: Final = 256
 """Deferred writes of an overlay; they are freed in one step."""
 _ADDITIONS: Final = names_with(Trait.DEFERRABLE)
+_DELETIONS: Final = names_with(Trait.DELETES)
 _WITHOUT_DATA: Final = names_with(Trait.NO_DATA)
 _REMOVALS: Final = names_with(Trait.NO_OP_IF_ZERO)
 """Writes that have changed nothing if they return 0 or nil. They are then not recorded."""
@@ -121,6 +131,14 @@ class AppliedState(Base):
         keyspace.touch(key)
         return keyspace.look_at(key, now_ms), keyspace.deadline_ms(key)
 
+    def stored_bytes(self, database: int, key: bytes, now_ms: int) -> int:
+        """Return the memory of a key: 0 if there is none, and -1 if it or a field has expired."""
+        keyspace = self._databases.find(database)
+        size_bytes = keyspace.table.bytes_of(key)
+        if size_bytes and 0 < (keyspace.next_change_ms(key) or 0) <= now_ms:
+            return -1
+        return size_bytes
+
     def new_member(self, database: int, command: Arguments, now_ms: int, /) -> bytes | None:
         name = command[0]
         if len(command) != (3 if name == b"SADD" else 4):
@@ -167,6 +185,8 @@ class Overlay:
         """Whether `changes` is wanted; set it before the first command."""
         self.events: EventSink | None = None
         """Receives the keyspace events of the writes; set it before the first command."""
+        self.string_bytes_max = STRING_BYTES_DEFAULT
+        """See `rafter_kv.state.string_limit`; set it before the first command."""
         self.written_bytes = 0
         """The size of the recorded writes."""
         self.grown_bytes = 0
@@ -190,10 +210,14 @@ class Overlay:
                 seed = b"%d" % self.random.below(1 << 62)
                 return self.write(database, [SEEDED, seed, *command])
             size_bytes = self._spend_on(command)
+            if spec.name in _DELETIONS and self.events is None and not self.notes_changes:
+                return self._delete(database, command)
             result = self._write_data(self._layer(database), spec, command)
             is_nothing = result is None or (isinstance(result, int) and result == 0)
             if is_nothing and spec.name in _REMOVALS and size_bytes <= self._omittable_bytes:
                 self._omittable_bytes -= size_bytes
+            elif isinstance(result, str) and result in (STRING_TOO_LONG, BAD_BIT_OFFSET):
+                pass  # it has changed nothing, but might under the limit of the entry
             else:
                 self._record(database, command, size_bytes)
             return result
@@ -204,7 +228,9 @@ class Overlay:
         if layer is None:
             return self._finished(self.base.read(database, command, self.now_ms))
         below, keys = layer.below, spec.keys(command)
-        is_written = any(key in layer.shadowed or key in layer.deferred for key in keys)
+        is_written = False
+        for key in keys:
+            is_written = is_written or key in layer.shadowed or key in layer.deferred
         if below is None or is_written or spec.find_patterns is not None:
             return self._run(layer, keys, command)
         return self._finished(self.base.read(below, command, self.now_ms))
@@ -261,6 +287,25 @@ class Overlay:
         if spec.name in _ADDITIONS and self._defer(layer, command):
             return 1
         return self._run(layer, spec.keys(command), command)
+
+    def _delete(self, database: int, command: Arguments) -> int:
+        """Run DEL or UNLINK without cloning values, and record it for the keys that existed."""
+        layer, base, name = self._layer(database), self.base, command[0]
+        recorded = [name]
+        for at in range(1, len(command)):
+            key, below, size_bytes = command[at], layer.below, -1
+            is_own = key in layer.shadowed or key in layer.deferred
+            if below is not None and not is_own and isinstance(base, AppliedState):
+                size_bytes = base.stored_bytes(below, key, self.now_ms)
+            if size_bytes > 0:
+                layer.shadowed[key] = True
+                self.grown_bytes -= size_bytes
+            if size_bytes > 0 or (size_bytes < 0 and self._run(layer, [key], [name, key]) == 1):
+                recorded.append(key)
+            self.fiber.spend(1)
+        if len(recorded) > 1:
+            self._record(database, recorded, size_of(recorded))
+        return len(recorded) - 1
 
     def _defer(self, layer: _Layer, command: Arguments) -> bool:
         """Defer a write if it adds one new member; return whether it was deferred."""
@@ -337,6 +382,7 @@ class Overlay:
             databases = self._databases
             if databases is None:
                 databases = self._databases = Databases()
+                databases.string_bytes_max = self.string_bytes_max
                 databases.first.on_miss = self._shadow_missed
                 databases.first.begin_entry(self.random.below(1 << 32))
                 databases.first.changes = [] if self.notes_changes else None

@@ -34,6 +34,7 @@ from rafter_kv.results import (
     NOT_AN_INTEGER,
     OK,
     OUT_OF_MEMORY,
+    STRING_TOO_LONG,
     SYNTAX_ERROR,
     Arguments,
     CommandError,
@@ -41,6 +42,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.script_effects.overlay import COMMAND_COST, size_of
+from rafter_kv.script_effects.progress import Progress
 from rafter_kv.script_requests import FUNCTION_KIND, REPORTS_CALLS, REPORTS_READS, SCRIPT_KIND
 from rafter_kv.server_commands.info import info_text
 from rafter_kv.server_commands.local_command import find_subcommand
@@ -48,11 +50,19 @@ from rafter_kv.server_commands.permissions import why_forbidden
 from rafter_kv.server_commands.replication import wait_for_replicas
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import parse_user
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.state.string_limit import limit_at
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import FrontEnd
 
-WRITTEN_BYTES_MAX: Final = 64 << 20
+WRITTEN_BYTES_ASSURED: Final = 64 << 20
+"""A script may write this much whatever memory is free."""
+WRITTEN_BYTES_MAX: Final = 1 << 30
+"""Its effects are one batch, behind which all other writes of the group wait."""
+WRITE_COPIES: Final = 4
+"""A written byte is in the overlay, in the effects, in the log's cache and in the applied data."""
+HEAP_BYTES_MAX: Final = 1 << 30
 KILLABLE_SECONDS: Final = 0.1
 """SCRIPT KILL leaves a script alone that has run for less."""
 ELAPSED_FACTOR: Final = 12
@@ -69,6 +79,9 @@ _NO_MEMORY: Final = (
 )
 _READ_BYTES_MAX: Final = 1 << 20
 _REPORTED_BYTES_MAX: Final = 512 << 10
+_SECONDS_PER_VALUE: Final = 50e-6
+"""The time to pass a value of a long result to Lua, and on to another command."""
+_RESERVED_STEP_BYTES: Final = 1 << 20
 _NAME_LENGTH: Final = 40
 _ONLY_IN_REDIS: Final = frozenset(b"DEBUG FAILOVER MODULE REPLICAOF SHUTDOWN SLAVEOF".split())
 _SPECS: Final[dict[bytes, CommandSpec]] = {
@@ -112,6 +125,10 @@ def _never(_name: str) -> bool:
     return False
 
 
+def _nothing_free() -> int:
+    return 0
+
+
 def _decline(_request: Arguments, answer: Callable[[Result], None]) -> None:
     answer([])
 
@@ -128,6 +145,11 @@ class ScriptEnvironment:
     ) -> None:
         self.front_end = front_end
         self.cpu_seconds_max = cpu_seconds_max
+        """For a script that makes no progress: see `rafter_kv.script_effects.progress`."""
+        self.total_cpu_seconds_max = 0.0
+        """For any script, if it is higher."""
+        self.free_bytes: Callable[[], int] = _nothing_free
+        """Returns the memory that the node has left."""
         self.now_seconds = now_seconds
         self.log = log
         self.workspaces: dict[int, LocalWorkspaces] = {}
@@ -207,7 +229,11 @@ class ScriptRun(ScriptCalls):
         self._kind = SCRIPT_KIND
         self._began_seconds = environment.now_seconds()
         self._began_cpu_seconds = self._checked_cpu_seconds = fiber.cpu_seconds
+        self._progress = Progress()
+        self._progress_seconds, self._progress_cpu_seconds = self._began_seconds, fiber.cpu_seconds
         self._written_bytes = 0
+        self._allowed_bytes = WRITTEN_BYTES_ASSURED
+        self._heap_bytes = 0
         self._is_read_only = False
         self._may_grow = False
         self._sample: Sample | None = None
@@ -218,6 +244,11 @@ class ScriptRun(ScriptCalls):
         """Whether it is a script or a function; 0 until it has run long enough to be killed."""
         seconds = self._environment.now_seconds() - self._began_seconds
         return self._kind if seconds >= KILLABLE_SECONDS else 0
+
+    @property
+    def reserved_bytes(self) -> int:
+        """The free memory that it counts on."""
+        return self._heap_bytes + WRITE_COPIES * (self._allowed_bytes - WRITTEN_BYTES_ASSURED)
 
     def execute(self, database: int, command: Arguments) -> Result:
         """Return the whole reply. On ScriptStopped the caller has to undo the writes."""
@@ -301,24 +332,22 @@ class ScriptRun(ScriptCalls):
         try:
             if name not in _CALLABLE:
                 return self._call_server(command)
+            keys = spec.keys(command)
             if self._sample is not None:
                 self._sample.add(command, spec.key_positions(command), spec.is_write)
             if self._read_keys is not None and "readonly" in spec.flags:
-                self._note_reads(self._read_keys, spec.keys(command))
+                self._note_reads(self._read_keys, keys)
             if spec.is_write:
-                self._count_write(command)
-                # As in Redis, a script that has begun to write may finish.
-                is_checked = not self._may_grow and "denyoom" in spec.flags
-                if is_checked and self._data.is_full(spec.keys(command)):
-                    return OUT_OF_MEMORY
-                self._may_grow = True
-            if spec.blocking is None:
-                return self._data.call(self._database, spec, command)
-            spec.blocking.timeout_seconds(command)
+                self._admit_write(spec, command, keys)
+            if spec.blocking is not None:
+                spec.blocking.timeout_seconds(command)
+            result = self._data.call(self._database, spec, command)
         except CommandError as error:
             return error.line
-        result = self._data.call(self._database, spec, command)
-        return None if isinstance(result, list) and result[:1] == [NO_ARRAY] else result
+        if spec.blocking is not None and isinstance(result, list) and result[:1] == [NO_ARRAY]:
+            result = None
+        self._progress.note(spec, keys, result)
+        return result
 
     def _needs_newer_level(self, spec: CommandSpec, command: list[bytes]) -> bool:
         level = spec.needed_level(command)
@@ -345,6 +374,17 @@ class ScriptRun(ScriptCalls):
         self._fiber.tick()
         self._check_limits()
 
+    def reserve_heap(self, extra_bytes: int, /) -> bool:
+        if extra_bytes > HEAP_BYTES_MAX or not self._fits(extra_bytes - self._heap_bytes):
+            return False
+        self._heap_bytes = max(self._heap_bytes, extra_bytes)
+        return True
+
+    def _fits(self, added_bytes: int) -> bool:
+        environment = self._environment
+        reserved_bytes = sum([run.reserved_bytes for run in environment.running])
+        return reserved_bytes + added_bytes <= environment.free_bytes()
+
     def log(self, level: int, text: bytes) -> None:
         self._environment.log(level, text)
         self._fiber.spend(STEPS_PER_TURN // 8)
@@ -359,14 +399,25 @@ class ScriptRun(ScriptCalls):
         if cpu_seconds == self._checked_cpu_seconds:
             return  # the fiber was not suspended since
         self._checked_cpu_seconds = cpu_seconds
-        limit = self._environment.cpu_seconds_max
-        if cpu_seconds - self._began_cpu_seconds > limit:
-            raise stopped(f"it used more than {limit:g} s of CPU time (client.script_cpu_seconds)")
-        if self._environment.now_seconds() - self._began_seconds > ELAPSED_FACTOR * limit:
-            raise stopped(
-                f"it ran for more than {ELAPSED_FACTOR * limit:g} s "
-                f"({ELAPSED_FACTOR} times client.script_cpu_seconds)"
+        environment = self._environment
+        limit, now_seconds = environment.cpu_seconds_max, environment.now_seconds()
+        if environment.total_cpu_seconds_max > limit:
+            if found := self._progress.take():
+                earned = found * _SECONDS_PER_VALUE
+                self._progress_seconds = max(self._progress_seconds, now_seconds + earned)
+                self._progress_cpu_seconds = max(self._progress_cpu_seconds, cpu_seconds + earned)
+            _check_time(
+                cpu_seconds - self._began_cpu_seconds,
+                now_seconds - self._began_seconds,
+                environment.total_cpu_seconds_max,
+                "client.script_total_cpu_seconds",
             )
+        _check_time(
+            cpu_seconds - self._progress_cpu_seconds,
+            now_seconds - self._progress_seconds,
+            limit,
+            "client.script_cpu_seconds",
+        )
 
     def _note_reads(self, read: dict[bytes, None], keys: list[bytes]) -> None:
         for key in keys:
@@ -376,12 +427,36 @@ class ScriptRun(ScriptCalls):
         if len(read) > READ_KEYS_MAX or self._read_bytes > _READ_BYTES_MAX:
             self._read_keys = None
 
+    def _admit_write(self, spec: CommandSpec, command: Arguments, keys: list[bytes]) -> None:
+        self._count_write(command)
+        # As in Redis, a script that has begun to write may finish.
+        if not self._may_grow and "denyoom" in spec.flags and self._data.is_full(keys):
+            raise CommandError(OUT_OF_MEMORY)
+        self._may_grow = True
+
     def _count_write(self, command: Arguments) -> None:
         if self._is_read_only:
             raise CommandError(_READ_ONLY)
-        self._written_bytes += size_of(command)
+        size_bytes = size_of(command)
+        if size_bytes > VALUE_BYTES_MAX:
+            front_end = self._environment.front_end
+            limit = limit_at(front_end.feature_level, front_end.limits.value_bytes_max)
+            if max(map(len, command)) > limit:
+                raise CommandError(STRING_TOO_LONG)
+        self._written_bytes += size_bytes
+        if self._written_bytes > self._allowed_bytes:
+            self._allow_more_writes()
+
+    def _allow_more_writes(self) -> None:
         if self._written_bytes > WRITTEN_BYTES_MAX:
             raise stopped(f"it wrote more than {WRITTEN_BYTES_MAX >> 20} MiB; split the work")
+        wanted_bytes = min(self._written_bytes + _RESERVED_STEP_BYTES, WRITTEN_BYTES_MAX)
+        if not self._fits(WRITE_COPIES * (wanted_bytes - self._allowed_bytes)):
+            raise stopped(
+                f"it wrote more than {self._allowed_bytes >> 20} MiB, and the node has no memory "
+                "for more; split the work, or raise maxmemory"
+            )
+        self._allowed_bytes = wanted_bytes
 
     def _refuse(self, user: User, command: list[bytes]) -> str | None:
         forbidden = why_forbidden(user, COMMANDS[command[0].upper()], command)
@@ -413,6 +488,15 @@ class ScriptRun(ScriptCalls):
         if name == b"WAIT":
             return wait_for_replicas(self._environment.front_end, command)
         return _NOT_ALLOWED
+
+
+def _check_time(cpu_seconds: float, seconds: float, limit: float, setting: str) -> None:
+    if cpu_seconds > limit:
+        raise stopped(f"it used more than {limit:g} s of CPU time ({setting})")
+    if seconds > ELAPSED_FACTOR * limit:
+        raise stopped(
+            f"it ran for more than {ELAPSED_FACTOR * limit:g} s ({ELAPSED_FACTOR} times {setting})"
+        )
 
 
 def _find_spec(command: list[bytes]) -> CommandSpec | str:

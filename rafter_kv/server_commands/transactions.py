@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import TRANSACTIONS_LEVEL
+from rafter_core.features import LARGE_REQUESTS_LEVEL, TRANSACTIONS_LEVEL
 from rafter_kv.command_spec import Access, Trait
 from rafter_kv.data_commands.declare import EACH
-from rafter_kv.front_end.in_flight.queued_commands import QueuedCommands
+from rafter_kv.front_end.in_flight.queued_commands import COMMANDS_MAX_BELOW_LEVEL_4, QueuedCommands
 from rafter_kv.results import OK
 from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands
 
@@ -26,7 +26,11 @@ local: Final = server_commands(group="transactions")
 @local(b"MULTI", 1, _FLAGS, "1.2.0", "Starts a transaction.", level=TRANSACTIONS_LEVEL,
        traits=Trait.INDEPENDENT)  # fmt: skip
 def _multi(connection: ClientConnection, _command: list[bytes]) -> Result:
-    connection.queued = QueuedCommands(connection.front_end.limits.unanswered_bytes_max)
+    limits = connection.front_end.limits
+    if connection.front_end.feature_level >= LARGE_REQUESTS_LEVEL:
+        connection.queued = QueuedCommands(limits.query_buffer_bytes_max)
+    else:
+        connection.queued = QueuedCommands(limits.unanswered_bytes_max, COMMANDS_MAX_BELOW_LEVEL_4)
     return OK
 
 

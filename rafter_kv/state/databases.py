@@ -18,6 +18,7 @@ from rafter_kv.state.key_usage import KeyUsage, UsageRules
 from rafter_kv.state.keyspace import KeySpace, Siblings
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.slot_state import MovingSlots, SlotState
+from rafter_kv.state.string_limit import LimitedStrings
 from rafter_kv.state.table.hashing import BUCKET_COUNT
 
 DATABASES: Final = 16
@@ -39,6 +40,11 @@ def split_database(command: Arguments) -> tuple[int, Arguments]:
     return (number, command[1:]) if number else (0, command)
 
 
+def names_in(commands: Sequence[Arguments]) -> list[bytes]:
+    """Return the name of each command, whatever its database. Cheap enough for a million."""
+    return [word_at(each, 1) if each[0] in _NUMBERS else word_at(each, 0) for each in commands]
+
+
 def with_database(database: int, command: list[bytes]) -> list[bytes]:
     """Return a command with the prefix of a database."""
     return [DATABASE_PREFIXES[database], *command] if database else command
@@ -48,7 +54,7 @@ def _keep_none(_name: bytes) -> None:
     """Stand in for a callback that is not set."""
 
 
-class Databases(Siblings):
+class Databases(LimitedStrings):
     """The key spaces by number. `first` is the one of database 0, and always there."""
 
     __slots__ = (
@@ -67,6 +73,7 @@ class Databases(Siblings):
     )
 
     def __init__(self) -> None:
+        super().__init__()
         self._others: dict[int, KeySpace] = {}
         # What reads find in databases that have no key space.
         self._empty: KeySpace | None = None

@@ -12,7 +12,7 @@ from rafter_kv.lua_runtime.functions import Functions
 from rafter_kv.lua_runtime.runtime import Program, known_script, load_script
 from rafter_kv.results import CommandError, Result
 from rafter_kv.script_effects.overlay import size_of
-from rafter_kv.script_effects.script_run import WRITTEN_BYTES_MAX, ScriptData, stopped
+from rafter_kv.script_effects.script_run import WRITTEN_BYTES_ASSURED, ScriptData, stopped
 from rafter_kv.script_requests import RUN
 from rafter_kv.server_commands.scripts import COMBINES
 from rafter_kv.state.scripts import ScriptStore
@@ -118,9 +118,10 @@ class ClusterData(ScriptData):
             self._send(self.participants.coordinator, 0, command, _ignore)
             return
         self._message_bytes += size_of(command)
-        if self._message_bytes > WRITTEN_BYTES_MAX:
+        if self._message_bytes > WRITTEN_BYTES_ASSURED:
             raise stopped(
-                f"its transaction publishes more than {WRITTEN_BYTES_MAX >> 20} MiB; split the work"
+                f"its transaction publishes more than {WRITTEN_BYTES_ASSURED >> 20} MiB; "
+                "split the work"
             )
         self.messages.append(command)
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from rafter_core.sessions.batch import COMMANDS_MAX
+from rafter_core.features import LARGE_REQUESTS_LEVEL
+from rafter_core.sessions.batch import COMMANDS_MAX, COMMANDS_MAX_BELOW_LEVEL_4
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_core.slices import Work
 from rafter_kv.data_commands.table import DATA_COMMANDS
@@ -27,7 +28,15 @@ from rafter_kv.transactions.contention import (
 from rafter_kv.transactions.division import Division, GroupPart
 from rafter_kv.transactions.interactive import InteractiveCommits
 from rafter_kv.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
-from rafter_kv.transactions.planner import Method, Plan, for_leader, may_interact, plan
+from rafter_kv.transactions.planner import (
+    STEPS_AT_ONCE_MAX,
+    Method,
+    Plan,
+    for_leader,
+    may_interact,
+    plan,
+    planning,
+)
 from rafter_kv.transactions.single_group import UnitResults, as_block, send_steps
 from rafter_kv.transactions.static_commit import StaticCommit
 from rafter_kv.transactions.timeouts import Deadlines
@@ -35,11 +44,8 @@ from rafter_kv.transactions.versioned_reads import VersionedRead
 
 PHASE_SECONDS_MIN: Final = 4.0
 """Backups and large transactions have the timeout, or at least this, for each of their phases."""
-_TOO_MANY_COMMANDS: Final = Outcome(
-    Status.REFUSED,
-    "-EXECABORT Transaction discarded because of: "
-    f"a group has more than {COMMANDS_MAX} commands to execute",
-)
+_HEADERS_MAX: Final = 3
+"""The commands that precede those of a transaction in its batch."""
 
 
 class Coordinator:
@@ -67,7 +73,21 @@ class Coordinator:
 
     def submit(self, transaction: Transaction) -> None:
         front_end = self._front_end
-        chosen = plan(transaction, front_end.table, front_end.feature_level)
+        if len(transaction.steps) > STEPS_AT_ONCE_MAX and transaction.is_atomic:
+            front_end.slices.begin(self._plan_in_slices(transaction))
+        else:
+            self._follow(transaction, plan(transaction, front_end.table, front_end.feature_level))
+
+    def _plan_in_slices(self, transaction: Transaction) -> Work:
+        front_end, table = self._front_end, self._front_end.table
+        chosen = yield from planning(transaction, table, front_end.feature_level)
+        if front_end.table is table:
+            self._follow(transaction, chosen)
+        else:
+            self.submit(transaction)
+
+    def _follow(self, transaction: Transaction, chosen: Plan) -> None:
+        front_end = self._front_end
         if not transaction.deadline_seconds:
             self.deadlines.start(transaction)
         elif _is_batched_write(chosen) and self.deadlines.has_waited(transaction):
@@ -122,14 +142,22 @@ class Coordinator:
         if chosen.has_scripts and _is_one_command(transaction):
             result = StepResults(transaction.source, group, 1, partial(self._tried, transaction))
             front_end.submit(group, commands[0], chosen.is_write, result, 0)
-        elif len(steps) >= COMMANDS_MAX:
-            transaction.finish(_TOO_MANY_COMMANDS)
-        else:
+        elif self._fits_batch(transaction, len(steps)):
             watched = transaction.watched_by_group(front_end.group_by_slot).get(group, [])
             then = partial(self._sent, transaction)
             results = UnitResults(transaction.source, len(steps), not chosen.is_plain, then)
             commands.insert(0, [TOGETHER, *watched])
             front_end.submit_together(group, commands, chosen.is_write, results, 0)
+
+    def _fits_batch(self, transaction: Transaction, count: int) -> bool:
+        """Return whether one group can execute so many commands; otherwise end the transaction."""
+        has_level = self._front_end.feature_level >= LARGE_REQUESTS_LEVEL
+        count_max = COMMANDS_MAX - _HEADERS_MAX if has_level else COMMANDS_MAX_BELOW_LEVEL_4 - 1
+        if count > count_max:
+            reason = f"a group has more than {count_max} commands to execute"
+            line = f"-EXECABORT Transaction discarded because of: {reason}"
+            transaction.finish(Outcome(Status.REFUSED, line))
+        return count <= count_max
 
     def _tried(self, transaction: Transaction, _group: int, results: list[Result]) -> None:
         self._sent(transaction, DONE, results)
@@ -149,10 +177,10 @@ class Coordinator:
             self.deadlines.start(transaction)  # it has worked, not waited
         if front_end.table is not division.table:
             self._settle(transaction, SLOTS_MOVED)
-        elif any(len(part.commands) >= COMMANDS_MAX for part in parts.values()):
-            transaction.finish(_TOO_MANY_COMMANDS)
         elif not parts:
             division.succeed()
+        elif not self._fits_batch(transaction, max([len(x.commands) for x in parts.values()])):
+            return
         elif len(parts) == 1 and not is_pipeline(transaction):
             ((group, part),) = parts.items()
             then = partial(self._part_sent, division, part)
@@ -200,7 +228,8 @@ class Coordinator:
         end = partial(self._ended, round_)
         commit = StaticCommit(front_end.lanes, parts, end, self.deadlines.now_seconds)
         commit.is_shared = len(members) > 1
-        if divisions[0].is_administrative or members[0].is_large:
+        is_long = members[0].is_large or len(members[0].transaction.steps) > STEPS_AT_ONCE_MAX
+        if divisions[0].is_administrative or is_long:
             commit.phase_seconds = max(self.deadlines.timeout_seconds, PHASE_SECONDS_MIN)
         commit.begin(min([each.transaction.deadline_seconds for each in members]))
 

@@ -18,7 +18,7 @@ from rafter_kv.machine.steps import TRANSACTION
 from rafter_kv.results import OK, Result, wrong_arity
 from rafter_kv.state.databases import split_database, with_database
 from rafter_kv.transactions.outcomes import DONE
-from rafter_kv.transactions.planner import EVALUATED, for_leader, needs_slices
+from rafter_kv.transactions.planner import EVALUATED, STEPS_PER_PAGE, for_leader, needs_slices
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
@@ -93,11 +93,13 @@ class Division:
         return part
 
     def dividing(self) -> Work:
-        """Fill `parts`. It yields only for large commands."""
+        """Fill `parts`. It yields only for large commands, and between pages of steps."""
         group_by_slot, results = self.table.group_by_slot, self._results
         for group, watched in self.transaction.watched_by_group(group_by_slot).items():
             self.part(group).watched = watched
         for at, step in enumerate(self.transaction.steps):
+            if at % STEPS_PER_PAGE == STEPS_PER_PAGE - 1:
+                yield STEPS_PER_PAGE
             command = step.command
             if step.hash_slot >= 0:
                 marked = with_database(step.database, command)

@@ -19,7 +19,7 @@ from rafter_kv.machine.steps import ABORTED, HELD, TOO_LATE
 from rafter_kv.results import Arguments, PagedArray, Result, in_parts
 from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.script_effects.script_run import ScriptEnvironment
-from rafter_kv.script_requests import CROSS_GROUP, EXECUTE
+from rafter_kv.script_requests import CROSS_GROUP, EXECUTE, LOST
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 from rafter_kv.state.transactions import HOLD_SECONDS_MAX
@@ -39,6 +39,8 @@ _RENEWALS_MAX: Final = 8
 _SHARE_OF_TIMEOUT: Final = 8
 """After 1/N of the timeout, the remaining members wait for the next commit."""
 _GUESSING_STEPS_MIN: Final = 4
+_SLOW_BYTES: Final = 8 << 20
+"""A lease may expire while so much travels."""
 _HOME_TICKS: Final = 600
 
 
@@ -190,7 +192,7 @@ class _InteractiveCommit:
         self._round.expects_conflict = True
         if participants.is_killed:
             self._runner.note_kill()
-        if reason == ABORTED:
+        if reason == ABORTED or (reason == LOST and participants.moved_bytes > _SLOW_BYTES):
             self.lease_seconds = min(4 * self.lease_seconds, HOLD_SECONDS_MAX)
         elif reason == CROSS_GROUP:
             self._runner.forwards_scripts = False

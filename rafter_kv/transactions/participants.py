@@ -16,6 +16,7 @@ from rafter_kv.machine.steps import (
 )
 from rafter_kv.results import CHANGED, Result
 from rafter_kv.script_effects.fiber import Fiber
+from rafter_kv.script_effects.overlay import size_of
 from rafter_kv.script_effects.script_run import LocalWorkspaces
 from rafter_kv.script_requests import (
     CALL,
@@ -122,6 +123,8 @@ class Participants:
         self.long_kind = 0
         """The kind of the script that is running, once it may be killed."""
         self.is_killed = False
+        self.moved_bytes = 0
+        """The size of the commands and strings of its calls. Renewals wait behind them."""
         self.needs_outcome = False
         """Whether the decision is awaited beyond the usual timeout: see `Replies`."""
 
@@ -191,6 +194,8 @@ class Participants:
         answers: list[Answer] = []
         for group, of_group in commands.items():
             participant = self._open[group]
+            for command in of_group:
+                self.moved_bytes += size_of(command)
             header = [CALL, self._name, b"%d" % participant.token, *numbers]
             answers.append(self.lane.call(group, [header, *of_group]))
             participant.last = answers[-1]
@@ -203,6 +208,8 @@ class Participants:
             participant = self._open[group]
             participant.token, participant.has_writes = state[0], bool(state[1])
             results[group] = answer.replies[1:]
+            for result in answer.replies:
+                self.moved_bytes += len(result) if isinstance(result, bytes) else 0
         return results
 
     def is_local(self, group: int) -> bool:

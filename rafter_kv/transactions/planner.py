@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from enum import Enum, auto
 from typing import Final
 
@@ -29,6 +29,9 @@ EVALUATED: Final = frozenset(
 )
 OF_ONE_REPLICA: Final = b"MEMORY|USAGE"
 """Its result differs between replicas, so it must not be in the log."""
+STEPS_AT_ONCE_MAX: Final = 8192
+"""A transaction with more commands is planned and divided incrementally."""
+STEPS_PER_PAGE: Final = 256
 _SEVERAL: Final = -1
 
 
@@ -46,7 +49,15 @@ class Method(Enum):
 class Plan:
     """How to execute one transaction under one slot table."""
 
-    __slots__ = ("group", "has_scripts", "is_divided", "is_large", "is_write", "method")
+    __slots__ = (
+        "group",
+        "has_scripts",
+        "is_divided",
+        "is_interactive",
+        "is_large",
+        "is_write",
+        "method",
+    )
 
     def __init__(self) -> None:
         self.method = Method.SINGLE_GROUP
@@ -58,7 +69,8 @@ class Plan:
         self.is_divided = False
         """Whether a command has no keys, or `is_large`."""
         self.is_large = False
-        """Whether a command has to be divided incrementally."""
+        """Whether it, or one of its commands, has to be divided incrementally."""
+        self.is_interactive = False
 
     @property
     def is_plain(self) -> bool:
@@ -73,19 +85,38 @@ class Plan:
 
 def plan(transaction: Transaction, table: SlotTable, level: int) -> Plan:
     """Return the cheapest way that may succeed. Call it again after slots have moved."""
-    found, group_by_slot = Plan(), table.group_by_slot
-    has_several = len(table.groups) > 1
-    is_interactive = transaction.is_interactive
-    if has_several and transaction.watched:
-        for _, key in transaction.watched:
-            found.add_group(group_by_slot[slot_of(key)])
-    for step in transaction.steps:
+    found = Plan()
+    _add_steps(found, transaction.steps, table, level)
+    return _completed(found, transaction, table, level)
+
+
+def planning(transaction: Transaction, table: SlotTable, level: int) -> Generator[int, None, Plan]:
+    """Like `plan`, but incremental."""
+    found, steps = Plan(), transaction.steps
+    for begin in range(0, len(steps), STEPS_PER_PAGE):
+        _add_steps(found, steps[begin : begin + STEPS_PER_PAGE], table, level)
+        yield STEPS_PER_PAGE
+    return _completed(found, transaction, table, level)
+
+
+def _add_steps(found: Plan, steps: list[Step], table: SlotTable, level: int) -> None:
+    group_by_slot = table.group_by_slot
+    for step in steps:
         name = step.command[0]
         found.is_write = found.is_write or name in WRITING
         if step.hash_slot >= 0:
             found.add_group(group_by_slot[step.hash_slot])
         elif name != TRANSACTION and not _add_command(found, step.command, table, level):
-            is_interactive = True
+            found.is_interactive = True
+
+
+def _completed(found: Plan, transaction: Transaction, table: SlotTable, level: int) -> Plan:
+    if len(table.groups) > 1 and transaction.watched:
+        for _, key in transaction.watched:
+            found.add_group(table.group_by_slot[slot_of(key)])
+    if len(transaction.steps) > STEPS_AT_ONCE_MAX and not found.has_scripts:
+        found.is_large = found.is_divided = True
+    is_interactive = found.is_interactive or transaction.is_interactive
     if is_interactive or (found.has_scripts and (found.group == _SEVERAL or found.is_divided)):
         found.method = Method.INTERACTIVE_COMMIT
     elif found.group != _SEVERAL:

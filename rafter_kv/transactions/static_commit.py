@@ -17,6 +17,8 @@ from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.machine.steps import HELD, RESULT
 from rafter_kv.machine.wall_times import unit_of_result
 from rafter_kv.results import OK
+from rafter_kv.state.databases import names_in
+from rafter_kv.state.transactions import with_hold_seconds
 from rafter_kv.transactions.commit import Answer, Commands, Commit, Lane
 from rafter_kv.transactions.division import GroupPart
 from rafter_kv.transactions.outcomes import DONE, EXPIRED, TOO_MANY
@@ -24,6 +26,11 @@ from rafter_kv.transactions.outcomes import DONE, EXPIRED, TOO_MANY
 SHARED_WAIT_MILLISECONDS: Final = 250
 LOCKED_WAIT_MILLISECONDS: Final = 2000
 """The longest wait of an attempt that holds locks elsewhere, where others may wait for it."""
+_COMMANDS_PER_LEASE_SECOND: Final = 4096
+"""Renewals wait behind long steps, and a participant that finishes by itself returns no results."""
+_LEASE_SECONDS_MAX: Final = 16
+_FINISH_PHASES: Final = 2
+"""All participants execute their commands in this phase, maybe on one core."""
 _CONTENDED_MILLISECONDS: Final = 1000
 """For so long after a conflict, transactions that begin with that group lock it first."""
 
@@ -40,7 +47,10 @@ class StaticCommit:
     ) -> None:
         self._lanes = lanes
         self._lane = Lane(lanes, False)
-        self._commit = Commit(self._lane, lanes.new_number(), max(parts), lanes.has_timing())
+        count = sum([len(part.commands) for part in parts.values()])
+        seconds = min(1 + count // _COMMANDS_PER_LEASE_SECOND, _LEASE_SECONDS_MAX)
+        number = with_hold_seconds(lanes.new_number(), seconds)
+        self._commit = Commit(self._lane, number, max(parts), lanes.has_timing())
         self._parts = parts
         self._participants = sorted(parts)[:-1]
         self._end = end
@@ -116,6 +126,10 @@ class StaticCommit:
                 part.deliver([OK] * len(part.commands))
             self._leave(DONE)
         else:
+            if self.phase_seconds:  # the results are lost unless it waits for them
+                self._lane.deadline_seconds = (
+                    self._now_seconds() + _FINISH_PHASES * self.phase_seconds
+                )
             places = {group: _places_for_results(part) for group, part in parts.items()}
             self._awaited, self._then = self._commit.finish(places, is_awaited=True), self._finished
 
@@ -137,5 +151,9 @@ class StaticCommit:
 
 
 def _places_for_results(part: GroupPart) -> Commands:
-    units = [unit_of_result(command) for command in part.commands]
-    return [[RESULT, b"%d" % unit] if unit else [RESULT] for unit in units]
+    names = names_in(part.commands)
+    places: dict[bytes, list[bytes]] = {}
+    for name in set(names):
+        unit = unit_of_result([name])
+        places[name] = [RESULT, b"%d" % unit] if unit else [RESULT]
+    return [places[name] for name in names]

@@ -22,9 +22,10 @@ _AT_LEAST = (
     ("peer.frame_bytes_max", "client.query_buffer_bytes_max"),
     ("peer.pending_bytes_max", "peer.frame_bytes_max"),
     ("peer.node_bytes_max", "peer.pending_bytes_max"),
-    ("raft.uncommitted_bytes_max", "client.value_bytes_max"),
-    ("storage.segment_bytes", "client.value_bytes_max"),
 )
+_OF_ENTRIES = ("raft.uncommitted_bytes_max", "storage.segment_bytes")
+_ENTRY_BYTES = 8 << 20
+"""Enough for values of any size, since those enter the log in chunks."""
 
 
 class Problem(NamedTuple):
@@ -228,6 +229,11 @@ def _check_sizes(config: Config) -> Iterator[Problem]:
     for key, other in _AT_LEAST:
         if SETTINGS[key].value(config) < (least := SETTINGS[other].value(config)):
             yield Problem(key, f"at least {other}, {least}")
+    value_bytes = config.client.value_bytes_max
+    for key in _OF_ENTRIES:
+        if SETTINGS[key].value(config) < (least := min(value_bytes, _ENTRY_BYTES)):
+            name = "client.value_bytes_max, " if least == value_bytes else ""
+            yield Problem(key, f"at least {name}{least}")
     try:
         config.express_limits.validate()
     except ValueError as error:

@@ -27,6 +27,7 @@ from rafterd.config.schema import (
     OpenCluster,
     parse_size,
 )
+from rafterd.config.size_limits import default_sizes
 from rafterd.config.sources import Setting, read_environment, read_file, section_hint, show_value
 from rafterd.library.declarations import PATH
 from rafterd.library.engine.resources import usable_cores
@@ -125,6 +126,9 @@ def _build(values: dict[str, Any]) -> Config:
     ids = {item.partition("@")[0] for item in values.get("cluster.initial", [])}
     values.setdefault("cluster.raise_replication", "cluster.replication" not in values)
     values.setdefault("cluster.replication", max(1, min(REPLICATION_DEFAULT, len(ids))))
+    values |= default_sizes(values)
+    if "client.script_cpu_seconds" in values:
+        values.setdefault("client.script_total_cpu_seconds", values["client.script_cpu_seconds"])
     values["node.shards"] = shard_count(values.get("node.shards", 0))
     sections: dict[str, dict[str, object]] = {name: {} for name in SECTIONS}
     for key, value in values.items():

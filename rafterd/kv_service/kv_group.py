@@ -27,7 +27,8 @@ from rafter_kv.script_requests import (
 )
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slot_transfer.commands import prepared_handover
-from rafter_kv.state.transactions import Outcome
+from rafter_kv.state.string_limit import STRING_BYTES_DEFAULT
+from rafter_kv.state.transactions import Outcome, hold_seconds
 from rafterd.kv_service import long_answers
 from rafterd.kv_service.blocked_at_leader import CallWaiter, WaiterId, WaitingList
 from rafterd.kv_service.entry_keys import EntryKeys
@@ -360,10 +361,13 @@ class KvService(GroupService):
         return self.locked_keys.expired(self.now_ms())
 
     def old_outcomes(self, age_ms: int) -> list[tuple[int, Outcome]]:
-        """Return the transactions that were decided before that."""
-        before_ms = self.now_ms() - age_ms
-        outcomes = self.machine.outcomes.items()
-        return [(number, known) for number, known in outcomes if known.timestamp_ms < before_ms]
+        """Return the transactions that were decided longer ago than that, and than their lease."""
+        now_ms = self.now_ms()
+        return [
+            (number, known)
+            for number, known in self.machine.outcomes.items()
+            if known.timestamp_ms + max(age_ms, 1000 * hold_seconds(number)) < now_ms
+        ]
 
     def due_ms(self) -> int | None:
         """Return the clock's elapsed time at which the next key is due; None for never."""
@@ -583,7 +587,11 @@ class KvService(GroupService):
         if level >= ENTRY_RULES_LEVEL:
             removals = self._expiry_pace.removals(len(payload))
             trailer: list[object] = [entry.expiry_ms, paused, level, removals]
-            payload = with_trailer(payload, [*trailer, resumed] if resumed else trailer)
+            if self.machine.value_bytes_max > STRING_BYTES_DEFAULT:
+                trailer += (resumed, self.machine.value_bytes_max)
+            elif resumed:
+                trailer.append(resumed)
+            payload = with_trailer(payload, trailer)
         elif paused:
             payload = with_trailer(payload, [entry.expiry_ms, paused])
         elif entry.expiry_ms < now_ms:

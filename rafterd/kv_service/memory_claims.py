@@ -77,8 +77,7 @@ class MemoryClaims:
     def needs_dry_run(self, request: Request, pending: list[Request], locks: LockedKeys) -> bool:
         """Return whether an admitted request may add or return more than is free."""
         bound, writes = GrowthBound(self._machine.databases), request.batch.writes()
-        for command in writes:
-            bound.add(command)
+        bound.add_all(writes)
         own_bytes = bound.total_bytes + self._reserved.get(request, 0)
         is_small = own_bytes <= SMALL_BYTES and bound.reply_bytes <= SMALL_REPLY_BYTES
         if is_small and not bound.has_sources:
@@ -90,8 +89,7 @@ class MemoryClaims:
         if pending:
             bound = GrowthBound(self._machine.databases)
             for each in [*pending, request]:
-                for command in each.batch.writes():
-                    bound.add(command)
+                bound.add_all(each.batch.writes())
         free_bytes = self.free_bytes([*pending, request])
         replies_fit = bound.reply_bytes <= max(SMALL_REPLY_BYTES, free_bytes // 2)
         adds_much = bound.total_bytes > max(SMALL_BYTES, free_bytes // _UNMEASURED_SHARE)

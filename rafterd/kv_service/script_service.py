@@ -25,6 +25,7 @@ from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.script_effects.overlay import AppliedState, Overlay
 from rafter_kv.script_effects.script_run import ScriptEnvironment
 from rafter_kv.script_requests import EXECUTE, KILL, LOST, has_scripts
+from rafter_kv.state.string_limit import limit_at
 from rafterd.kv_service.feed_pauses import UNLOCKED
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lock_admission import refuse
@@ -78,6 +79,7 @@ class ScriptService(ScriptHooks):
         base = AppliedState(self._machine.databases)
         overlay = Overlay(base, now_ms, self._new_number(), fiber)
         overlay.lazy_free = self._slices.lazy_free
+        overlay.string_bytes_max = limit_at(self.feature_level(), self._machine.value_bytes_max)
         table = self._machine.migration.table
         return Evaluator(
             self._environment,

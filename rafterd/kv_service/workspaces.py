@@ -36,6 +36,7 @@ from rafter_kv.script_requests import (
     RUN,
 )
 from rafter_kv.state.databases import split_database
+from rafter_kv.state.transactions import hold_seconds
 from rafterd.kv_service.entry_gate import EntryGate
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lock_admission import may_touch, refuse
@@ -45,7 +46,7 @@ from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
 from rafterd.library.routing.requests import ReplyStatus, Request
 
 LEASE_MILLISECONDS: Final = 1000
-"""A workspace whose coordinator is silent for this long is discarded."""
+"""A workspace whose coordinator is silent for this long, times its `hold_seconds`, is discarded."""
 _NEVER_MS: Final = (1 << 62) - 1
 
 MakeEvaluator = Callable[[int, Fiber, Claim], Evaluator]
@@ -386,7 +387,10 @@ class Workspaces(LocalWorkspaces):
         self.requests_ended()
         for workspace in [*self._open.values()]:
             if workspace.call is None:
-                if workspace.heard_ms + LEASE_MILLISECONDS < now_ms:
+                if (
+                    workspace.heard_ms + LEASE_MILLISECONDS * hold_seconds(workspace.number)
+                    < now_ms
+                ):
                     self._unlock(workspace)
             elif workspace.request is not None and not workspace.is_blocked:
                 self._service.keep_alive(workspace.request)

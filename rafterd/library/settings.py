@@ -146,11 +146,11 @@ class PeerSection(TlsListener, Section, frozen=True):
     """CA certificate (PEM) that signs all node certificates; see `rafterd cert`."""
     tls_name: str = NAME_PATTERN
     """DNS name that the certificate of node `{id}` must contain. It need not resolve."""
-    frame_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 30)] = 64 << 20
+    frame_bytes_max: Annotated[int, Meta(ge=64 << 10, le=2 << 30)] = 192 << 20
     """Largest frame; at least `raft.message_bytes_max` and `client.query_buffer_bytes_max`."""
-    pending_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 32)] = 128 << 20
+    pending_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 32)] = 256 << 20
     """Send buffer limit for one remote shard; at least `frame_bytes_max`."""
-    node_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 34)] = 256 << 20
+    node_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 34)] = 512 << 20
     """Buffer limit for one remote node in each direction; at least `pending_bytes_max`."""
     connections_max: Count = 1024
     """Maximum number of connections from other nodes."""
@@ -194,7 +194,7 @@ class RaftSection(Section, frozen=True):
     inflight_bytes_max: Bytes = 64 << 20
     """Limit on unacknowledged bytes per follower."""
     uncommitted_bytes_max: Bytes = 64 << 20
-    """Limit on a leader's uncommitted entries; at least `client.value_bytes_max`."""
+    """Limit on a leader's uncommitted entries; at least 8 MiB or `client.value_bytes_max`."""
     committed_bytes_per_ready_max: Bytes = 512 << 10
     """Limit on the entries applied at once, which bounds event loop pauses."""
 
@@ -203,7 +203,7 @@ class StorageSection(Section, frozen=True):
     """The write-ahead log of each shard."""
 
     segment_bytes: Annotated[int, Meta(ge=1 << 20, le=SEGMENT_BYTES_MAX)] = 64 << 20
-    """Size of a preallocated log segment; at least `client.value_bytes_max`."""
+    """Size of a preallocated log segment; at least 8 MiB or `client.value_bytes_max`."""
     tail_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 32)] = 4 << 20
     """Size of each group's cache of recent entries."""
     sync: Literal["auto", "thread", "inline"] = "auto"

@@ -68,6 +68,14 @@ class ClientBudget:
         self._memory.measure_all()
         self._memory.has_room()
 
+    def free_bytes(self) -> int:
+        """Return what the data and the clients leave below the node's and the shard's limit."""
+        counters = self._counters
+        used_bytes = self._shared.total(Counter.MEMORY_USED_BYTES) + self._memory.used_bytes()
+        shard_bytes = counters[Counter.MEMORY_SHARD_SAFE_BYTES] or UNLIMITED
+        own_bytes = counters[Counter.MEMORY_USED_BYTES] + self._memory.own_bytes
+        return min(self._node_bytes() - used_bytes, shard_bytes - own_bytes)
+
     def _count(self) -> None:
         memory, tracked, counters = self._memory, self._tracked_keys, self._counters
         memory.leaving_bytes = self._router.leaving_bytes()

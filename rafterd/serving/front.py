@@ -40,6 +40,7 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.config.parameters import PARSERS, parameter_values
 from rafterd.config.schema import Config
+from rafterd.config.size_limits import compatible_request_bytes
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.library.counters import Counter
@@ -73,7 +74,7 @@ def client_limits(config: Config) -> ClientLimits:
         value_bytes_max=client.value_bytes_max,
         key_bytes_max=client.key_bytes_max,
         unanswered_commands_max=client.pipeline_commands_max,
-        unanswered_bytes_max=client.query_buffer_bytes_max,
+        unanswered_bytes_max=compatible_request_bytes(config),
         write_buffer_bytes_max=client.output_buffer_bytes_max,
         keepalive_seconds=client.keepalive_seconds,
         idle_seconds=client.idle_seconds,
@@ -139,7 +140,7 @@ class ClientFront:
         self.slices = slices
         self.key_waits = key_waits
         self.lanes = lanes
-        scripts = ScriptEnvironment(self, config.client.script_cpu_seconds, now_seconds, log_script)
+        scripts = self._make_scripts(config, now_seconds, log_script)
         timeout_seconds = config.client.request_timeout_seconds
         self.coordinator = rerouter.coordinator = Coordinator(scripts, timeout_seconds, call_later)
         self.messages = messages
@@ -180,7 +181,7 @@ class ClientFront:
         self.limits = self.limits._replace(
             orders_across_groups=is_ordered, announced_mode=self.settings["announce-mode"]
         )
-        self.coordinator.environment.cpu_seconds_max = int(values["busy-reply-threshold"]) / 1000
+        self._limit_scripts(int(values["busy-reply-threshold"]))
         self.watch.configure(
             WatchSettings(*[int(values[name]) for name in WATCH_FIELDS]),
             [name in replicated for name in WATCH_FIELDS],
@@ -190,12 +191,31 @@ class ClientFront:
             for connection in self.clients.connections.values():
                 connection.limits_changed()
 
+    def _make_scripts(
+        self, config: Config, now_seconds: Callable[[], float], log: Callable[[int, bytes], None]
+    ) -> ScriptEnvironment:
+        scripts = ScriptEnvironment(self, config.client.script_cpu_seconds, now_seconds, log)
+        scripts.total_cpu_seconds_max = config.client.script_total_cpu_seconds
+        self._script_seconds = scripts.cpu_seconds_max, scripts.total_cpu_seconds_max
+        return scripts
+
+    def _limit_scripts(self, milliseconds: int) -> None:
+        """Set `script_cpu_seconds`. If it was changed at run time, no script may exceed it."""
+        scripts, (configured_seconds, total_seconds) = (
+            self.coordinator.environment,
+            self._script_seconds,
+        )
+        scripts.cpu_seconds_max = milliseconds / 1000
+        is_changed = abs(milliseconds - 1000 * configured_seconds) >= 1
+        scripts.total_cpu_seconds_max = 0.0 if is_changed else total_seconds
+
     def _make_budget(self, router: KvRouter) -> ClientBudget:
         budget = ClientBudget(
             self._shared, self._shard, self.clients.memory, router, self.tracked_keys, self.messages
         )
         budget.configure(self.settings)
         self.counts.on_sample = budget.poll
+        self.coordinator.environment.free_bytes = budget.free_bytes
         return budget
 
     def _make_watch(self, links: ShardLinks, call_later: Callable[..., Any]) -> NodeWatch:

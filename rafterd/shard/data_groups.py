@@ -83,6 +83,7 @@ class DataGroups:
         """Connect a state machine to the shard's shared services."""
         machine.free_with(self._host.engine.slices.lazy_free)
         machine.may_stop = True
+        machine.value_bytes_max = self._config.client.value_bytes_max
         machine.slices = self._host.engine.slices
         machine.has_new_formats = self._has_new_formats
         self._watches[group] = KeyWatch(self._events, self._messages.caches.owners_of(group))

@@ -79,10 +79,9 @@ def _send_and_leave(port: int, data: bytes) -> None:
         stream.sendall(data)
 
 
-def test_a_value_over_the_limit_gets_an_error_and_the_server_lives(cluster: Cluster) -> None:
-    first, *_ = cluster
-    client = connect(first.client_port)
-    limit = 8 << 20
+def test_a_value_over_the_limit_gets_an_error_and_the_server_lives(one_node: Cluster) -> None:
+    client = connect(one_node[1].client_port, seconds=60)
+    limit = 64 << 20
     assert client.set("big", b"x" * limit) is True
     assert client.strlen("big") == limit
     with pytest.raises(redis.ResponseError, match=f"limit of {limit} bytes"):

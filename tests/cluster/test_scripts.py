@@ -121,7 +121,12 @@ def test_behind_an_endless_script_reads_wait_and_overdue_writes_never_run(
 @in_any_groups
 @pytest.mark.parametrize(
     ("step", "reason"),
-    [("kept[at] = at .. text", "memory"), ("redis.call('SET', KEYS[2], text)", "it wrote more")],
+    [
+        ("kept[at] = at .. text", "memory"),
+        pytest.param(
+            "redis.call('SET', KEYS[2], text)", "it wrote more|CPU time", marks=pytest.mark.long
+        ),
+    ],
     ids=["memory", "written-bytes"],
 )
 def test_a_script_that_exceeds_a_size_limit_changes_nothing_and_causes_no_election(

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-COMMANDS_MAX: Final = 1 << 16
-"""Commands of one transaction."""
+COMMANDS_MAX: Final = 500_000
+"""Commands of one transaction. Their results are delivered in one step."""
+COMMANDS_MAX_BELOW_LEVEL_4: Final = 1 << 16
 _ARGUMENT_BYTES: Final = 48
 """The memory overhead per argument."""
 
@@ -16,9 +17,18 @@ class QueuedCommands:
     Once one was refused, all are: see `refuse`.
     """
 
-    __slots__ = ("_bytes_max", "commands", "is_refused", "needs_check", "size_bytes", "small_count")
+    __slots__ = (
+        "_bytes_max",
+        "_commands_max",
+        "commands",
+        "is_refused",
+        "needs_check",
+        "size_bytes",
+        "small_count",
+    )
 
-    def __init__(self, bytes_max: int) -> None:
+    def __init__(self, bytes_max: int, commands_max: int = COMMANDS_MAX) -> None:
+        self._commands_max = commands_max
         self._bytes_max = bytes_max
         self.commands: list[list[bytes]] = []
         self.size_bytes = 0
@@ -33,8 +43,8 @@ class QueuedCommands:
         size_bytes = _ARGUMENT_BYTES * len(command)
         for argument in command:
             size_bytes += len(argument)
-        if len(self.commands) >= COMMANDS_MAX:
-            return f"-ERR transaction exceeds the limit of {COMMANDS_MAX} commands"
+        if len(self.commands) >= self._commands_max:
+            return f"-ERR transaction exceeds the limit of {self._commands_max} commands"
         if self.size_bytes + size_bytes > self._bytes_max:
             return f"-ERR transaction exceeds the limit of {self._bytes_max} bytes"
         self.commands.append(command)

@@ -14,6 +14,7 @@ local READ_ONLY = 'Attempt to modify a readonly table'
 local OUT_OF_MEMORY = 'not enough memory'
 local LEVELS_MAX = 2500
 local DIRECT_ARGUMENTS_MAX = 48 -- lupa passes arguments in quadratic time
+local SHORT_BYTES_MAX = 65536
 local COROUTINE_INSTRUCTIONS = 10 -- between hooks: the ticker interrupts the main thread only
 
 debug.traceback = nil -- or lupa adds one to each error
@@ -253,12 +254,22 @@ globals.coroutine = protect({
 
 local call, call_with = host.call, host.call_with
 
+local function are_short(count, ...)
+    local arguments = { ... }
+    for at = 1, count do
+        local argument = arguments[at]
+        if type(argument) == 'string' and #argument > SHORT_BYTES_MAX then return false end
+    end
+    return true
+end
+
 local function command_function(raises)
     return function(...)
         local count = select('#', ...)
         local value, kind
         -- Python copies each argument, and each can be as large as the heap.
-        if count <= DIRECT_ARGUMENTS_MAX and (count + 1) * gcinfo() < KB_MAX then
+        if count <= DIRECT_ARGUMENTS_MAX
+            and ((count + 1) * gcinfo() < KB_MAX or gcinfo() < KB_MAX and are_short(count, ...)) then
             value, kind = call(...)
         else
             value, kind = call_with(count, { ... })

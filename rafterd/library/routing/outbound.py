@@ -2,10 +2,14 @@
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
+from rafter_core.long_bytes import LongBytes
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion
+
+_SHORT_BYTES_MAX: Final = 2 << 20
+_BYTES_PER_SECOND_MIN: Final = 8 << 20
 
 
 class OutboundBatch:
@@ -101,6 +105,21 @@ class OutboundBatch:
         A method, since mypyc assumes that `target` is unchanged after a comparison.
         """
         return self.target is not None
+
+    def note_posted(self, item: list[object], now_seconds: float) -> None:
+        """Begin to wait for the reply, but leave a request of megabytes time to arrive.
+
+        Another copy would only delay it. Such a batch has the commands of one connection.
+        """
+        size_bytes = 0
+        for field in item:
+            if isinstance(field, (bytes, LongBytes)):
+                size_bytes += len(field)
+        seconds = size_bytes / _BYTES_PER_SECOND_MIN if size_bytes > _SHORT_BYTES_MAX else 0.0
+        self.sent_seconds = now_seconds + seconds
+        if self.attempt == 1:
+            self.due_seconds += seconds
+            self.deadline_seconds += seconds
 
     def prolong(self, now_seconds: float, timeout_seconds: float) -> None:
         """Begin again to wait for its reply."""

@@ -361,9 +361,9 @@ class Router:
                 return
             self._count_attempt(outbound, target)
             service.submit(request)
-        elif self._links.post(*target, Channel.REQUEST, encode_request(request)):
+        elif self._links.post(*target, Channel.REQUEST, item := encode_request(request)):
             self._count_attempt(outbound, target)
-            outbound.sent_seconds = self._now_seconds()
+            outbound.note_posted(item, self._now_seconds())
             if not asks_index:
                 self._counters[Counter.FORWARDED_TOTAL] += len(outbound.slots)
         else:

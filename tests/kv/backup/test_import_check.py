@@ -27,4 +27,4 @@ def test_an_obstacle_at_the_end_is_named_before_any_write(
 def test_a_member_above_the_default_limit_is_named(capfd: pytest.CaptureFixture[str]) -> None:
     more = iter([ListData([bytes(VALUE_BYTES_DEFAULT + 1)])])
     check_entries([(Entry(0, b"large", None, ListData([b"a"]), more), 0)])
-    assert "large: needs client.value_bytes_max of 8388609" in capfd.readouterr().err
+    assert "large: needs client.value_bytes_max of 67108865" in capfd.readouterr().err

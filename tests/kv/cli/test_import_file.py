@@ -200,10 +200,10 @@ def test_an_unreadable_file_gives_a_one_line_error(server: RespServer, tmp_path:
 
 
 @pytest.mark.parametrize("excess", [0, 1])
-def test_a_dry_run_refuses_the_strings_that_a_cluster_refuses(
+def test_a_dry_run_refuses_the_keys_that_a_cluster_refuses(
     server: RespServer, file: Path, excess: int
 ) -> None:
     size = VALUE_BYTES_MAX + excess
-    file.write_bytes(rdb_file(b"\x00\x04long\x80" + size.to_bytes(4) + bytes(size)))
+    file.write_bytes(rdb_file(b"\x00\x80" + size.to_bytes(4) + b"k" * size + b"\x01v"))
     done = run(server, "import", "--dry-run", str(file))
-    assert done.returncode == done.stderr.count(b"long: a key, string or member") == excess
+    assert done.returncode == done.stderr.count(b": a key of 16,777,217 bytes") == excess

@@ -5,9 +5,10 @@ from hypothesis import strategies as st
 
 from rafter_kv.data_commands.bitfields import bitfield
 from rafter_kv.results import is_error
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX
 from tests.differential.bitfields import COMMAND
 from tests.kv.differential import Pair
+from tests.kv.state.kit import limited_to
 
 
 @settings(max_examples=250, deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -18,7 +19,7 @@ def test_fields_answer_as_those_of_redis(pair: Pair, commands: list[tuple[bytes,
 
 
 def test_a_field_beyond_the_maximum_string_length_is_refused() -> None:
-    keyspace = KeySpace()
+    keyspace = limited_to(VALUE_BYTES_MAX)
     offset = b"%d" % (8 * VALUE_BYTES_MAX - 8)
     assert bitfield(keyspace, [b"BITFIELD", b"k", b"SET", b"u8", offset, b"200"], 0) == [0]
     assert bitfield(keyspace, [b"BITFIELD", b"k", b"GET", b"u16", offset], 0) == [200 << 8]

@@ -10,6 +10,7 @@ from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
 from rafter_kv.values.long_string import LongString
 from tests.differential.bitmaps import COMMAND
 from tests.kv.differential import Pair
+from tests.kv.state.kit import limited_to
 
 
 @settings(max_examples=250, deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -45,7 +46,7 @@ def test_long_bitmaps_answer_as_those_of_redis(pair: Pair, bit: bytes) -> None:
 
 
 def test_a_bit_beyond_the_maximum_string_length_is_refused() -> None:
-    keyspace = KeySpace()
+    keyspace = limited_to(VALUE_BYTES_MAX)
     last = b"%d" % (8 * VALUE_BYTES_MAX - 1)
     assert setbit(keyspace, [b"SETBIT", b"k", last, b"1"], 0) == 0
     assert getbit(keyspace, [b"GETBIT", b"k", last], 0) == 1

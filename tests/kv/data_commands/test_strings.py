@@ -6,6 +6,7 @@ from rafter_kv.data_commands.table import OPERATIONS
 from rafter_kv.results import NOT_AN_INTEGER, STRING_TOO_LONG, CommandError, LongCommand, Result
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from tests.kv.state.kit import limited_to
 
 
 def run(keyspace: KeySpace, line: bytes, now_ms: int = 0) -> Result:
@@ -67,7 +68,7 @@ def test_a_key_past_its_deadline_counts_as_absent(line: bytes, result: Result) -
 
 
 def test_all_commands_that_grow_values_have_the_same_limit() -> None:
-    keyspace = Databases().first
+    keyspace = limited_to(VALUE_BYTES_MAX)
     assert VALUE_BYTES_MAX == 16 << 20
     keyspace.put(b"k", b"x" * VALUE_BYTES_MAX)
     assert run(keyspace, b"APPEND k y") == STRING_TOO_LONG

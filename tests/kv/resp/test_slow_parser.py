@@ -181,3 +181,14 @@ def test_the_parser_reports_a_bound_for_argument_lengths(step: int) -> None:
         for start in range(0, len(data), step):
             parser.feed(data[start : start + step], [], only_first=False)
         assert least <= parser.longest_bytes <= most
+
+
+@pytest.mark.parametrize("tail_bytes", range(1, 20, 3))
+def test_a_long_argument_is_parsed_wherever_its_end_is_cut(tail_bytes: int) -> None:
+    value = bytes(range(256)) * 5000
+    data = b"*3\r\n$3\r\nSET\r\n$%d\r\n%b\r\n$1\r\nv\r\nPING\r\n" % (len(value), value)
+    parser = SlowParser(ParserLimits())
+    commands: list[list[bytes]] = []
+    for part in (data[:1000], data[1000:-tail_bytes], data[-tail_bytes:]):
+        parser.feed(part, commands, only_first=False)
+    assert (commands, parser.retained_bytes) == ([[b"SET", value, b"v"], [b"PING"]], 0)

@@ -172,8 +172,20 @@ def test_removals_that_find_nothing_are_not_recorded_unless_they_add_up() -> Non
         run(overlay, command)
     assert not overlay.chunks_since(0)
     for number in range(20):
-        run(overlay, [b"DEL", b"%d" % number + bytes(100_000)])
+        run(overlay, [b"SREM", b"%d" % number + bytes(100_000), b"m"])
     assert overlay.written_bytes > 1_500_000
+
+
+def test_a_deletion_is_recorded_only_for_the_keys_that_existed() -> None:
+    base = State(b"HSET a f v", b"SET b 1", b"SET kept 1")
+    overlay = base.overlay()
+    run(overlay, b"SET c 1".split())
+    assert run(overlay, b"DEL a none b a c".split()) == 3
+    assert [run(overlay, line.split()) for line in (b"EXISTS a b c", b"DBSIZE")] == [0, 1]
+    assert run(overlay, b"HSET a g w".split()) == 1
+    assert not any(b"none" in chunk for chunk in overlay.chunks_since(0))
+    base.commit(overlay)
+    assert base.digests() == State(b"HSET a g w", b"SET kept 1").digests()
 
 
 def test_a_closed_overlay_is_freed_without_the_collector() -> None:

@@ -89,7 +89,7 @@ def test_a_flood_of_multi_takes_no_longer_than_other_commands(server: FakeServer
 
 
 def test_a_transaction_has_a_limit_of_bytes(server: FakeServer) -> None:
-    limits = ClientLimits(unanswered_bytes_max=1000)
+    limits = ClientLimits(query_buffer_bytes_max=1000, unanswered_bytes_max=1000)
     with serving(FakeFrontEnd(1, limits)) as small, RawClient(small.port) as client:
         assert client.command(b"MULTI") == b"+OK\r\n"
         assert client.command(b"SET", b"a", bytes(500)) == QUEUED

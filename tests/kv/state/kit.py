@@ -3,6 +3,7 @@
 from functools import cache
 from itertools import count, islice
 
+from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.table.hashing import BUCKET_COUNT, bucket_of
 from rafter_kv.values.collection import Value
@@ -20,3 +21,10 @@ def keys_in_first_buckets(buckets: int, total: int) -> list[bytes]:
     """Return keys that fill a few buckets, as a much larger data set would."""
     names = (b"key:%d" % number for number in count())
     return [*islice((key for key in names if bucket_of(key) < buckets), total)]
+
+
+def limited_to(string_bytes_max: int) -> KeySpace:
+    """Return a key space as the commands of an entry with this limit find it."""
+    databases = Databases()
+    databases.string_bytes_max = string_bytes_max
+    return databases.first

@@ -3,12 +3,15 @@
 import random
 from queue import SimpleQueue
 
+import pytest
+
 from rafter_kv.front_end.in_flight.reply_slot import Answers, CommandSource
 from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.machine.steps import DECIDE
 from rafter_kv.results import OK, Result
 from rafter_kv.transactions.contention import INTERACTIVE_MEMBERS_MAX
 from rafter_kv.transactions.copied_values import TOO_LARGE
+from rafter_kv.transactions.planner import STEPS_AT_ONCE_MAX
 from tests.kv.transactions.kit import Client, connected, script
 
 COUNT = script("redis.call('incr', 'b') return redis.call('incr', 'a')", "a b")
@@ -53,3 +56,13 @@ def test_a_transaction_at_a_limit_does_not_fail_those_that_commit_with_it() -> N
         client.lanes.bytes_max = 1000
         first, error, last = submit_at_once(client, [COUNT, [b"RENAME", b"c", b"a"], COUNT])
         assert (first, error, last) == (1, TOO_LARGE, 2)
+
+
+@pytest.mark.parametrize("groups", [1, 4])
+def test_a_transaction_that_is_planned_in_slices_keeps_its_place(groups: int) -> None:
+    deletions = [f"DEL k{number}" for number in range(STEPS_AT_ONCE_MAX)]
+    with connected(groups) as client:
+        lines = "SET k5 1", "MULTI", *deletions, "PING", "SELECT 1", "SET k5 2", "EXEC", "GET k5"
+        *_, results, later = client.pipeline(*lines)
+        deleted = [int(number == 5) for number in range(STEPS_AT_ONCE_MAX)]
+        assert (results, later) == ([*deleted, "+PONG", "+OK", "+OK"], b"2")

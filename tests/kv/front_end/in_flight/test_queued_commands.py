@@ -4,7 +4,7 @@ from rafter_kv.front_end.in_flight.queued_commands import COMMANDS_MAX, QueuedCo
 def test_the_number_of_queued_commands_is_limited() -> None:
     queued = QueuedCommands(1 << 40)
     assert {queued.add([b"PING"]) for _ in range(COMMANDS_MAX)} == {None}
-    assert queued.add([b"PING"]) == "-ERR transaction exceeds the limit of 65536 commands"
+    assert queued.add([b"PING"]) == "-ERR transaction exceeds the limit of 500000 commands"
     assert len(queued.commands) == COMMANDS_MAX
 
 
