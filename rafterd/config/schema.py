@@ -180,16 +180,22 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     script_cpu_seconds: Annotated[Seconds, Redis("busy-reply-threshold", scale=1000)] = 5.0
     """Abort a script after this much CPU time, and discard its writes. The Redis parameter, also
     named `lua-time-limit`, is in milliseconds."""
+    script_total_cpu_seconds: Seconds = 60.0
+    """A script that keeps reaching or removing existing data may run up to this CPU time instead.
+    Off if only `script_cpu_seconds` is set, or if that is changed at run time."""
     key_bytes_max: Annotated[int, Meta(ge=1, le=16 << 20), Redis("rafter-key-bytes-max", False)] = (
         64 << 10
     )
     """Maximum key size."""
     value_bytes_max: Annotated[
-        int, Meta(ge=1024, le=16 << 20), Redis("rafter-value-bytes-max", False)
-    ] = 8 << 20
-    """Maximum size of a value in a command."""
-    query_buffer_bytes_max: Annotated[_Buffer, Redis("client-query-buffer-limit", False)] = 32 << 20
-    """Limit on unparsed requests per connection; at least `value_bytes_max`."""
+        int, Meta(ge=1024, le=512 << 20), Redis("rafter-value-bytes-max", False)
+    ] = 64 << 20
+    """Maximum size of a value. Use the same on all nodes. Unless they are set, the query buffer
+    and the frames and buffers of `[peer]` grow with it."""
+    query_buffer_bytes_max: Annotated[_Buffer, Redis("client-query-buffer-limit", False)] = (
+        128 << 20
+    )
+    """Limit on a request or transaction; at least `value_bytes_max`."""
     output_buffer_bytes_max: _Buffer = 64 << 20
     """Limit on unread replies per connection. Results queued after them may take four times it."""
     subscriber_bytes_max: _Buffer = 32 << 20
