@@ -6,12 +6,14 @@ connection that is on its way to a shard that dies is served after the restart.
 
 from __future__ import annotations
 
-import asyncio
 import mmap
 import socket
 import struct
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    import asyncio
 
 STATE_BYTES_MAX = 4096
 _WORD_BYTES = 8
