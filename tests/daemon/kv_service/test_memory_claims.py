@@ -69,7 +69,7 @@ def compressed_list(count: int, element_bytes: int) -> bytes:
 WAYS: dict[str, tuple[int, Callable[[int], list[Command]]]] = {
     "compressed string": (12, restoring(sealed(b"\0" + compressed(bytes(200_000))))),
     "compressed elements": (12, restoring(compressed_list(400, 500))),
-    "short members": (25, restoring(dump(SetData([b"%d" % n for n in range(900)])))),
+    "short members": (100, restoring(dump(SetData([b"%d" % n for n in range(900)])))),
     "long field names": (12, restoring(stream_of_long_names())),
     "short bitmaps": (500, lines("SETBIT c# 32000 1")),
     "copies": (12, lines("COPY string c#")),
