@@ -18,6 +18,7 @@ from types import SimpleNamespace
 from typing import cast
 
 from bench.figures import Figure, show
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.slices import Slices
 from rafter_core.state_machine import Update
@@ -51,7 +52,8 @@ class Leader:
         self._machine = KeyValueMachine()
         self._index = 0
         # Only INFO, WAIT and restricted users need more of a front end.
-        front_end = cast(FrontEnd, SimpleNamespace(clients=ClientRegistry(1)))
+        parts = SimpleNamespace(clients=ClientRegistry(1), feature_level=FEATURE_LEVEL)
+        front_end = cast(FrontEnd, parts)
         self._environment = ScriptEnvironment(front_end, 5.0, time.monotonic, print)
 
     def evaluate(self, commands: list[tuple[bytes, ...]], now_ms: int) -> list[Arguments]:

@@ -167,6 +167,9 @@ class Trait(Flag):
     RENAMES = auto()
     FLUSHES = auto()
     TAKES_VALUE = auto()  # may empty a key while the value lives on, in a reply or another key
+    REMOVES = auto()  # only removes data, like those that are NO_OP_IF_ZERO or MULTI_POP
+    SETS_LIFETIME = auto()  # changes only a key's expiration, and replies 0 without the key
+    READS_LIFETIME = auto()  # replies -2 without the key
     NO_OP_IF_ZERO = auto()  # a reply of 0 or nil means that nothing changed
     DEFERRABLE = auto()  # adds members; scripts can defer it: see `new_member` in the overlay
     DROPPABLE_REPLY = auto()  # a write whose reply is not the only copy of the data

@@ -26,15 +26,16 @@ command: Final = data_commands(group="generic")
 
 
 @command(b"EXPIRE", -3, WRITE_FAST, "1.0.0", "Sets the expiration of a key in seconds from now.",
-         access=Access.WRITE)  # fmt: skip
+         access=Access.WRITE, traits=Trait.SETS_LIFETIME)  # fmt: skip
 @command(b"EXPIREAT", -3, WRITE_FAST, "1.2.0",
          "Sets the expiration of a key to a Unix time in seconds.", access=Access.WRITE,
-         shift_times=shift_argument(2, b"EXAT"))  # fmt: skip
+         shift_times=shift_argument(2, b"EXAT"), traits=Trait.SETS_LIFETIME)  # fmt: skip
 @command(b"PEXPIRE", -3, WRITE_FAST, "2.6.0",
-         "Sets the expiration of a key in milliseconds from now.", access=Access.WRITE)  # fmt: skip
+         "Sets the expiration of a key in milliseconds from now.", access=Access.WRITE,
+         traits=Trait.SETS_LIFETIME)  # fmt: skip
 @command(b"PEXPIREAT", -3, WRITE_FAST, "2.6.0",
          "Sets the expiration of a key to a Unix time in milliseconds.", access=Access.WRITE,
-         shift_times=shift_argument(2, b"PXAT"))  # fmt: skip
+         shift_times=shift_argument(2, b"PXAT"), traits=Trait.SETS_LIFETIME)  # fmt: skip
 def expire(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT key time [NX | XX | GT | LT]."""
     name, key = arguments[0], arguments[1]
@@ -70,14 +71,14 @@ def expire(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 @command(b"EXPIRETIME", 2, READ_FAST, "7.0.0",
          "Returns the expiration of a key as a Unix time in seconds.",
-         reply_unit_ms=1000)  # fmt: skip
+         reply_unit_ms=1000, traits=Trait.READS_LIFETIME)  # fmt: skip
 @command(b"PEXPIRETIME", 2, READ_FAST, "7.0.0",
          "Returns the expiration of a key as a Unix time in milliseconds.",
-         reply_unit_ms=1)  # fmt: skip
+         reply_unit_ms=1, traits=Trait.READS_LIFETIME)  # fmt: skip
 @command(b"PTTL", 2, READ_FAST, "2.6.0", "Returns the time to live of a key in milliseconds.",
-         tips=VARIES, traits=Trait.PLAIN_READ | Trait.NO_TOUCH)  # fmt: skip
+         tips=VARIES, traits=Trait.PLAIN_READ | Trait.NO_TOUCH | Trait.READS_LIFETIME)  # fmt: skip
 @command(b"TTL", 2, READ_FAST, "1.0.0", "Returns the time to live of a key in seconds.",
-         tips=VARIES, traits=Trait.PLAIN_READ | Trait.NO_TOUCH)  # fmt: skip
+         tips=VARIES, traits=Trait.PLAIN_READ | Trait.NO_TOUCH | Trait.READS_LIFETIME)  # fmt: skip
 def ttl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """TTL, PTTL, EXPIRETIME, PEXPIRETIME key: -2 without the key, -1 without a deadline."""
     name, key = arguments[0], arguments[1]
@@ -92,7 +93,7 @@ def ttl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"PERSIST", 2, WRITE_FAST, "2.2.0", "Removes the expiration of a key.",
-         access=Access.WRITE)  # fmt: skip
+         access=Access.WRITE, traits=Trait.SETS_LIFETIME)  # fmt: skip
 def persist(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """PERSIST key: 1 if it had a deadline."""
     if keyspace.take(arguments[1], now_ms) is None:

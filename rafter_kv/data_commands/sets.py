@@ -141,7 +141,7 @@ def smembers(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"SPOP", -2, WRITE_FAST, "1.0.0", "Pops random members from a set.", _PER_CHOSEN,
-         tips=VARIES, traits=Trait.TAKES_VALUE)  # fmt: skip
+         tips=VARIES, traits=Trait.TAKES_VALUE | Trait.REMOVES)  # fmt: skip
 def spop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SPOP key [count]. Removes members at random, the same at all replicas."""
     if len(arguments) > 3:

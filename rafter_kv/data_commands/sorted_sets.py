@@ -267,10 +267,10 @@ def zrank(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 @command(b"ZPOPMAX", -2, WRITE_FAST, "5.0.0",
          "Removes and returns the members with the highest scores.", _LOG_EACH,
-         traits=Trait.TAKES_VALUE)  # fmt: skip
+         traits=Trait.TAKES_VALUE | Trait.REMOVES)  # fmt: skip
 @command(b"ZPOPMIN", -2, WRITE_FAST, "5.0.0",
          "Removes and returns the members with the lowest scores.", _LOG_EACH,
-         traits=Trait.TAKES_VALUE)  # fmt: skip
+         traits=Trait.TAKES_VALUE | Trait.REMOVES)  # fmt: skip
 def zpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZPOPMIN key [count], and ZPOPMAX."""
     if len(arguments) > 3:

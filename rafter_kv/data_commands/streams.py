@@ -232,7 +232,7 @@ def xrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @command(b"XDEL", -3, WRITE_FAST, "5.0.0", "Removes entries from a stream.",
          "O(N) where N is the number of IDs given.",
          division=Division(check=lambda words: parse_id(words[0])),
-         access=Access.WRITE)  # fmt: skip
+         access=Access.WRITE, traits=Trait.REMOVES)  # fmt: skip
 def xdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XDEL key id [id ...]."""
     stream = take_stream(keyspace, arguments[1], now_ms)

@@ -155,7 +155,7 @@ def getset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"GETDEL", 2, WRITE_FAST, "6.2.0", "Returns the value of a key and deletes the key.",
-         traits=Trait.TAKES_VALUE)  # fmt: skip
+         traits=Trait.TAKES_VALUE | Trait.REMOVES)  # fmt: skip
 def getdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETDEL key."""
     old = keyspace.get(arguments[1], now_ms)

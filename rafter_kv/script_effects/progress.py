@@ -11,14 +11,11 @@ from rafter_kv.command_spec import CommandSpec, Trait
 from rafter_kv.data_commands.table import names_with
 from rafter_kv.results import TYPE_NONE, Result
 
-_MOVES: Final = names_with(Trait.LIST_MOVE) | {b"SMOVE", b"RENAME", b"RENAMENX"}
+_MOVES: Final = names_with(Trait.LIST_MOVE | Trait.RENAMES) | {b"SMOVE"}
 """They remove data from their first key, and write to their second."""
-_REMOVALS: Final = (names_with(Trait.NO_OP_IF_ZERO | Trait.MULTI_POP) - _MOVES) | frozenset(
-    (b"GETDEL", b"SPOP", b"XDEL", b"ZPOPMAX", b"ZPOPMIN")
-)
-_EXPIRATIONS: Final = frozenset((b"EXPIRE", b"EXPIREAT", b"PERSIST", b"PEXPIRE", b"PEXPIREAT"))
-"""Writes whose result tells whether the key existed."""
-_LIFETIMES: Final = frozenset((b"EXPIRETIME", b"PEXPIRETIME", b"PTTL", b"TTL"))
+_REMOVALS: Final = names_with(Trait.NO_OP_IF_ZERO | Trait.MULTI_POP | Trait.REMOVES) - _MOVES
+_EXPIRATIONS: Final = names_with(Trait.SETS_LIFETIME)
+_LIFETIMES: Final = names_with(Trait.READS_LIFETIME)
 _NO_KEY: Final = -2
 KEYS_MAX: Final = 1 << 21
 """A script that has used more keys makes no more progress."""

@@ -40,6 +40,10 @@ class Chunk:
     def __len__(self) -> int:
         return len(self.ids)
 
+    def allocations(self) -> list[Sized]:
+        """Return the parts that are slow to free."""
+        return [self.ids, self.values]
+
     def untrack(self) -> None:
         """Hide the lists from the garbage collector."""
         untracked(self.ids)

@@ -101,8 +101,8 @@ def test_the_flush_events_cover_all_slots(client):
 
 def test_the_writes_of_a_stopped_script_never_appear(client):
     feed(client, "CREATE", "s")
-    script = "local v = ('x'):rep(2^23) for i = 1, 9 do redis.call('SET', 'a', v) end"
-    with pytest.raises(redis.ResponseError, match="changed nothing"):
+    script = "redis.call('SET', 'a', 'v') return #('x'):rep(2^29)"
+    with pytest.raises(redis.ResponseError, match="script was stopped"):
         client.eval(script, 1, "a")
     assert entries(client) == []
 

@@ -76,7 +76,7 @@ WAYS: dict[str, tuple[int, Callable[[int], list[Command]]]] = {
     "copies in another database": (12, lines("COPY string c# DB 1")),
     "moved values": (12, lines("SETRANGE c# 200000 x;MOVE c# 1")),
     "merged registers": (170, lines("PFMERGE c# dense")),
-    "converted members": (10, lines("ZUNIONSTORE c# 1 set")),
+    "converted members": (40, lines("ZUNIONSTORE c# 1 set")),
     "selections": (12, lines("SORT list BY nosort LIMIT 0 1 STORE c#")),
     "pending entries": (
         15,
