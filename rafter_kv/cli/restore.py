@@ -225,10 +225,10 @@ class _Restoring:
     def run(self) -> None:
         """Send all that is in a backup. Raises BackupError and RafterError."""
         from rafter_kv.backup.backup_entries import snapshot_content
-        from rafter_kv.backup.backup_feeds import live_streams, restore_feeds
+        from rafter_kv.backup.backup_feeds import FirstDeadlines, live_streams, restore_feeds
         from rafter_kv.state.feed_set import FeedSet
 
-        keys, feeds = 0, []
+        keys, feeds, deadlines = 0, [], FirstDeadlines()
         streams = live_streams(self._connect) if self._replace else set()
         with self._importer as importer, eviction_check(self._connect) as evictions:
             for image in self._source.groups():
@@ -241,17 +241,18 @@ class _Restoring:
                     self._progress.show(keys, self._source.offset)
                     if self._matches is not None and not self._matches(found.key):
                         continue
+                    entry = deadlines.watched(found)
                     if found.expires_ms is not None and found.expires_ms <= time.time() * 1000:
                         self._expired += 1
                     elif (found.database, found.key) in streams:
                         self._kept += 1
                     else:
-                        importer.add(found, found.database)
+                        importer.add(entry, found.database)
                         evictions.add(found, found.database)
             importer.finish()
             evictions.verify(importer.outcome.failed)
         if self._matches is None:
-            restore_feeds(self._connect, feeds)
+            restore_feeds(self._connect, feeds, deadlines)
 
     def _load(self, commands: list[tuple[bytes, ...]]) -> None:
         """Load scripts and functions; most groups of a backup have the same."""

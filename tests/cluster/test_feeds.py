@@ -166,7 +166,21 @@ def test_wrong_definitions_are_refused(client, options, error):
         feed(client, "CREATE", *options.split())
 
 
-def test_a_restored_feed_reports_the_restore_and_repeats_no_sequence(node, client, tmp_path):
+def test_a_restored_feed_that_missed_nothing_continues_its_sequence(node, client, tmp_path):
+    client.set("lasting", 1, ex=3600)
+    feed(client, "CREATE", "s", "VALUES")
+    client.set("a", 1)
+    cli(node, "backup", str(tmp_path / "backup"))
+    feed(client, "DROP", "s")
+    client.flushall()
+    cli(node, "restore", str(tmp_path / "backup"))
+    client.set("a", 2)
+    assert entries(client) == ["set a 1 1", "set a 2 2"]
+
+
+@pytest.mark.parametrize("line", ["SET short 1 EX 59", "HSETEX short EX 59 FIELDS 1 f 1"])
+def test_a_restored_feed_reports_that_it_may_have_missed_expirations(node, client, tmp_path, line):
+    client.execute_command(*line.split())
     feed(client, "CREATE", "s", "MATCH", "a*", "VALUES", "MAXBYTES", 1 << 20)
     client.set("a", 1)
     cli(node, "backup", str(tmp_path / "backup"))
@@ -184,6 +198,7 @@ def test_a_restored_feed_reports_the_restore_and_repeats_no_sequence(node, clien
 
 
 def test_a_restore_reports_no_reset_before_the_feed_runs(node, client, tmp_path):
+    client.set("short", 1, ex=59)
     feed(client, "CREATE", "s")
     cli(node, "backup", str(tmp_path / "backup"))
     feed(client, "DROP", "s")
