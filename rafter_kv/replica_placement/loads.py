@@ -52,8 +52,12 @@ class _Evening:
         self._spread = spread
         self._loads = loads
         # By field of `Load`: each node's total, and the mean.
-        self._totals = [dict.fromkeys(spread.zones, 0.0) for _ in LOAD_MIN]
+        self._totals = [dict.fromkeys(self.nodes(), 0.0) for _ in LOAD_MIN]
         self._means = [float(least) for least in LOAD_MIN]
+
+    def nodes(self) -> Sequence[int]:
+        """Return the nodes that should bear equal loads."""
+        return [*self._spread.zones]
 
     def holders(self, group: int) -> Sequence[int]:
         """Return the nodes that bear the load of a group."""
@@ -72,7 +76,7 @@ class _Evening:
         for group, load in self._loads.items():
             yield 1
             for node in self.holders(group) if group in self._spread.members else ():
-                if node in self._spread.zones:
+                if node in self._totals[0]:
                     for field in self.fields:
                         self._totals[field][node] += load[field]
         for field in self.fields:
@@ -173,6 +177,9 @@ class _LeaderEvening(_Evening):
 
     fields = (2,)
     worth = 0.0
+
+    def nodes(self) -> Sequence[int]:
+        return [node for node in self._spread.zones if node in self._spread.leaders]
 
     def holders(self, group: int) -> Sequence[int]:
         return self._spread.members[group][:1]

@@ -18,6 +18,7 @@ def planned_moves(
     replication: int,
     fixed: Collection[int] = (),
     loads: Mapping[int, Load] | None = None,
+    leader_zones: Sequence[str] = (),
 ) -> Steps:
     """Yield the moves that balance the cluster, most important first.
 
@@ -26,13 +27,14 @@ def planned_moves(
     the logarithm of their number.
 
     First each group gets `replication` replicas on such nodes, as far as there are enough, and
-    until then keeps those on other nodes; then its replicas get into different zones; then nodes
-    get equally many replicas, and lead equally often.
-    Among equally many, groups are exchanged if nodes differ much in their loads:
-    `loads`. Each move makes one of these better and none before it worse, so
-    moves come to an end.
+    until then keeps those on other nodes; then its replicas are spread evenly over the zones, with
+    one in the first of `leader_zones`; then nodes get equally many replicas, and those of that zone
+    lead equally often. Among equally many, groups are exchanged if nodes differ much in their
+    `loads`. Each move makes one of these better and none before it worse, so moves come to an end.
+
+    After each move, its group survives the loss of any one zone if any choice of nodes would.
     """
-    spread = Spread(zones)
+    spread = Spread(zones, leader_zones)
     for group, nodes in members:
         spread.put(group, nodes)
         yield 1
@@ -67,9 +69,10 @@ def all_moves(
     replication: int,
     fixed: Collection[int] = (),
     loads: Mapping[int, Load] | None = None,
+    leader_zones: Sequence[str] = (),
 ) -> Iterator[Move]:
     """Yield the moves alone."""
-    for item in planned_moves(members.items(), zones, replication, fixed, loads):
+    for item in planned_moves(members.items(), zones, replication, fixed, loads, leader_zones):
         if isinstance(item, Move):
             yield item
 
@@ -86,7 +89,7 @@ def _repair(spread: Spread, movable: Sequence[int], replication: int) -> Steps:
         if is_led and elsewhere == staying and len(nodes) == wanted + len(staying):
             yield 1
             continue
-        yield spread.move(group, _repaired(spread, nodes, wanted) + staying)
+        yield spread.move(group, _separated(spread, _repaired(spread, nodes, wanted)) + staying)
         yield len(spread.zones)
 
 
@@ -94,42 +97,54 @@ def _repaired(spread: Spread, nodes: Sequence[int], wanted: int) -> list[int]:
     """Return the required number of eligible nodes, preferring `nodes`."""
     kept = [node for node in nodes if node in spread.zones]
     while len(kept) > wanted:
-        # Prefer a replica in a duplicate zone, on the busiest node. Keep the preferred leader if
-        # possible.
-        def surplus(node: int) -> tuple[int, int, int]:
-            rest = [other for other in kept if other != node]
-            return spread.zone_count(rest), spread.counts[node], kept.index(node)
-
-        kept.remove(max(kept, key=surplus))
+        kept.remove(_surplus(spread, kept))
     while len(kept) < wanted:
-        taken = {spread.zone(node) for node in kept}
-        others = [node for node in spread.zones if node not in kept]
-        kept.append(
-            min(others, key=lambda node: (spread.zone(node) in taken, spread.counts[node], node))
-        )
+        kept.append(_addition(spread, kept))
     return kept
 
 
+def _surplus(spread: Spread, nodes: Sequence[int]) -> int:
+    """Return the node to give up: in the fullest zone, the busiest, and not the leader."""
+
+    def cost(node: int) -> tuple[tuple[int, bool], int, int]:
+        rest = [other for other in nodes if other != node]
+        return spread.crowding(rest), -spread.counts[node], -nodes.index(node)
+
+    return min(nodes, key=cost)
+
+
+def _addition(spread: Spread, nodes: Sequence[int]) -> int:
+    """Return the node to add: in the emptiest zone, the idlest."""
+    others = (node for node in spread.zones if node not in nodes)
+    return min(
+        others, key=lambda node: (spread.crowding([*nodes, node]), spread.counts[node], node)
+    )
+
+
 def _separate(spread: Spread, movable: Sequence[int]) -> Steps:
-    """Get the replicas of each group into as many zones as there can be."""
-    zones_wanted = spread.zone_count(spread.zones)
+    """Spread the replicas of each group evenly over the zones."""
+    # By number of replicas: the best that any group can reach.
+    least: dict[int, tuple[int, bool]] = {}
     for group in movable:
-        count = spread.zone_count(spread.members[group])
-        while count < min(len(spread.members[group]), zones_wanted):
-            yield spread.move(group, _separated(spread, spread.members[group]))
+        nodes = spread.members[group]
+        if len(nodes) < len(spread.zones) and spread.crowding(nodes) != least.get(len(nodes)):
+            moved = _separated(spread, nodes)
+            least[len(nodes)] = spread.crowding(moved)
+            if moved != [*nodes]:
+                yield spread.move(group, moved)
             yield len(spread.zones)
-            count += 1
         yield 1
 
 
 def _separated(spread: Spread, nodes: Sequence[int]) -> list[int]:
-    """Return nodes in one more zone."""
-    places = [spread.zone(node) for node in nodes]
-    free = [node for node in spread.zones if spread.zone(node) not in places]
-    target = min(free, key=lambda node: (spread.counts[node], node))
-    doubled = [node for node, place in zip(nodes, places, strict=True) if places.count(place) > 1]
-    source = max(doubled, key=lambda node: (spread.counts[node], nodes.index(node)))
-    return [target if node == source else node for node in nodes]
+    """Return evenly spread nodes, with as many of `nodes` as possible."""
+    while True:
+        source = _surplus(spread, nodes)
+        target = _addition(spread, [node for node in nodes if node != source])
+        moved = [target if node == source else node for node in nodes]
+        if spread.crowding(moved) >= spread.crowding(nodes):
+            return [*nodes]
+        nodes = moved
 
 
 def _even(spread: Spread, movable: Sequence[int]) -> Steps:
@@ -168,7 +183,7 @@ def _evened(
 
 
 def _even_leading(spread: Spread, movable: Sequence[int]) -> Steps:
-    """Change preferred leaders until all nodes lead about equally many groups."""
+    """Change preferred leaders until all `leaders` lead about equally many groups."""
     leading = spread.leading
     is_even = False
     while not is_even:
@@ -176,7 +191,8 @@ def _even_leading(spread: Spread, movable: Sequence[int]) -> Steps:
         for group in movable:
             yield 1
             nodes = spread.members[group]
-            target = min(filter(spread.zones.__contains__, nodes), key=leading.__getitem__)
-            if leading[nodes[0]] - leading[target] > 1:
+            fit = [node for node in nodes if node in spread.leaders] or [nodes[0]]
+            target = min(fit, key=leading.__getitem__)
+            if nodes[0] not in fit or leading[nodes[0]] - leading[target] > 1:
                 is_even = False
                 yield spread.move(group, [target, *(node for node in nodes if node != target)])

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
+
+from rafter_kv.replica_placement.zones import leader_ranks, shares
 
 
 class Move(NamedTuple):
@@ -35,10 +37,14 @@ class Spread:
 
     `zones` has each node that may have replicas, with its zone; nodes without a zone fail alone.
     `counts` are the replicas of these nodes, `leading` those that are preferred leaders.
+    `leaders` are the nodes that should lead: those in the first of `leader_zones` that has any.
     """
 
-    def __init__(self, zones: Mapping[int, str]) -> None:
+    def __init__(self, zones: Mapping[int, str], leader_zones: Sequence[str] = ()) -> None:
         self.zones = zones
+        ranks = leader_ranks(zones, leader_zones)
+        best = min(ranks.values(), default=0)
+        self.leaders = {node for node, rank in ranks.items() if rank == best}
         self.members: dict[int, Sequence[int]] = {}
         self.counts = Counter(dict.fromkeys(zones, 0))
         self.leading = Counter(dict.fromkeys(zones, 0))
@@ -61,21 +67,23 @@ class Spread:
         self.put(group, nodes)
         return Move(group, before, nodes)
 
-    def zone(self, node: int) -> object:
-        """Return a node's failure domain: its zone, or the node itself."""
-        return self.zones.get(node) or node
+    def crowding(self, nodes: Sequence[int]) -> tuple[int, bool]:
+        """Rate the zones of a group's nodes; lower is better.
 
-    def zone_count(self, nodes: Iterable[int]) -> int:
-        """Return in how many zones these nodes are."""
-        return len({self.zone(node) for node in nodes})
+        An even spread comes first, and then a replica among the `leaders`.
+        """
+        squares = sum(share * share for share in shares(nodes, self.zones).values())
+        return squares, self.leaders.isdisjoint(nodes)
 
     def replaced(self, group: int, source: int, target: int) -> list[int] | None:
         """Return a group's nodes after moving a replica, or None if the move is not allowed.
 
-        The target must have no replica yet, and the group must not end up in fewer zones.
+        The target must have no replica yet, and the group must not be spread worse over zones.
         """
         nodes = self.members[group]
         if target in nodes or source not in nodes:
             return None
         moved = [target if node == source else node for node in nodes]
-        return moved if self.zone_count(moved) >= self.zone_count(nodes) else None
+        if self.zones.get(source) == self.zones.get(target):
+            return moved
+        return moved if self.crowding(moved) <= self.crowding(nodes) else None

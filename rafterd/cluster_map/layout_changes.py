@@ -94,6 +94,11 @@ def serving_nodes(state: MapState) -> list[int]:
     return [node for node in state.nodes if state.layout.plan(node).stage is Stage.SERVING]
 
 
+def zones_of(state: MapState) -> dict[int, str]:
+    """Return the zone of each node; it is empty if the node has announced none."""
+    return {node: state.layout.plan(node).zone for node in state.nodes}
+
+
 def _add_node(state: MapState, command: AddNode) -> MapState | str:
     node = command.node
     record = NodeRecord(node, 0, command.host, command.base_port)

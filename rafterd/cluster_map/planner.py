@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from rafter_core.features import LAYOUT_LEVEL
@@ -16,6 +16,7 @@ from rafterd.cluster_map.layout_changes import (
     replication_of,
     serving_nodes,
 )
+from rafterd.cluster_map.presence import Presence
 from rafterd.cluster_map.records import MapState
 from rafterd.cluster_map.sharding_changes import unused_groups
 from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of
@@ -30,6 +31,7 @@ class _Basis(NamedTuple):
     """The inputs of a plan, besides the replica placement."""
 
     zones: dict[int, str]
+    leader_zones: Sequence[str]
     replication: int
     lost: frozenset[int]
     replaced: frozenset[int]
@@ -40,7 +42,8 @@ class Planner:
     """Plans replica moves after the cluster has changed or lost a node.
 
     A node counts as lost when it has been away for `away_seconds`; with 0 it never does. `loads`
-    gets the nodes that may have replicas, and returns the groups' loads.
+    gets the nodes that may have replicas, and returns the groups' loads. `leader_zones` returns
+    the setting of that name.
 
     A plan is computed incrementally while it is executed. It is discarded when nodes join, leave or
     are lost, and when a group is not where the plan has left it.
@@ -51,11 +54,12 @@ class Planner:
         away_seconds: float,
         now_seconds: Callable[[], float],
         loads: Callable[[Collection[int]], Mapping[int, Load]] = lambda _: {},
+        leader_zones: Callable[[], Sequence[str]] = tuple,
     ) -> None:
-        self._away_seconds = away_seconds
+        self.presence = Presence(away_seconds, now_seconds)
         self._now_seconds = now_seconds
         self._loads = loads
-        self._seen_seconds: dict[int, float] = {}
+        self._leader_zones = leader_zones
         self._plan: Steps | None = None
         self._basis: _Basis | None = None
         # The map for which the plan was made, and the next move, which may have to wait.
@@ -63,7 +67,7 @@ class Planner:
         self._next: Move | None = None
         self._as_founded: MapState | None = None
         # The last inputs that produced no move, and when that result expires.
-        self._settled: tuple[MapState, frozenset[int]] | None = None
+        self._settled: tuple[MapState, _Basis] | None = None
         self._settled_until_seconds = 0.0
         # The groups that move, and the placements in which they were found.
         self._unsettled: tuple[Mapping[int, Placement], frozenset[int]] = ({}, frozenset())
@@ -73,13 +77,15 @@ class Planner:
 
         `present` are the nodes that are connected. Call it several times a second.
         """
-        lost = self._lost_nodes(state, present)
+        lost = self.presence.lost_nodes(state, present)
+        if self.presence.awaits_zone(state):
+            return None
         if state.feature_level < LAYOUT_LEVEL or self._is_settled(state, lost):
             return None
         if not lost and (state is self._as_founded or is_as_founded(state)):
             self._as_founded = state
             return None
-        basis = _basis_of(state, lost)
+        basis = _basis_of(state, lost, self._leader_zones())
         moving = self._moving(state, basis)
         if _count_copying(state, moving) >= MOVES_MAX or not basis.zones:
             return None
@@ -100,7 +106,7 @@ class Planner:
         return (
             settled is not None
             and settled[0] is state
-            and settled[1] == lost
+            and (settled[1].lost, settled[1].leader_zones) == (lost, self._leader_zones())
             and self._now_seconds() < self._settled_until_seconds
         )
 
@@ -129,23 +135,13 @@ class Planner:
             if item is None:
                 self._plan = None
                 if self._planned is state:
-                    self._settled = state, basis.lost
+                    self._settled = state, basis
                     self._settled_until_seconds = self._now_seconds() + LOADS_SECONDS
             elif isinstance(item, Move):
                 self._next = item
             else:
                 steps_left -= item
         return self._next
-
-    def _lost_nodes(self, state: MapState, present: Collection[int]) -> frozenset[int]:
-        now_seconds, seen = self._now_seconds(), self._seen_seconds
-        for node in state.nodes:
-            if node in present or node not in seen:
-                seen[node] = now_seconds
-        if not self._away_seconds:
-            return frozenset()
-        lost_before = now_seconds - self._away_seconds
-        return frozenset(node for node in state.nodes if seen[node] < lost_before)
 
 
 def _count_copying(state: MapState, moving: frozenset[int]) -> int:
@@ -154,14 +150,21 @@ def _count_copying(state: MapState, moving: frozenset[int]) -> int:
     return sum(not item.superseded(item.leaving) for item in placements)
 
 
-def _basis_of(state: MapState, lost: frozenset[int]) -> _Basis:
+def _basis_of(state: MapState, lost: frozenset[int], leader_zones: Sequence[str]) -> _Basis:
     zones = {
         node: state.layout.plan(node).zone
         for node in serving_nodes(state)
         if state.nodes[node].incarnation and node not in lost
     }
     replaced = (group for item in state.replacements.values() for group in item.pending)
-    return _Basis(zones, replication_of(state), lost, frozenset(replaced), state.sharding.version)
+    return _Basis(
+        zones,
+        leader_zones,
+        replication_of(state),
+        lost,
+        frozenset(replaced),
+        state.sharding.version,
+    )
 
 
 def _plan(state: MapState, basis: _Basis, fixed: set[int], loads: Mapping[int, Load]) -> Steps:
@@ -169,10 +172,14 @@ def _plan(state: MapState, basis: _Basis, fixed: set[int], loads: Mapping[int, L
     unused = unused_groups(state)
     used = (group for group in state.groups if group not in unused)
     members = _members(state, used, basis.lost, fixed)
-    yield from planned_moves(members, basis.zones, basis.replication, fixed, loads)
+    yield from planned_moves(
+        members, basis.zones, basis.replication, fixed, loads, basis.leader_zones
+    )
     if unused:
         members = _members(state, sorted(unused), basis.lost, fixed)
-        yield from planned_moves(members, basis.zones, basis.replication, fixed, {})
+        yield from planned_moves(
+            members, basis.zones, basis.replication, fixed, {}, basis.leader_zones
+        )
 
 
 def _members(

@@ -11,6 +11,7 @@ from typing import Any
 from rafter_core.features import LAYOUT_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.replica_placement.spread import Load
+from rafter_kv.replica_placement.zones import survives_zone_loss
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.registry import Registry
 from rafterd.boot import ShardBoot
@@ -23,7 +24,7 @@ from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.placing import GroupPlacer
 from rafterd.cluster_map.planner import Planner
-from rafterd.cluster_map.records import MapState, Replacement
+from rafterd.cluster_map.records import Command, MapState, Replacement
 from rafterd.cluster_map.replacing import NodeReplacer
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.cluster_map.resharder import Resharder
@@ -135,6 +136,15 @@ class ShardMap:
         members = SystemMembers(made.replica, self._hand_over)
         away_seconds = self._boot.config.cluster.away_seconds
         planner = Planner(away_seconds, self._now_seconds, self._loads)
+
+        def next_layout_change(state: MapState, present: Collection[int]) -> Command | None:
+            lost = planner.presence.lost_nodes(state, present)
+            return (
+                members.poll(state, lost, keeps_voters=planner.presence.awaits_zone(state))
+                or resharder.next_change(state)
+                or planner.next_change(state, present)
+            )
+
         self.requests.resharder = resharder
         self._system = self.requests.system = SystemGroup(
             config=self._boot.config,
@@ -145,11 +155,7 @@ class ShardMap:
             distribution=self._distribution,
             mark=self._engine.mark,
             is_disk_full=lambda: self._engine.is_disk_full,
-            next_layout_change=lambda state, present: (
-                members.poll(state)
-                or resharder.next_change(state)
-                or planner.next_change(state, present)
-            ),
+            next_layout_change=next_layout_change,
         )
         return self._system
 
@@ -194,9 +200,13 @@ class ShardMap:
             self._on_groups_created(created)
 
     def _is_to_vote(self, group: int, node: int) -> bool:
-        if group == SYSTEM_GROUP:
-            return initial_membership(self._boot.config, group).is_voter(node)
-        return node in self._places.members(group)
+        if group != SYSTEM_GROUP:
+            return node in self._places.members(group)
+        zones = {plan.node: plan.zone for plan in self.layout.plans}
+        voters = {*self._engine.replicas[group].voters}
+        if survives_zone_loss(voters, zones) and not survives_zone_loss({node, *voters}, zones):
+            return False
+        return initial_membership(self._boot.config, group).is_voter(node)
 
     def tick(self) -> None:
         """Publish and propose changes of the map, and update `is_shut_out`."""

@@ -184,7 +184,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.cluster_map.system_members:SystemMembers._remove",
-                "elif ready:",
+                "elif available:",
                 "elif False:",
             ),
         ),

@@ -8,12 +8,14 @@ from rafter_kv.replica_placement.spread import Load
 from rafterd.cluster_map.layout import (
     AddNode,
     GroupSettled,
+    LabelNode,
     PlaceGroup,
     SetReplication,
     Stage,
     StageNode,
 )
 from rafterd.cluster_map.planner import LOADS_SECONDS, MOVES_MAX, Planner
+from rafterd.cluster_map.presence import ZONE_SECONDS
 from rafterd.cluster_map.records import GroupRecord, MapState, NodeRecord
 from tests.daemon.cluster_map.test_layout_changes import do
 
@@ -174,3 +176,14 @@ def test_a_large_cluster_is_planned_in_slices_and_a_lost_node_ends_the_plan() ->
     found = [planner.next_change(state, {1, 3, 4, 5}) for _ in range(100)]
     assert all(2 not in command.nodes for command in found if command is not None)
     assert any(found)
+
+
+def test_a_new_node_gets_no_replica_before_it_could_announce_its_zone() -> None:
+    clock = Clock()
+    planner = Planner(600, clock)
+    state = do(FOUNDED, LabelNode(1, "a"), LabelNode(2, "b"), AddNode(3, "h3", 5))
+    state = joined(state, 3)
+    assert planner.next_change(state, {1, 2, 3}) is None
+    assert Planner(600, clock).next_change(do(state, LabelNode(3, "a")), {1, 2, 3}) is not None
+    clock.seconds = ZONE_SECONDS
+    assert planner.next_change(state, {1, 2, 3}) is not None, "it has none"

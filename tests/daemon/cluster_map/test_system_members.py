@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import random
+from collections.abc import Collection
+
 import pytest
 
 from rafter_core import Membership
-from rafterd.cluster_map.layout import ForgetNode, Stage, StageNode
+from rafterd.cluster_map.layout import ForgetNode, LabelNode, Stage, StageNode
 from rafterd.cluster_map.records import GroupRecord, MapState, NodeRecord
 from rafterd.cluster_map.system_members import SystemMembers
 from tests.daemon.cluster_map.test_layout_changes import do
 from tests.daemon.cluster_map.test_placing import Cluster
+from tests.kv.replica_placement.test_zones import can_survive, random_zones, survives, zones_of
+from tests.support.scale import scaled
 
 
 def map_of(*nodes: int) -> MapState:
@@ -27,12 +32,14 @@ class System:
     def __init__(self, nodes: int, founding: Membership) -> None:
         self.cluster = Cluster(*range(1, nodes + 1), founding=founding)
 
-    def work(self, state: MapState) -> list[ForgetNode]:
+    def work(
+        self, state: MapState, lost: Collection[int] = (), rounds: int = 40
+    ) -> list[ForgetNode]:
         found = []
-        for _ in range(40):
+        for _ in range(rounds):
             leader = self.cluster.leader
             members = SystemMembers(leader, _transfer)
-            forgotten = members.poll(state)
+            forgotten = members.poll(state, lost)
             found += [] if forgotten is None else [forgotten]
             for member in self.cluster.members.values():
                 member.replica.node.tick()
@@ -103,3 +110,49 @@ def test_a_node_with_replicas_stays_in_the_system_group() -> None:
     system = System(3, Membership((1, 2, 3)))
     assert system.work(do(map_of(1, 2, 3), StageNode(1, Stage.REMOVING))) == []
     assert system.membership == Membership((1, 2, 3))
+
+
+def zoned(zones: dict[int, str]) -> tuple[System, MapState]:
+    """Return a new cluster, whose first seven nodes vote."""
+    nodes = (*zones,)
+    state = do(map_of(*nodes), *(LabelNode(node, zone) for node, zone in zones.items()))
+    return System(len(nodes), Membership(nodes[:7], learners=nodes[7:])), state
+
+
+def test_the_voters_survive_the_loss_of_a_zone_after_every_step_in_random_layouts() -> None:
+    for seed in range(scaled(25, 500)):
+        draw = random.Random(seed)
+        zones = random_zones(draw)
+        system, state = zoned(zones)
+        system.work(state, rounds=3)
+        is_possible = can_survive(3, zones)
+        assert survives(system.membership.voters, zones) == is_possible, seed
+        leaving = draw.choice([*zones][1:])
+        state = do(state, StageNode(leaving, Stage.REMOVING))
+        is_possible = can_survive(3, {node: zones[node] for node in zones.keys() - {leaving}})
+        for _ in range(6):
+            system.work(state, rounds=1)
+            assert survives(system.membership.voters, zones) or not is_possible, seed
+        assert leaving not in system.membership.nodes, seed
+
+
+def test_votes_do_not_go_to_a_zone_that_is_down() -> None:
+    system, state = zoned(zones_of("aaaaabc"))
+    system.cluster.down |= {6, 7}
+    system.work(map_of(*state.nodes))
+    system.work(state)
+    assert len(system.membership.voters) == 7, "a, b and c alone would have no quorum"
+    system.cluster.down.clear()
+    system.work(state)
+    assert system.membership == Membership((1, 6, 7), learners=(2, 3, 4, 5))
+
+
+def test_a_lost_voter_is_replaced_within_its_zone() -> None:
+    system, state = zoned(zones_of("aabbbbbc"))
+    system.work(state)
+    assert system.membership.voters == (1, 2, 3, 4, 8)
+    system.cluster.down.add(3)
+    system.work(state)
+    assert system.membership.voters == (1, 2, 3, 4, 8), "it may only be restarting"
+    system.work(state, lost={3})
+    assert system.membership.voters == (1, 2, 4, 5, 8)

@@ -1,0 +1,101 @@
+"""A group survives the loss of any one zone whenever some choice of its nodes would."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Collection, Mapping
+from itertools import combinations
+
+import pytest
+
+from rafter_kv.replica_placement import all_moves
+from rafter_kv.replica_placement.spread import Load
+from rafter_kv.replica_placement.zones import choose_voters
+from rafterd.library.placement import members_across_zones
+from tests.support.scale import scaled
+
+
+def survives(voters: Collection[int], zones: Mapping[int, str]) -> bool:
+    """Lose each zone in turn. A node without a zone is lost alone."""
+    return all(
+        2 * sum((zones[node] or node) != (zones[lost] or lost) for node in voters) > len(voters)
+        for lost in voters
+    )
+
+
+def can_survive(count: int, zones: Mapping[int, str]) -> bool:
+    return any(survives(nodes, zones) for nodes in combinations(zones, count))
+
+
+def zones_of(letters: str) -> dict[int, str]:
+    return {node: letter.strip("-") for node, letter in enumerate(letters, 1)}
+
+
+def random_zones(draw: random.Random) -> dict[int, str]:
+    letters = draw.choice(["abc", "abc", "aaabc", "aabbc", "abcd", "ab", "abc-"])
+    return zones_of("".join(draw.choices(letters, k=draw.randint(3, 9))))
+
+
+def test_five_replicas_are_two_two_and_one() -> None:
+    zones = zones_of("aaabbcc")
+    (move,) = all_moves({1: [1, 4, 6]}, zones, 5)
+    assert sorted(Counter(map(zones.get, move.nodes)).values()) == [1, 2, 2]
+
+
+def test_every_move_of_a_random_plan_keeps_the_quorum_through_the_loss_of_a_zone() -> None:
+    for seed in range(scaled(300, 5000)):
+        draw = random.Random(seed)
+        zones = random_zones(draw)
+        serving = {node: zones[node] for node in draw.sample([*zones], draw.randint(3, len(zones)))}
+        replication = draw.randint(1, len(serving))
+        members = {
+            group: draw.sample([*zones], draw.randint(1, len(zones))) for group in range(1, 7)
+        }
+        loads = {group: Load(*(draw.random() ** 4 * 1e10 for _ in range(3))) for group in members}
+        leader_zones = draw.sample("abc", draw.randint(0, 2))
+        is_possible = can_survive(replication, serving)
+        for move in all_moves(dict(members), serving, replication, (), loads, leader_zones):
+            assert survives(move.nodes, zones) or not is_possible, (seed, move)
+            members[move.group] = move.nodes
+        first = next((zone for zone in leader_zones if zone in serving.values()), None)
+        for nodes in members.values():
+            assert len({*nodes} & serving.keys()) == len(nodes) == replication, seed
+            assert survives(nodes, zones) == is_possible, seed
+            assert first in (None, zones[nodes[0]]), seed
+
+
+def test_new_groups_survive_the_loss_of_a_zone() -> None:
+    for seed in range(200):
+        draw = random.Random(seed)
+        zones = random_zones(draw)
+        count = draw.randint(1, len(zones))
+        nodes = members_across_zones(seed, zones, count)
+        assert survives(nodes, zones) == can_survive(count, zones), seed
+
+
+def test_the_nodes_of_the_leader_zone_lead_equally_many_groups() -> None:
+    zones = zones_of("aabbc")
+    members = {group: [5, 4, 3, 2, 1] for group in range(1, 9)}
+    members |= {move.group: move.nodes for move in all_moves(members, zones, 5, leader_zones="b")}
+    assert Counter(nodes[0] for nodes in members.values()) == {3: 4, 4: 4}
+    assert not [*all_moves(members, zones, 5, leader_zones="b")]
+
+
+@pytest.mark.parametrize(
+    ("letters", "count", "expected"),
+    [
+        ("aaaabbbbc", 7, "aaabbbc"),
+        ("aaaaabc", 7, "abc"),
+        ("aabc", 4, "abc"),
+        ("aabbcc", 6, "aabbcc"),
+        ("aab", 3, "aab"),
+    ],
+)
+def test_as_many_vote_as_survive_the_loss_of_a_zone(
+    letters: str, count: int, expected: str
+) -> None:
+    zones = zones_of(letters)
+    assert (
+        "".join(sorted(zones[node] for node in choose_voters([*zones], zones, count))) == expected
+    )
