@@ -24,7 +24,9 @@ from rafterd.library.api.integrity import Comparison as Comparison
 from rafterd.library.api.machine import Capture as Capture
 from rafterd.library.api.machine import DurableMachine as DurableMachine
 from rafterd.library.api.machine import Machine as Machine
+from rafterd.library.api.machine import PlanningMachine as PlanningMachine
 from rafterd.library.api.machine import Result as Result
+from rafterd.library.api.machine import TimedMachine as TimedMachine
 from rafterd.library.api.node import Node as Node
 from rafterd.library.api.offline import RecoveredGroup as RecoveredGroup
 from rafterd.library.api.offline import import_group as import_group

@@ -59,11 +59,11 @@ def moved_snapshot(make: MachineFactory, ledger: Ledger) -> Finding | None:
             return None
         middle = len(ledger.steps) // 2
         for step in ledger.steps[:middle]:
-            execute(machine, step.entry, step.commands)
+            execute(machine, step.entry, step.commands, step.log_time)
         expected = snapshot_of(machine)
         held = machine.snapshot()
         for step in ledger.steps[middle:]:
-            execute(machine, step.entry, step.commands)
+            execute(machine, step.entry, step.commands, step.log_time)
         written = b"".join(held.chunks())
         held.close()
     return None if written == expected else changed_while_written("a machine")
@@ -78,8 +78,8 @@ def _is_capture(state: Any) -> bool:
 
 def _results_alone(machine: Any, step: Step) -> list[bytes]:
     if is_on_disk(machine):  # which stores the index: it comes once
-        return execute(machine, step.entry, step.commands)
-    return [execute(machine, step.entry, [command])[0] for command in step.commands]
+        return execute(machine, step.entry, step.commands, step.log_time)
+    return [execute(machine, step.entry, [command], step.log_time)[0] for command in step.commands]
 
 
 def _grouped(
@@ -102,7 +102,7 @@ def _grouped(
     difference = Difference(position, names, differing, states)
     steps = ledger.steps[: ledger.steps.index(step) + 1]
     with new_machine(make) as machine:
-        again = [execute(machine, each.entry, each.commands) for each in steps][-1]
+        again = [execute(machine, each.entry, each.commands, each.log_time) for each in steps][-1]
         is_same = again == results[1] and (seen is None or seen.state == kept(state_of(machine)))
     if not is_same or len(step.commands) == 1:
         return explained(difference, make, ledger.steps)

@@ -122,7 +122,7 @@ def lost_in_snapshot(make: MachineFactory, steps: Sequence[Step]) -> tuple[str, 
     """Return what a machine loses when restored from a snapshot at this position, or ""."""
     with new_machine(make) as original, new_machine(make) as restored:
         for step in steps:
-            execute(original, step.entry, step.commands)
+            execute(original, step.entry, step.commands, step.log_time)
         restored.restore(iter([snapshot_of(original)]))
         names, is_certain = _differing_attributes(original, restored)
         if not names:
@@ -166,7 +166,9 @@ def _outcome(
     with _conditions(1.8e9 + seconds, seed):
         try:
             with new_machine(make) as machine:
-                results = [execute(machine, step.entry, step.commands) for step in steps]
+                results = [
+                    execute(machine, step.entry, step.commands, step.log_time) for step in steps
+                ]
                 return results, kept(state_of(machine))
         except Exception as error:  # noqa: BLE001 - that is an outcome too
             return "".join(traceback.format_exception_only(error))
@@ -212,7 +214,7 @@ def calls_in_apply(make: MachineFactory, steps: Sequence[Step]) -> list[tuple[st
         sys.setprofile(look)
         try:
             for step in steps:
-                execute(machine, step.entry, step.commands)
+                execute(machine, step.entry, step.commands, step.log_time)
         finally:
             sys.setprofile(before)
     return list(found)

@@ -139,7 +139,7 @@ def _first_difference(
     number: int, machine: Any, run: Executed, steps: Sequence[Step], begun_at: int
 ) -> Other | None:
     for step in steps:
-        results = execute(machine, step.entry, step.commands)
+        results = execute(machine, step.entry, step.commands, step.log_time)
         begin = step.position - len(step.commands)
         expected = run.states.get(step.position)
         for position, result in enumerate(results, begin + 1):

@@ -7,9 +7,9 @@ states are compared after each `apply`.
 from __future__ import annotations
 
 import traceback
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from itertools import chain
+from itertools import chain, count
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -89,6 +89,8 @@ class Ledger:
         """A position in the middle of the run, and the snapshot there."""
         self.has_small_states = True
         """Whether states are small enough to compare at every opportunity."""
+        self.own_numbers = count(1 << 32)
+        """For the commands that machines plan."""
         self.found = found
         self.differ = differ
         self._places: dict[int, int] = {}
@@ -101,7 +103,7 @@ class Ledger:
         """Record a call of `apply`, and compare it with the same call on other nodes."""
         begin, end = machine.position - len(commands), machine.position
         if end > len(self.commands):
-            self._add(machine, Step(end, entry, commands), numbers, results)
+            self._add(machine, Step(end, entry, commands, machine.log_time), numbers, results)
             return
         if self.numbers[begin:end] != numbers:
             self.found(Finding(f"{machine.name} has applied different commands from the others"))
@@ -168,6 +170,19 @@ class WatchedMachine:
         """How many of these commands were restored from a snapshot."""
         self._ledger = ledger
         self._place = place
+        self.log_time = 0.0
+        if hasattr(machine, "describe_program") and hasattr(machine, "plan_command"):
+            self.describe_program = machine.describe_program
+
+    def set_log_time(self, seconds: float) -> None:
+        """Keep the time for the next commands."""
+        self.log_time = seconds
+
+    def plan_command(self, programs: Mapping[int, bytes | None]) -> tuple[float, bytes] | None:
+        """Return the machine's own next command, with a number that no client uses."""
+        with self._blamed("plan_command", lambda: f"the state after command {self.position}"):
+            planned = self.machine.plan_command(programs)
+        return planned and (planned[0], numbered(next(self._ledger.own_numbers), planned[1]))
 
     def apply(self, commands: Sequence[bytes]) -> list[Any]:
         """Execute commands, and return each result with its command's position."""
@@ -178,7 +193,7 @@ class WatchedMachine:
         commands = [each[NUMBER_BYTES:] for each in numbered_commands]
         begin = self.position
         with self._blamed("apply", lambda: f"command {begin + 1}, {shown(commands)}"):
-            results = execute(self.machine, entry, commands)
+            results = execute(self.machine, entry, commands, self.log_time)
             if len(results) != len(commands):
                 raise ValueError(f"{len(results)} results for {len(commands)} commands")
         self.position += len(commands)

@@ -24,6 +24,7 @@ class Step(NamedTuple):
     entry: int
     """Its index in the log."""
     commands: list[bytes]
+    log_time: float = 0.0
 
 
 @contextlib.contextmanager
@@ -79,8 +80,12 @@ def is_on_disk(machine: Any) -> bool:
     return hasattr(machine, "apply_at")
 
 
-def execute(machine: Any, entry: int, commands: Sequence[bytes]) -> list[bytes]:
+def execute(
+    machine: Any, entry: int, commands: Sequence[bytes], log_time: float = 0.0
+) -> list[bytes]:
     """Have a machine execute commands in one call, and return the results as they travel."""
+    if hasattr(machine, "set_log_time"):
+        machine.set_log_time(log_time)
     if is_on_disk(machine):
         results = machine.apply_at(entry, commands)
     else:

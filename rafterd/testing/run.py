@@ -30,6 +30,8 @@ AT_ONCE_MAX: Final = 4
 CLIENT_SECONDS: Final = (0.02, 0.5)
 """How long clients rest between two calls."""
 CALL_SECONDS: Final = 2.0
+PLANNING_SECONDS: Final = 10.0
+"""How long clients wait for the first command of a machine that plans its own."""
 QUESTION_CHANCE: Final = 0.3
 QUESTIONS_AGAIN: Final = 5
 """The number of queries that are repeated on every node at the end."""
@@ -165,6 +167,9 @@ class Run:
     async def _work(self, host: Host, group: Group) -> None:
         """Run concurrent commands and queries until the operation count is reached."""
         world = self._world
+        if hasattr(host.machine, "describe_program"):  # it may refuse commands before its first
+            with contextlib.suppress(NotExecuted):
+                await group.wait_for([], lambda answer: answer[0], timeout=PLANNING_SECONDS)
         while self._proposed < COMMANDS and host.node <= self._nodes:
             await asyncio.sleep(world.draw.uniform(*CLIENT_SECONDS))
             calls = [self._ask(host, group)] if world.chance(QUESTION_CHANCE) else []

@@ -7,7 +7,7 @@ environment or set iteration order.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeAlias, runtime_checkable
 
 Result: TypeAlias = (
@@ -88,6 +88,31 @@ class DurableMachine(Protocol):
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the whole state and its index from a snapshot; durable on return."""
+
+
+class TimedMachine(Protocol):
+    """An optional method of a machine that needs the time."""
+
+    def set_log_time(self, seconds: float) -> None:
+        """Take the time of the commands that `apply` gets next, in seconds since the epoch.
+
+        It is the leader's timestamp: equal on all replicas, and never less than the one before.
+        """
+
+
+class PlanningMachine(Protocol):
+    """Optional methods of a machine that proposes commands itself, for timers and upgrades."""
+
+    def describe_program(self) -> bytes:
+        """Return a short description of what this program can apply. Called once, at the start."""
+
+    def plan_command(self, programs: Mapping[int, bytes | None]) -> tuple[float, bytes] | None:
+        """Return a log time and the command to propose from then on, or None. Change nothing.
+
+        Called on the leader, within two ticks after commands were applied or `programs` changed.
+        That has the description of each present or requested member, or None if its replica is not
+        running. The command may be applied late or twice, so it must check its own conditions.
+        """
 
 
 MakeMachine: TypeAlias = Callable[[], Machine | DurableMachine]

@@ -80,6 +80,10 @@ class ThreadedMachine(SessionMachine):
         """Do as `lookup`, after the entry that is being applied."""
         return self._call(partial(self.lookup, query))
 
+    def plan_later(self, programs: dict[int, bytes | None]) -> asyncio.Future[Any]:
+        """Do as `plan`, after the entry that is being applied."""
+        return self._call(partial(self.plan, programs))
+
     def prepare_snapshot(self) -> object:
         """Have the state captured before the next entry."""
         return self.thread.submit(super().prepare_snapshot)

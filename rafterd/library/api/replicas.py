@@ -141,6 +141,7 @@ class Replicas:
         if group in self._gossip.open_groups:
             self._gossip.open_groups.remove(group)
             self._gossip.digests.pop(group, None)
+            self._gossip.programs.pop(group, None)
             self._gossip.announce([group])
 
     async def discard(self, group: int, record: GroupRecord) -> None:

@@ -24,6 +24,7 @@ from rafterd.library.api.events import Notices, PeerDown, PeerUp
 from rafterd.library.api.integrity import Integrity
 from rafterd.library.api.machine_thread import ThreadedMachine, ThreadedService
 from rafterd.library.api.members import by_node
+from rafterd.library.api.planning import Planner
 from rafterd.library.api.replicas import Replicas
 from rafterd.library.api.session_machine import CHECK, SessionMachine, Wanted, check_commands
 from rafterd.library.api.settling import Settler
@@ -107,6 +108,7 @@ class Runtime:
         self.admission = Admission(host, gossip, self.replicas, config.peers, self.tell)
         self.integrity = Integrity(config.node_id, gossip, notices.tell)
         self._settler = Settler(host, gossip, self.admission.running_replicas, self._submit_own)
+        self._planner = Planner(host, gossip, self.admission.running_replicas, self._submit_own)
 
     # Start and end ----------------------------------------------------------------------------
 
@@ -195,6 +197,7 @@ class Runtime:
             self.admission.review(group)
             if replica := self.host.engine.replicas.get(group):
                 self._settler.add(group)
+                self._planner.review(replica)
                 self.integrity.review(replica)
 
     def left(self, replica: Replica, members: Membership) -> None:
@@ -227,6 +230,7 @@ class Runtime:
         if wanted.address:
             self.gossip.introduce(node, *Address.parse(wanted.address))
         self._settler.add(group)
+        self._planner.mark(group)
 
     def _take_digest(self, group: int, index: int, digest: int) -> None:
         self.gossip.digests[group] = index, digest
@@ -308,6 +312,7 @@ class Runtime:
         host.publish()
         self.gossip.poll()
         self._settler.poll()
+        self._planner.poll()
         if host.groups.is_replayed():
             host.engine.release_sleeping()
         host.engine.schedule()

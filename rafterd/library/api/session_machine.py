@@ -158,6 +158,13 @@ class SessionMachine(ServedMachine):
         """Returns the members as of the applied index, for WANTED."""
         self.on_digest: Callable[[int, int], object] = lambda _index, _digest: None
         self.has_digest = callable(getattr(machine, "digest", None))
+        self.program: bytes | None = None
+        """What a `PlanningMachine` says about its program; None for other machines."""
+        if hasattr(machine, "describe_program") and hasattr(machine, "plan_command"):
+            self.program = bytes(machine.describe_program())
+        self.on_commands: Callable[[], object] = lambda: None
+        """Called after the machine has applied commands, on its thread."""
+        self._set_log_time = getattr(machine, "set_log_time", None)
         self._durable = machine if isinstance(machine, DurableMachine) else None
         self._check_index = 0
         self._sessions = Sessions()
@@ -225,6 +232,8 @@ class SessionMachine(ServedMachine):
         """Execute the commands of one entry."""
         machine: Any = self.machine
         try:
+            if self._set_log_time is not None:
+                self._set_log_time(self._timestamp_ms / 1000)
             if self._durable is not None:
                 results = [*machine.apply_at(self._index, commands)]
             else:
@@ -238,7 +247,18 @@ class SessionMachine(ServedMachine):
                 f"it returned {len(results)} results for {len(commands)} commands at entry "
                 f"{self._index}",
             )
+        self.on_commands()
         return results
+
+    def plan(self, programs: dict[int, bytes | None]) -> tuple[float, bytes] | None:
+        """Return the command that a `PlanningMachine` wants, and its time."""
+        machine: Any = self.machine
+        try:
+            planned = machine.plan_command(programs)
+            return None if planned is None else (float(planned[0]), bytes(planned[1]))
+        except _ERRORS:
+            logger.exception(LogEvent("command not planned", group=self.group, index=self._index))
+            return None
 
     def _compute_digest(self) -> None:
         machine: Any = self.machine

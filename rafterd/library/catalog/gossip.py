@@ -38,6 +38,8 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
     is_open: bool = False
     digest: tuple[int, int] = (0, 0)
     """The log index and the result of its last integrity check."""
+    program: bytes | None = None
+    """What a `PlanningMachine` says about its program."""
 
 
 class _News(msgspec.Struct):
@@ -61,6 +63,7 @@ class Gossip:
         self.catalog = catalog
         self.open_groups: set[int] = set()
         self.digests: dict[int, tuple[int, int]] = {}
+        self.programs: dict[int, bytes] = {}
         self._host = host
         self._hello = hello
         self._directory = directory
@@ -266,5 +269,7 @@ class Gossip:
             is_open = group in self.open_groups
             record = (self.catalog if is_open else self._stored).groups.get(group)
             if record is not None and record.identity.members:
-                reports[group] = Report(record, is_open, self.digests.get(group, (0, 0)))
+                reports[group] = Report(
+                    record, is_open, self.digests.get(group, (0, 0)), self.programs.get(group)
+                )
         return reports
