@@ -93,6 +93,8 @@ class Compiled(NamedTuple):
 
 def missing_tool() -> str:
     """Return the name of a missing build tool, or an empty string."""
+    if sys.platform != "linux":
+        return "modules are compiled only on Linux"
     compiler = _compiler()[0]
     if not shutil.which(compiler):
         return f"there is no C compiler '{compiler}'"

@@ -14,6 +14,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+import rafter_storage.portable as portable
+
 DIRECTORY_MODE = 0o700
 FILE_MODE = 0o600
 
@@ -126,7 +128,7 @@ class RealFileSystem:
         return os.pread(descriptor, length, offset)
 
     def pwritev(self, descriptor: int, buffers: Sequence[Buffer], offset: int) -> int:
-        return os.pwritev(descriptor, buffers, offset)
+        return portable.pwritev(descriptor, buffers, offset)
 
     def write_synced(self, descriptor: int, buffers: Sequence[Buffer], offset: int) -> int:
         """System call: pwritev2 with RWF_DSYNC."""
@@ -137,7 +139,7 @@ class RealFileSystem:
 
     def allocate(self, descriptor: int, length: int) -> None:
         """System call: posix_fallocate."""
-        os.posix_fallocate(descriptor, 0, length)
+        portable.fallocate(descriptor, 0, length)
 
     def truncate(self, descriptor: int, length: int) -> None:
         """System call: ftruncate."""
@@ -145,13 +147,13 @@ class RealFileSystem:
 
     def sync_data(self, descriptor: int) -> None:
         """System call: fdatasync; bytes, and the size that is needed to reach them."""
-        os.fdatasync(descriptor)
+        portable.fdatasync(descriptor)
 
     def sync_directory(self, path: Path) -> None:
         """System call: fsync, of a directory."""
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            os.fsync(descriptor)
+            portable.sync(descriptor)
         finally:
             os.close(descriptor)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from rafter_storage.buffer import FragmentedBuffer, FragmentPool
 from rafter_storage.file_system import FileSystem
+from rafter_storage.portable import O_DIRECT
 from rafter_storage.record import PREFIX_BYTES
 from rafter_storage.recovery import Tail
 from rafter_storage.segment import segment_path
@@ -40,8 +41,10 @@ def reopen_direct(
 ) -> tuple[SegmentWriter, AppendPosition]:
     """Switch to direct I/O: return a new writer, and the position of the next block.
 
-    The given writer is closed.
+    The given writer is closed. On a system without direct I/O, nothing changes.
     """
+    if not O_DIRECT:
+        return writer, position
     with _closed_on_error(writer):
         missing = -position.offset % DIRECT_BLOCK_BYTES
         # Without space for the padding, the next job goes to another segment anyway.

@@ -14,10 +14,11 @@ from pathlib import Path
 from rafter_storage.buffer import FragmentedBuffer
 from rafter_storage.errors import DiskFull, Poisoned, StorageError
 from rafter_storage.file_system import REFUSALS, Buffer, FileSystem, write_exactly
+from rafter_storage.portable import O_DIRECT
 from rafter_storage.segment import SegmentHeader, create_segment, segment_path
 
 DIRECT_BLOCK_BYTES = 4096
-DIRECT_FLAGS = os.O_DIRECT | os.O_DSYNC
+DIRECT_FLAGS = O_DIRECT | os.O_DSYNC
 
 UNSYNCED_BYTES_MAX = 1 << 20
 """How much may be written without a sync: this much is kept in memory."""

@@ -118,6 +118,11 @@ def main(
                 f"options must follow the command: rafterd {context.invoked_subcommand} …"
             )
         return
+    if sys.platform != "linux":
+        raise click.ClickException(
+            f"the server needs Linux, and this is {sys.platform}: use the container image or a "
+            "virtual machine. The library runs here."
+        )
     overrides = _overrides(assignments, flags)
     if join is not None:
         _join(join, config_path, overrides)

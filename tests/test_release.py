@@ -22,6 +22,6 @@ def test_the_chart_and_the_changelog_have_the_version():
 
 @pytest.mark.parametrize("package", ["rafterd", "rafter_storage", "rafter_transport"])
 def test_another_platform_gets_a_clear_error_at_import(package):
-    command = [sys.executable, "-c", f"import sys; sys.platform = 'darwin'; import {package}"]
+    command = [sys.executable, "-c", f"import sys; sys.platform = 'win32'; import {package}"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
     assert "ImportError: rafter needs 64-bit CPython on Linux" in done.stderr

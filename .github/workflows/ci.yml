@@ -28,3 +28,18 @@ jobs:
       - run: make lint test-library test
       - run: make test-lowest
         if: matrix.python == '3.11'
+  # The library alone. This job has not run yet.
+  macos:
+    runs-on: macos-14
+    timeout-minutes: 20
+    env:
+      RAFTER_COMPILE: "0"
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: python -m pip install ".[dev]"
+      - run: python examples/counter.py
+      # The shared fixtures are for Linux. Unix sockets need short paths.
+      - run: python -m pytest --noconftest --basetemp=/tmp/rafter -m "not long" tests/daemon/library/api tests/daemon/objects

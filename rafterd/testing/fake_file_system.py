@@ -40,6 +40,7 @@ from pathlib import Path
 from typing import Concatenate, ParamSpec, TypeVar
 
 from rafter_storage.file_system import DIRECTORY_MODE, FILE_MODE, Buffer, FileStatus
+from rafter_storage.portable import O_DIRECT
 from rafterd.testing.fake_descriptors import Misdirection, Opened, check_alignment
 from rafterd.testing.fake_disk import (
     BLOCK_BYTES,
@@ -55,8 +56,8 @@ from rafterd.testing.fake_names import Directory, NameOperation, ResolvedPath, T
 UNLIMITED_BYTES = 1 << 40
 _BUFFERS_MAX = 1024
 _FLAGS = (
-    os.O_ACCMODE | os.O_CREAT | os.O_EXCL | os.O_TRUNC | os.O_DIRECTORY | os.O_DIRECT
-    | os.O_SYNC | os.O_NOFOLLOW | os.O_CLOEXEC
+    os.O_ACCMODE | os.O_CREAT | os.O_EXCL | os.O_TRUNC | os.O_DIRECTORY | O_DIRECT
+    | os.O_SYNC | os.O_DSYNC | os.O_NOFOLLOW | os.O_CLOEXEC
 )  # fmt: skip
 
 _Parameters = ParamSpec("_Parameters")
@@ -233,7 +234,7 @@ class FakeFileSystem(Faults):
             raise path_error(errno.EBADF, opened.path)
         if not isinstance(opened.node, File):
             raise path_error(errno.EISDIR, opened.path)
-        if length < 0 or offset < 0 or opened.has(os.O_DIRECT):
+        if length < 0 or offset < 0 or opened.has(O_DIRECT):
             raise path_error(errno.EINVAL, opened.path)
         if self.short_read_bytes is not None:
             length = min(length, self.short_read_bytes)
@@ -282,7 +283,7 @@ class FakeFileSystem(Faults):
             raise
         if len(buffers) > _BUFFERS_MAX or offset < 0:
             raise path_error(errno.EINVAL, opened.path)
-        if opened.has(os.O_DIRECT):
+        if opened.has(O_DIRECT):
             check_alignment(opened.path, buffers, offset)
         written = self._write(opened, data[: self.short_write_bytes], offset)
         if is_synced and isinstance(file, File):

@@ -8,6 +8,8 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
+from rafter_storage.portable import TCP_USER_TIMEOUT
+
 WINDOW_BYTES = 256 << 10
 HIGH_BYTES = 64 << 10
 Address = tuple[str, int]
@@ -48,7 +50,7 @@ class FakeSocket:
 
     def setsockopt(self, level: int, option: int, value: int) -> None:
         """Record TCP_USER_TIMEOUT, and ignore other options."""
-        if (level, option) == (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT):
+        if (level, option) == (socket.IPPROTO_TCP, TCP_USER_TIMEOUT):
             self._transport.user_timeout_seconds = value / 1000
 
     def getsockopt(self, _level: int, _option: int, _length: int = 0) -> bytes:

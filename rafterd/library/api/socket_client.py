@@ -13,6 +13,7 @@ from typing import Any, Final, Self, TypeVar, cast
 
 import msgspec
 
+from rafter_storage.portable import MSG_NOSIGNAL
 from rafterd.library.api.blocking import BlockingGroup, BlockingNode
 from rafterd.library.api.config import check_group
 from rafterd.library.api.errors import GroupError, NodeClosed, NotExecuted, OutcomeUnknown
@@ -97,7 +98,7 @@ class NodeClient(BlockingNode):
                 connection.settimeout(left_seconds + GRACE_SECONDS)
                 if reused is None:
                     self._connect(connection)
-                connection.sendall(frame(name, group, arguments), socket.MSG_NOSIGNAL)
+                connection.sendall(frame(name, group, arguments), MSG_NOSIGNAL)
             except BaseException as error:
                 connection.close()
                 if not isinstance(error, OSError):
@@ -176,7 +177,8 @@ class ClientGroup(BlockingGroup):
             try:
                 return task(term, lost), lost.is_set()
             finally:
-                connection.shutdown(socket.SHUT_RDWR)
+                with contextlib.suppress(OSError):  # on macOS, if the node has closed it
+                    connection.shutdown(socket.SHUT_RDWR)
                 watcher.join()
 
 

@@ -13,6 +13,7 @@ from typing import Final
 import msgpack
 
 from rafter_storage.errors import StorageError
+from rafter_storage.portable import peer_user
 from rafter_transport.tls import TlsError
 from rafterd.library.api.errors import (
     GroupError,
@@ -29,7 +30,6 @@ _ERRORS: Final[tuple[type[Exception], ...]] = (
     GroupFailed, NodeClosed, NotExecuted, OutcomeUnknown, GroupError, StorageError, TlsError,
     ValueError, TypeError,
 )  # fmt: skip
-_CREDENTIALS: Final = struct.Struct("iII")
 
 
 def frame(*fields: object) -> bytes:
@@ -51,5 +51,4 @@ def error_of(name: str, text: str) -> Exception:
 
 def is_own_user(connection: socket.socket) -> bool:
     """Tell whether the other end runs as this user or as root."""
-    packed = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    return _CREDENTIALS.unpack(packed)[1] in (0, os.geteuid())
+    return peer_user(connection) in (0, os.geteuid())

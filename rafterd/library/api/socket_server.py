@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import socket
 from collections import defaultdict
 from pathlib import Path
 from typing import Any, Final
 
+from rafter_storage.portable import bind_private
 from rafterd.library.api.calls import call_by_name, in_time
 from rafterd.library.api.errors import GroupFailed, NotExecuted
 from rafterd.library.api.group import Group, GroupNode
@@ -141,8 +141,7 @@ def _bind(path: Path) -> socket.socket:
                     probe.connect(str(path))
                 except ConnectionRefusedError:
                     path.unlink()
-        os.fchmod(listener.fileno(), 0o600)  # before the file exists
-        listener.bind(str(path))
+        bind_private(listener, path)
     except OSError as error:
         listener.close()
         raise OSError(f"cannot listen on the socket {path}: {error}") from error

@@ -4,7 +4,6 @@ It is in one place so that the simulation of whole clusters can replace it and r
 """
 
 import asyncio
-import functools
 import secrets
 import time
 from collections.abc import Callable
@@ -12,6 +11,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
+from rafter_storage.portable import elapsed_seconds
 from rafterd.library.engine.flusher import Flusher, OnDone, make_flusher
 from rafterd.library.engine.interfaces import Buggify, never
 from rafterd.library.engine.resources import Resources, read_resources
@@ -22,13 +22,6 @@ class MakeFlusher(Protocol):
 
     def __call__(self, mode: str, loop: asyncio.AbstractEventLoop, on_done: OnDone, /) -> Flusher:
         """Return a flusher that reports completions on `loop`."""
-
-
-elapsed_seconds: Callable[[], float] = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)
-"""Returns the time since boot, including suspension.
-
-An event loop caches its time for each iteration, so that would hide a pause.
-"""
 
 
 @dataclass(frozen=True, slots=True)

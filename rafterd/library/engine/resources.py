@@ -11,6 +11,8 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from rafter_storage.portable import allowed_cores
+
 
 class Resources(NamedTuple):
     """One reading. The defaults describe a machine about which nothing is known."""
@@ -35,7 +37,7 @@ class Resources(NamedTuple):
 
 def read_resources() -> Resources:
     """Read the real machine."""
-    found = resources_under(Path("/"), os.sched_getaffinity(0), time.monotonic())
+    found = resources_under(Path("/"), allowed_cores(), time.monotonic())
     return found._replace(cpu_seconds=time.thread_time())
 
 
@@ -63,7 +65,7 @@ def usable_cores(root: Path) -> int:
     """Return the cores that this process may run on, or a lower cgroup limit, rounded up."""
     found = cgroups("cpu", root / "proc/self/cgroup", root / "sys/fs/cgroup")
     limits = [math.ceil(_quota_cores(top / path)) for top, path in found]
-    return min([len(os.sched_getaffinity(0)), *filter(None, limits)])
+    return min([len(allowed_cores()), *filter(None, limits)])
 
 
 def cgroups(controller: str, own: Path, root: Path) -> Iterator[tuple[Path, Path]]:
