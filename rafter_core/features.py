@@ -50,4 +50,5 @@ SCRIPT_MONITOR_LEVEL: Final = 4  # REPORTS_CALLS
 STREAM_CHUNKS_LEVEL: Final = 4  # snapshots and slot migrations contain `EntryChunk`s
 STREAM_OPTIONS_LEVEL: Final = 4  # IDMP, CLAIM, XNACK and the policies of trimming
 FEED_RESET_LEVEL: Final = 4  # a feed may begin with a `reset` entry
+CHAINS_LEVEL: Final = 4  # blocking commands share a batch with the commands behind them
 LARGE_REQUESTS_LEVEL: Final = 4  # values above 16 MiB, and transactions above 65,536 commands

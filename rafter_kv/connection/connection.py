@@ -409,6 +409,12 @@ class RespConnection(ClientConnection):
             self._flow.resume()  # to see the client go, also after commands that were held
         self.when_first(partial(self._begin_blocking, waiter, timeout_seconds))
 
+    def may_chain(self) -> bool:
+        return self.tracking is None and not self._clients.pause.is_on
+
+    def answer_held(self, results: list[Result]) -> None:
+        self._dispatcher.answer_held(self, results)
+
     def refuse_if_revoked(self, command: list[bytes], attempt: Replies) -> bool:
         forbidden = recheck(self, command)
         if forbidden is not None:

@@ -35,7 +35,7 @@ from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.front_end.turns import Turns
 from rafter_kv.machine.effects import MESSAGES
-from rafter_kv.results import wrong_arity
+from rafter_kv.results import Result, wrong_arity
 from rafter_kv.slots import slot_of
 
 _LEVEL_POLL_SECONDS: Final = 0.02
@@ -156,6 +156,17 @@ class CommandDispatcher:
             if is_over:
                 return
             commands, request_bytes = commands[count:], 0
+
+    def answer_held(self, connection: ClientConnection, results: list[Result]) -> None:
+        """Give the first held commands a slot with these results."""
+        count, sampler = len(results), self._statistics.command_sampler
+        commands, self.held = self.held[:count], self.held[count:]
+        slot = self._replies.begin_slot(connection, commands, 0)
+        for position, command in enumerate(commands):
+            sample_command(sampler, connection, command, commands)
+            slot.note(position, command[0])
+            slot.replies[position] = results[position]
+        self._replies.end_slot(slot, count, count)
 
     def reopens(self, connection: ClientConnection, slot: ReplySlot) -> bool:
         """Take a complete slot; return whether it waits again, for its deferred messages."""

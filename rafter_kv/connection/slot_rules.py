@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.command_spec import CommandSpec, Routing, Trait
+from rafter_kv.command_spec import CommandSpec, Trait
 from rafter_kv.connection.command_order import AFTER_FAILURE
 from rafter_kv.connection.routes import ROUTES, find_route
 from rafter_kv.connection.tracked_commands import marks_writes, needs_transaction
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, BY_KEYS, is_across
 from rafter_kv.front_end.in_flight.queued_commands import QueuedCommands
 from rafter_kv.machine.effects import MESSAGES
-from rafter_kv.machine.steps import TRANSACTION_COMMANDS_MAX
+from rafter_kv.machine.steps import SMALL_BYTES_MAX, SMALL_COMMANDS, TRANSACTION_COMMANDS_MAX
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.server_commands.table import commands_with
 
@@ -22,26 +21,17 @@ if TYPE_CHECKING:
 
 _FIRST_IN_SLOT: Final = commands_with(Trait.SETS_PROTOCOL) | commands_with(Trait.UNSUBSCRIBES)
 _INDEPENDENT: Final = commands_with(Trait.INDEPENDENT)
-_SMALL_BYTES_MAX: Final = 32 << 10
-_ARGUMENTS_MAX: Final = {Routing.KEY: ARGUMENTS_PER_PART_MAX, Routing.SPLIT_SUM: 2}
-_FITTING: Final[dict[bytes, tuple[int, bool]]] = {
-    name: (_ARGUMENTS_MAX[spec.routing], spec.is_write)
-    for name, spec in DATA_COMMANDS.items()
-    if (spec.is_write or "fast" in spec.flags) and spec.routing in _ARGUMENTS_MAX
-}
-"""For writes and short deterministic reads: the maximum arguments of the single-key form, and
-whether the command writes."""
 
 
 def is_small(queued: QueuedCommands) -> bool:
     """Tell whether a MULTI writes, and may share a log batch with other commands."""
     if queued.small_count == len(queued.commands):
         return True
-    if len(queued.commands) > TRANSACTION_COMMANDS_MAX or queued.size_bytes > _SMALL_BYTES_MAX:
+    if len(queued.commands) > TRANSACTION_COMMANDS_MAX or queued.size_bytes > SMALL_BYTES_MAX:
         return False
     has_writes = False
     for command in queued.commands:
-        fitting = _FITTING.get(command[0])
+        fitting = SMALL_COMMANDS.get(command[0])
         if fitting is None or len(command) > fitting[0]:
             return False
         has_writes = has_writes or fitting[1]

@@ -4,6 +4,9 @@ A command registers with the leaders of its keys. A leader wakes it when a key i
 retries without blocking. After an empty result it keeps waiting. So waiting costs no log entry, and
 a woken client that disconnects changes nothing.
 
+If the connection's last blocking command did not have to wait, the next is tried before it
+registers. The commands behind it then share its batch: see `rafter_kv.machine.chains`.
+
 A retry does not time out while it may have popped something (`Replies.needs_outcome`). If the
 client has disconnected meanwhile, the element is pushed back.
 
@@ -22,16 +25,19 @@ from collections.abc import Callable, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import EFFECTS_LEVEL
+from rafter_core.features import CHAINS_LEVEL, EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import Status, status_of
 from rafter_kv.command_spec import NO_WAIT, CommandSpec
 from rafter_kv.data_commands.stream_reading import ReadRequest
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.dispatch.chaining import followers_of
 from rafter_kv.front_end.in_flight.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
 from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.machine.chains import SKIPPED, chain_header, must_block
 from rafter_kv.machine.steps import NOT_STARTED, TOO_LATE
-from rafter_kv.results import BY_KEY, NO_ARRAY, CommandError, Result, is_error
+from rafter_kv.results import BY_KEY, NO_ARRAY, OK, CommandError, Result, is_error
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 
@@ -57,6 +63,7 @@ class BlockedCommand(KeyWaiter):
         "_found",
         "_give_up",
         "_groups",
+        "_has_waited",
         "_is_across",
         "_is_ended",
         "_is_expired",
@@ -64,6 +71,7 @@ class BlockedCommand(KeyWaiter):
         "_keys",
         "_parts",
         "_position",
+        "_requests",
         "_slot",
         "_spec",
         "_states",
@@ -91,6 +99,7 @@ class BlockedCommand(KeyWaiter):
         self._found: list[tuple[bytes, Result]] = []  # streams that have returned entries
         self._slot = slot
         self._position = position
+        self._requests = slot.requests  # itself, and what was read behind it
         self._table = groups.table
         self._is_across = False
         self._parts = self._awaited(parts)
@@ -99,6 +108,7 @@ class BlockedCommand(KeyWaiter):
         self._confirmed = 0  # the position of the key for which earlier groups were asked again
         self._give_up: Callable[[], None] | None = None
         self._is_trying = False
+        self._has_waited = False
         self._is_expired = False
         self._is_ended = False
         self._tried = 0  # the group of the last try
@@ -193,7 +203,7 @@ class BlockedCommand(KeyWaiter):
         self._try()
 
     def queue(self, group: int) -> None:
-        self._states[group] = _QUEUED
+        self._states[group], self._has_waited = _QUEUED, True
         if self._called.pop(group, None) is not None:
             self._confirmed = 0
         self._try()
@@ -213,7 +223,10 @@ class BlockedCommand(KeyWaiter):
 
     def begin(self) -> None:
         self._follow_keys()
-        if self._blocking.resume is None:
+        requests, self._requests = self._requests, []
+        if requests and self._expects_data():
+            self._try_at_once(requests)
+        elif self._blocking.resume is None:
             self._ask()
         else:
             self._try_unless_queued()
@@ -244,6 +257,50 @@ class BlockedCommand(KeyWaiter):
         if not self._is_ended:
             self._is_ended = True
             self._groups.key_waits.end(self)
+
+    # The first try, with the commands behind it -----------------------------------------------
+
+    def _expects_data(self) -> bool:
+        is_plain = len(self._parts) == 1 and not self._is_across
+        has_level = self._groups.feature_level >= CHAINS_LEVEL
+        return self._slot.connection.finds_data and is_plain and has_level
+
+    def _try_at_once(self, requests: list[list[bytes]]) -> None:
+        groups, source, is_write = self._groups, self._slot.connection, self._spec.is_write
+        group = next(iter(self._parts))
+        followers: list[list[bytes]] = []
+        if len(requests) > 1 and source.may_chain():
+            followers = followers_of(requests, is_write, group, groups.group_by_slot)
+        self._is_trying, self._tried = True, group
+        if source.is_checked and source.refuse_if_revoked(self._command, _Attempt(source, self)):
+            return
+        groups.key_waits.note_start(self)
+        attempt, position = _Chain(source, self, followers), 0
+        if is_write:
+            groups.submit(group, chain_header(1 + len(followers)), True, attempt, 0)
+            position = 1
+        for command in [self._command, *followers]:
+            groups.submit(group, command.copy(), is_write, attempt, position)
+            position += 1
+
+    def take_chain(self, followers: list[list[bytes]], results: list[Result]) -> None:
+        """Handle the results of the first try. Commands that were not executed stay held."""
+        first = results[0]
+        done = [] if must_block(self._command, first) else self._executed(followers, results[1:])
+        if self._is_ended:
+            for at in range(len(done) - 1, -1, -1):
+                self._put_back(followers[at], done[at])
+        elif done:
+            self._slot.connection.answer_held(done)
+        self.take_result(first)
+
+    def _executed(self, followers: list[list[bytes]], results: list[Result]) -> list[Result]:
+        """Return the results that are final, which are those of the first followers."""
+        for at, result in enumerate(results):
+            if result == SKIPPED or must_block(followers[at], result):
+                self._has_waited = True  # so that the next command does not try in vain
+                return results[:at]
+        return results
 
     # One try ----------------------------------------------------------------------------------
 
@@ -315,13 +372,14 @@ class BlockedCommand(KeyWaiter):
         group = self._tried
         values: list[Result] = result if type(result) is list and result else [None]
         if self._is_ended:
-            if values[0] != NO_ARRAY:
-                self._put_back(result)
-        elif result == MOVED:
+            self._put_back(self._command, result)
+        elif result in (MOVED, SKIPPED):
+            self._has_waited = True
             if self._blocking.resume is not None:
                 self._states[group], self._called[group] = _CALLED, ANY_KEY
             self._continue()
         elif values[0] == NO_ARRAY:
+            self._has_waited = True
             tried = [*self._parts] if self._is_across else [group]
             self._note_seen(tried, [text for text in values[1:] if type(text) is bytes])
             for each in tried if self._is_expired else []:
@@ -373,10 +431,11 @@ class BlockedCommand(KeyWaiter):
             self._try()
             self._ask()
 
-    def _put_back(self, result: Result) -> None:
-        if is_error(result):
+    def _put_back(self, executed: list[bytes], result: Result) -> None:
+        blocking = DATA_COMMANDS[executed[0]].blocking
+        if blocking is None or is_error(result) or must_block(executed, result):
             return
-        for command in self._blocking.restore(self._command, result):
+        for command in blocking.restore(executed, result):
             group = self._groups.group_by_slot[slot_of(command[1])]
             self._groups.submit(group, command, True, _Attempt(self._slot.connection, None), 0)
 
@@ -386,6 +445,7 @@ class BlockedCommand(KeyWaiter):
             result = [BY_KEY, *chain.from_iterable(found)]
         self._is_ended = True
         self._groups.key_waits.end(self)
+        self._slot.connection.finds_data = not (self._has_waited or is_error(result))
         deliver((self._slot,), (self._position,), (result,))
         self._slot.connection.release()
 
@@ -426,6 +486,40 @@ class _Attempt(Replies):
     def complete(self) -> None:
         if self._blocked is not None:
             self._blocked.take_result(self.replies[0])
+
+
+class _Chain(Replies):
+    """Where the results of a first try arrive: of its header if it writes, then of its commands."""
+
+    __slots__ = ("_blocked", "_followers")
+
+    def __init__(
+        self, connection: CommandSource, blocked: BlockedCommand, followers: list[list[bytes]]
+    ) -> None:
+        super().__init__(connection, int(blocked.is_write) + 1 + len(followers))
+        self._blocked = blocked
+        self._followers = followers
+
+    def reads_values(self) -> bool:
+        return self._blocked.reads_values
+
+    def needs_outcome(self) -> bool:
+        return self._blocked.is_write
+
+    def replans(self) -> bool:
+        return True
+
+    def complete(self) -> None:
+        blocked, results = self._blocked, self.replies
+        head = results[0]
+        if not blocked.is_write:
+            # A read that has failed is repeated on its own, and so are those behind it.
+            count = next((at for at, each in enumerate(results) if is_error(each)), len(results))
+            blocked.take_chain(self._followers, results[: max(1, count)])
+        elif head == OK or status_of(head) is Status.UNKNOWN:
+            blocked.take_chain(self._followers, results[1:])
+        else:  # nothing was executed, perhaps because of one command that is refused
+            blocked.take_result(head if _is_transient(head) else SKIPPED)
 
 
 def block(

@@ -5,7 +5,7 @@ that the shard stands for: cluster clients ask every shard and join the replies.
 miss a group that moves to a shard which has already replied. So while any group has no leader
 within reach, every shard waits for that group before it replies.
 
-Writes are transactions, so that no key escapes them by moving to another group.
+Writes to several groups are transactions, so that no key escapes them by moving to another group.
 """
 
 from __future__ import annotations
@@ -122,13 +122,23 @@ class _WaitForLeaders(Replies):
             groups = _of_shard(front_end, self._spec, slot)
             if _ask(front_end, self._spec, self._command, slot, position, groups):
                 deliver((slot,), (position,), (slot.replies[position],))
-            elif _is_transaction(self._spec, slot) or self._spec.name == b"KEYS":
+            elif _is_transaction(front_end, self._spec, slot) or self._spec.name == b"KEYS":
                 return  # these release the connection themselves
         self.connection.release()
 
 
-def _is_transaction(spec: CommandSpec, slot: ReplySlot) -> bool:
-    return spec.is_write and slot.connection.can_execute_alone()
+def is_plain_write(front_end: Groups, spec: CommandSpec) -> bool:
+    """Return whether a write without keys is routed like one with a key: to the only group.
+
+    If that has split meanwhile, the command is refused and rerouted as a transaction.
+    """
+    is_public = spec.routing is Routing.ALL_OK and Trait.INTERNAL not in spec.traits
+    return is_public and len(front_end.groups) == 1
+
+
+def _is_transaction(front_end: Groups, spec: CommandSpec, slot: ReplySlot) -> bool:
+    can_execute = spec.is_write and slot.connection.can_execute_alone()
+    return can_execute and not is_plain_write(front_end, spec)
 
 
 def _ask_again(
@@ -159,7 +169,9 @@ def _ask(
     if is_list_of_keys and not slot.connection.is_transaction:
         KeysWalk(front_end, groups, command[1], slot, position).begin()
         return 0
-    if _is_transaction(spec, slot):
+    if is_plain_write(front_end, spec):
+        front_end.submit(front_end.groups[0], command.copy(), True, slot, position)
+    elif _is_transaction(front_end, spec, slot):
         slot.connection.execute_alone(slot, position, command)
     else:
         _gather(front_end, spec, command, slot, position, groups)

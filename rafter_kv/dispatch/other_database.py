@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from rafter_kv.dispatch.relayed_groups import RelayedGroups
+from rafter_kv.machine.steps import TRANSACTION
 from rafter_kv.state.databases import DATABASE_PREFIXES
 
 if TYPE_CHECKING:
@@ -22,7 +23,8 @@ class OtherDatabase(RelayedGroups):
     def submit(
         self, group: int, command: list[bytes], is_write: bool, slot: Replies, position: int
     ) -> None:
-        command.insert(0, self._mark)
+        if command[0] != TRANSACTION:
+            command.insert(0, self._mark)
         self._groups.submit(group, command, is_write, slot, position)
 
     def submit_together(

@@ -18,7 +18,7 @@ from rafter_kv.command_spec import CommandSpec, Division, Joining, Routing
 from rafter_kv.data_commands.event_scope import as_one_command
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.blocking import block
-from rafter_kv.dispatch.keyless import ask_groups
+from rafter_kv.dispatch.keyless import ask_groups, is_plain_write
 from rafter_kv.dispatch.read_only_sort import sort_read_only
 from rafter_kv.front_end.acl.user import User
 from rafter_kv.front_end.in_flight.reply_slot import Gather, combine_sum
@@ -272,7 +272,10 @@ class LargeGather(Gather):
 def is_across(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> bool:
     """Return whether a command may become a transaction, which waits for earlier commands."""
     if spec.routing not in BY_KEYS:
-        return spec.name == b"FUNCTION" or (spec.is_write and spec.is_keyless)
+        is_keyless_write = spec.is_write and spec.is_keyless
+        return spec.name == b"FUNCTION" or (
+            is_keyless_write and not is_plain_write(front_end, spec)
+        )
     if len(command) > ARGUMENTS_PER_PART_MAX:
         return True  # also with one group, which may split while the command is divided
     return len(front_end.groups) > 1 and (

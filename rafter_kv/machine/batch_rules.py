@@ -11,6 +11,7 @@ from rafter_core.sessions.batch import (
 )
 from rafter_kv.data_commands.scripts import LOGGED_SCRIPTS, LOW_MEMORY
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.machine.chains import CHAIN
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.machine.steps import (
     DECIDE,
@@ -148,7 +149,8 @@ def _is_direct(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) ->
 def _is_internal(command: Sequence[bytes], size: int, is_write: bool, head: bytes) -> bool:
     """Return whether a command of this length, without its prefix, is one that routers add."""
     if command[0] == TRANSACTION:
-        return is_write and size == 2 and command[1] in _COUNTS
+        is_known = size == 2 or (size == 3 and command[2] == CHAIN)
+        return is_write and is_known and command[1] in _COUNTS
     if command[0] in MIGRATION_COMMANDS:
         return is_write and head == TOGETHER and is_well_formed(command)
     if command[0] == TOGETHER:

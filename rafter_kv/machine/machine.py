@@ -32,6 +32,7 @@ from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
 from rafter_kv.machine.admission import admitted, is_plain, with_bounded_sorts, with_newer_payloads
 from rafter_kv.machine.batch_rules import REFUSED
+from rafter_kv.machine.chains import SKIPPED, chain_length, must_block
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, replay
 from rafter_kv.machine.feed_writer import FeedWriter
 from rafter_kv.machine.growth import Allowance
@@ -94,6 +95,8 @@ class KeyValueMachine(MachineState):
         """While an entry is suspended: the positions of the batch and of its last command."""
         self._entry_level = 0
         """The `Payload.level` of the entry that is being applied."""
+        self._chain_end = 0
+        """The position behind the latest chain of the batch that is being applied."""
         self._emits_events = False
         self._feed_writer: FeedWriter | None = None
         self._replies = ReplyBudget()
@@ -317,6 +320,7 @@ class KeyValueMachine(MachineState):
             raise PayloadError(f"a batch is unreadable: {error}") from error
         self._replies.begin(_logged_positions(batch))
         self._stores.begin()
+        self._chain_end = 0
         self._transactions.timestamp_ms = 0
         known: list[Result] | None = None
         waiting = commands
@@ -371,9 +375,18 @@ class KeyValueMachine(MachineState):
                 result = yield from lazy.stored()
                 self.lazy_free_source(lazy)
         results.append(self._replies.take(name, result, len(results)))
+        self._ends_chain(marked, result, results)
+
+    def _ends_chain(self, marked: Arguments, result: Result, results: list[Result]) -> bool:
+        """Skip the rest of a chain if its last command must block; return whether it does."""
+        if len(results) >= self._chain_end or not must_block(marked, result):
+            return False
+        while len(results) < self._chain_end:
+            results.append(SKIPPED)
+        return True
 
     def _execute(self, commands: Sequence[Arguments], end: int, results: list[Result]) -> bool:
-        """Run the commands before `end` that have no result yet. This is the hot loop.
+        """Run the commands without a result, up to `end` or a chain's early end. The hot loop.
 
         Returns False if it has stopped: after a `LongResult`, or because the time is over.
         """
@@ -393,6 +406,7 @@ class KeyValueMachine(MachineState):
                     continue
                 if name == TRANSACTION:
                     results.append(OK)
+                    self._chain_end = min(len(results) + chain_length(marked), len(commands))
                     continue
                 database, command = split_database(marked)
                 keyspace, operation = databases.open(database), OPERATIONS.get(command[0])
@@ -408,6 +422,8 @@ class KeyValueMachine(MachineState):
                 results.append(result)
                 return False
             results.append(self._replies.take(word_at(command, 0), result, len(results)))
+            if self._chain_end and self._ends_chain(marked, result, results):
+                break
             if self.is_late():
                 return False
         return True

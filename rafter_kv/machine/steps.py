@@ -59,9 +59,19 @@ batch of reads CHANGED, if one of these keys has changed."""
 TRANSACTION: Final = b"RAFTER.TRANSACTION"
 """Precedes a small transaction within a batch, and gives its number of commands. A batch must
 not end inside it, and its commands are refused together or not at all. Clients cannot send it.
-It returns OK."""
+It returns OK. See also `rafter_kv.machine.chains`."""
 TRANSACTION_COMMANDS_MAX: Final = 128
 """How many commands may belong to it. Larger transactions are batches of their own."""
+SMALL_BYTES_MAX: Final = 32 << 10
+SMALL_ARGUMENTS_MAX: Final = 256
+_ARGUMENTS_MAX: Final = {Routing.KEY: SMALL_ARGUMENTS_MAX, Routing.SPLIT_SUM: 2}
+SMALL_COMMANDS: Final[dict[bytes, tuple[int, bool]]] = {
+    name: (_ARGUMENTS_MAX[spec.routing], spec.is_write)
+    for name, spec in DATA_COMMANDS.items()
+    if (spec.is_write or "fast" in spec.flags) and spec.routing in _ARGUMENTS_MAX
+}
+"""What it may contain: writes and short deterministic reads. Each has the maximum arguments of its
+single-key form, and whether it writes."""
 WATCH: Final = b"RAFTER.WATCH"
 """A read that returns a token for each of its keys, which tells whether the key has changed since;
 no client can send it."""

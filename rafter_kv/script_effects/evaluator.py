@@ -17,6 +17,7 @@ from rafter_kv.lua_runtime.functions import Functions, check_library_level, is_f
 from rafter_kv.lua_runtime.runtime import Program, ScriptStopped, known_script, load_script
 from rafter_kv.machine.admission import full_feed_error, without_expansion
 from rafter_kv.machine.batch_rules import REFUSED
+from rafter_kv.machine.chains import chain_length, must_block
 from rafter_kv.machine.effects import (
     FLUSH_SCRIPTS,
     KEEP_SCRIPT,
@@ -120,7 +121,10 @@ class Evaluator(ScriptData):
         overlay, rewritten = self.overlay, [*commands]
         first, earlier_bytes = overlay.savepoint(), self.reply_bytes
         logged = [*range(len(commands))] if positions is None else positions
+        chain_end = skipped_end = 0
         for at in logged:
+            if at < skipped_end:
+                continue
             self.position = at
             database, command = split_database(commands[at])
             name = LOW_MEMORY.get(command[0], command[0])
@@ -128,6 +132,7 @@ class Evaluator(ScriptData):
             if spec is not None and spec.group == "scripting":  # sent just before level 2 began
                 command, name = [RUN, b"", name, *command[1:]], RUN
             elif spec is None and name != RUN:
+                chain_end = max(chain_end, at + 1 + chain_length(command))
                 continue
             # The clock matters only after a pause.
             if (
@@ -154,6 +159,8 @@ class Evaluator(ScriptData):
             if result == CROSS_GROUP and commands[0][0] == TOGETHER:
                 overlay.roll_back(first)
                 return [(REFUSED, CROSS_GROUP.encode())] * len(commands)
+            if at < chain_end and must_block(command, result):
+                skipped_end = chain_end
             if is_replaced:
                 chunks = overlay.chunks_since(savepoint)
                 rewritten[at] = pack_effects(overlay.now_ms, None, result, chunks)

@@ -119,10 +119,13 @@ class ClientKeyWaits(KeyWaits):
 
     # For clients ------------------------------------------------------------------------------
 
+    def note_start(self, waiter: KeyWaiter) -> None:
+        waiter.began_seconds = self._now_seconds()
+
     def begin(self, waiter: KeyWaiter, group: int) -> None:
         now_seconds = self._now_seconds()
         if waiter.number not in self._waiters:
-            if not waiter.number:
+            if not (waiter.number or waiter.began_seconds):
                 waiter.began_seconds = now_seconds
             self._number += 1  # so late answers to an earlier registration are ignored
             waiter.number = self._number

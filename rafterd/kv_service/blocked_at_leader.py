@@ -24,6 +24,8 @@ is answered only after the transaction ends.
 
 A waiter whose key has moved to another group is woken, and its retry learns the new slot table.
 
+A pop in a chain has not asked for its turn. The chain ends before it if waiters need the members.
+
 The lines are not replicated. Routers register their waiters again with each new leader.
 """
 
@@ -32,9 +34,16 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from rafter_core.sessions.batch import Batch
 from rafter_kv.data_commands.stream_ids import parse_id
+from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.in_flight.key_waiter import AwaitedKeys
+from rafter_kv.machine.batch_rules import REFUSED
+from rafter_kv.machine.chains import SKIPPED, chain_length
 from rafter_kv.machine.keyed_machine import KeyedMachine
+from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.results import Arguments
+from rafter_kv.state.databases import split_database
 
 WaiterId = tuple[int, int, int]
 """The node and the shard of the client, and the number that the shard has given."""
@@ -167,6 +176,42 @@ class WaitingList:
     def count_at(self, place: Place) -> int:
         """Return how many wait for a key."""
         return sum([line.size for line in self._lines.get(place, {}).values() if line.claim_ms < 0])
+
+    def without_overtaking(self, batch: Batch) -> Batch:
+        """Return a batch whose chains end before a pop that could take a waiter's member."""
+        if batch.commands[0][0] == TOGETHER:
+            return batch
+        commands: list[Arguments] | None = None
+        pops: dict[_Line, int] = {}
+        end = 0
+        for at, marked in enumerate(batch.commands):
+            if at >= end:
+                end = min(at + 1 + chain_length(marked), len(batch.commands))
+            elif self._overtakes(marked, pops):
+                commands = commands or [*batch.commands]
+                for skipped in range(at, end):
+                    commands[skipped] = (REFUSED, SKIPPED.encode())
+                end = at
+        return batch if commands is None else batch.with_commands(commands)
+
+    def _overtakes(self, marked: Arguments, pops: dict[_Line, int]) -> bool:
+        """Return whether a command has to get in line; otherwise count it in `pops`."""
+        database, command = split_database(marked)
+        spec = DATA_COMMANDS.get(command[0])
+        if spec is None or spec.blocking is None or spec.blocking.resume is not None:
+            return False
+        keys = spec.keys(command)
+        for key in keys[:1] if spec.blocking.is_move else keys:
+            line = self._lines.get((database, key), {}).get(spec.blocking.kind)
+            if line is None:
+                continue
+            if line.turns or self._machine.is_mid_entry:
+                return True
+            count = self._machine.kind_of_key(database, key)[1]
+            pops[line] = pops.get(line, 0) + 1
+            if 0 < count < line.reserved + pops[line]:
+                return True
+        return False
 
     def begin(self, waiter: WaiterId, awaited: AwaitedKeys, began_us: int) -> None:
         """Put a waiter in line, by the time at which its command began, and call it if it may.

@@ -128,6 +128,8 @@ class KvService(GroupService):
         if self._lingering:
             self._end_lingering()
         self._count(request.batch)
+        if not request.is_read and len(self.waiting):
+            request.batch = self.waiting.without_overtaking(request.batch)
         if not request.is_read and self.is_full():
             request.batch = without_growth(request.batch)
         if not request.is_read and self.machine.databases.feeds.feeds:

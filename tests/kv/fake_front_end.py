@@ -35,6 +35,7 @@ from rafter_kv.front_end.message_hub import CHANNEL, SHARD_CHANNEL
 from rafter_kv.front_end.monitoring.command_watch import USE_USERS
 from rafter_kv.legacy.engine import ScriptEngine
 from rafter_kv.machine.batch_rules import REFUSED, check_commands, without_growth
+from rafter_kv.machine.chains import SKIPPED, chain_length, must_block
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, begin_command, replay
 from rafter_kv.machine.steps import TOGETHER, TRANSACTION, VERSION, WATCH
 from rafter_kv.password import Password
@@ -280,12 +281,16 @@ class FakeFrontEnd:
         if not self._is_held:
             pending, self._pending = self._pending, []
             now_ms = self.lanes.now_ms()
+            chains: dict[Replies, bool] = {}  # whether each has ended
             for group, commands, is_write, slot, first in pending:
                 logged = self._as_logged(group, commands, is_write, now_ms)
                 for position, command in enumerate(logged, first):
                     result = self._look_for_transaction(group, command, slot, now_ms)
                     if result is None:
-                        result = self.execute(group, [*command], now_ms)
+                        is_skipped = chains.get(slot)
+                        result = SKIPPED if is_skipped else self.execute(group, [*command], now_ms)
+                    if slot in chains or chain_length(command):
+                        chains[slot] = chains.get(slot) or must_block(command, result)
                     fill(slot, position, result)
                     self.key_waits.poll()
         touched, self._touched = self._touched, []

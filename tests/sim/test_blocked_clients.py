@@ -244,3 +244,70 @@ def test_a_stopping_node_delivers_what_its_clients_have_taken(cluster: Cluster) 
     assert sorted(map(int, taken + other.ask(f"LRANGE {key} 0 -1"))) == [*range(100)]
     assert all(each.is_closed for each in (idle, *workers))
     assert not idle.replies
+
+
+def last_index(cluster: Cluster, key: str) -> int:
+    group = cluster.nodes[1].shards[0].services.front.group_by_slot[slot_of(key.encode())]
+    return max(each.node.last_index for each in cluster.live_replicas(group).values())
+
+
+def test_blocking_commands_that_find_data_share_log_entries(cluster: Cluster) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    names = {name: f"{{{key}}}{name}" for name in "lmzs"}
+    client = Client(cluster, 2, "SELECT 3", "XGROUP CREATE {s} g $ MKSTREAM".format(**names))
+    for lines in (
+        "BLPOP {m} {l} 0; RPUSH {l} a",
+        "blmpop 0 1 {l} RIGHT; LLEN {l}; LPUSH {l} a",
+        "BLMOVE {l} {l} LEFT RIGHT 0; BRPOPLPUSH {l} {l} 0",
+        "BZPOPMIN {z} 0; ZADD {z} 1 a; BZMPOP 0 1 {z} MAX; ZADD {z} 1 a",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS {s} >; XADD {s} * a a",
+    ):
+        client.ask(*"RPUSH {l} a; ZADD {z} 1 a; XADD {s} * a a".format(**names).split("; "))
+        before = last_index(cluster, key)
+        client.ask(*lines.format(**names).split("; ") * 25)
+        assert last_index(cluster, key) - before <= 3, lines
+        assert all(reply is not None and "Error" not in repr(reply) for reply in client.replies)
+    client.ask(*["XREAD COUNT 1 BLOCK 0 STREAMS {s} 0".format(**names)] * 50)
+    assert client.replies == [client.replies[0]] * 50
+
+
+@pytest.mark.parametrize(
+    ("taking", "feeding"),
+    [
+        ("BLPOP {0} 0", "RPUSH {0} job"),
+        ("XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS {{{0}}}s >", "XADD {{{0}}}s * f job"),
+    ],
+)
+def test_commands_behind_one_that_blocks_wait_for_it(
+    cluster: Cluster, taking: str, feeding: str
+) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    taking, feeding, counter = taking.format(key), feeding.format(key), f"{{{key}}}count"
+    other = Client(cluster, 1, f"XGROUP CREATE {{{key}}}s g $ MKSTREAM", *[feeding] * 3)
+    worker, scripted = Client(cluster, 2, taking), Client(cluster, 2)
+    worker.send(*[taking, f"INCR {counter}"] * 4)
+    scripted.send(f"EVAL return(redis.call('GET',KEYS[1])) 1 {counter}")
+    for done in (2, 3, 4):
+        let_pass(cluster, 0.2)
+        assert other.ask(f"GET {counter}") == b"%d" % done
+        assert worker.replies[2::2] == [*range(1, done + 1)]
+        assert str(worker.replies).count("job") == done + 1
+        other.ask(feeding)
+    assert int(scripted.replies[0] or 0) <= 2
+
+
+def test_a_pipeline_takes_nothing_from_a_client_that_waits(cluster: Cluster) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    own = f"{{{key}}}own"
+    waiter = Client(cluster, 3, f"BLPOP {key} 0")
+    eager = Client(cluster, 1, f"RPUSH {own} a b", f"BLPOP {own} 0")
+    assert eager.ask(f"BLPOP {own} 0", f"RPUSH {key} job", f"BLPOP {key} 0.1") is None
+    assert waiter.replies == [[key.encode(), b"job"]]
+
+
+def test_an_idle_worker_causes_at_most_one_log_entry(cluster: Cluster) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    worker = Client(cluster, 2, f"RPUSH {key} a", f"BLPOP {key} 0")
+    before = last_index(cluster, key)
+    assert worker.ask(*[f"BLPOP {key} 0.02"] * 5) is None
+    assert last_index(cluster, key) - before == 1

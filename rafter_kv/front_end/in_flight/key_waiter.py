@@ -105,6 +105,9 @@ class KeyWaits:
         """The feature level of the cluster."""
         return FEATURE_LEVEL
 
+    def note_start(self, waiter: KeyWaiter) -> None:
+        """Give a command its place in the order of arrival, before it registers."""
+
     def begin(self, waiter: KeyWaiter, group: int) -> None:
         """Register a command with one group. Registering again keeps its position."""
         raise NotImplementedError

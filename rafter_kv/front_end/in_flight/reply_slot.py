@@ -48,6 +48,7 @@ class CommandSource:
     __slots__ = (
         "answers_for_shard",
         "expected_slots",
+        "finds_data",
         "has_large_replies",
         "is_checked",
         "is_transaction",
@@ -57,6 +58,8 @@ class CommandSource:
 
     def __init__(self, answers_for_shard: bool) -> None:
         self.answers_for_shard = answers_for_shard
+        self.finds_data = False
+        """Whether its last blocking command has got data without waiting."""
         self.has_large_replies = False
         """Set by the router when replies are large, or have found no room."""
         self.is_checked = False
@@ -81,6 +84,14 @@ class CommandSource:
         The waiter is notified when earlier commands are answered, at its timeout, and when the
         client disconnects.
         """
+        raise NotImplementedError
+
+    def may_chain(self) -> bool:
+        """Return whether the commands behind a blocking one may be sent together with it."""
+        return False
+
+    def answer_held(self, results: list[Result]) -> None:
+        """Answer the first of the commands behind a blocking one, which its chain has executed."""
         raise NotImplementedError
 
     def refuse_if_revoked(self, command: list[bytes], attempt: Replies) -> bool:

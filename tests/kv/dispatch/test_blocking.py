@@ -9,10 +9,12 @@ import pytest
 import redis
 
 from rafter_core.sessions.completion import deliver
+from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.script_requests import OPEN
+from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
-from rafterd.library.routing.router import NO_LEADER
+from rafterd.library.routing.router import NO_LEADER, UNKNOWN_OUTCOME
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.transactions.kit import connected
 from tests.support.raw_client import RawClient, request
@@ -355,6 +357,79 @@ def test_a_command_outwaits_an_election_and_a_lock(server: FakeServer, error: st
         server.call(lambda: deliver([front_end._pending.pop()[3]], [0], [error]))
         server.call(front_end.release)
         assert client.reply() == array(b"k", b"one")
+
+
+@pytest.fixture
+def worker(server: FakeServer) -> Iterator[RawClient]:
+    """A client whose last blocking command has found data. The list `k` has a, b and c."""
+    with RawClient(server.port) as client:
+        client.command(b"RPUSH", b"k", b"first", b"a", b"b", b"c")
+        assert client.command(b"BLPOP", b"k", b"0") == array(b"k", b"first")
+        yield client
+
+
+def send_held(server: FakeServer, client: RawClient, lines: bytes) -> int:
+    """Send a pipeline whose results wait for `release`; return how many commands are submitted."""
+    server.call(server.front_end.hold)
+    client.send(b"".join(request(*line.split()) for line in lines.split(b"; ")))
+    wait_for(lambda: server.front_end.pending_count)
+    return server.call(lambda: server.front_end.pending_count)
+
+
+@pytest.mark.parametrize(
+    "last",
+    [b"GET other", b"PING", b"RAFTER.WRITER k x", b"BLPOP k x", b"LLEN", b"XREAD STREAMS k 0"],
+)
+def test_a_chain_has_only_valid_client_commands_of_its_group(
+    server: FakeServer, worker: RawClient, last: bytes
+) -> None:
+    assert send_held(server, worker, b"BLPOP k 0; llen k; " + last + b"; LLEN k") == 3
+    server.call(server.front_end.release)
+    replies = [worker.reply() for _ in range(4)]
+    assert (replies[0], replies[1], replies[3]) == (array(b"k", b"a"), b":2\r\n", b":2\r\n")
+
+
+def test_there_are_no_chains_below_feature_level_4(server: FakeServer, worker: RawClient) -> None:
+    server.front_end.feature_level = 3
+    assert send_held(server, worker, b"BLPOP k 0; LLEN k") == 1
+
+
+def test_all_pops_of_a_chain_are_put_back_for_a_disconnected_client(
+    server: FakeServer, worker: RawClient
+) -> None:
+    assert send_held(server, worker, b"; ".join([b"BLPOP k 0"] * 5)) == 6
+    worker.socket.close()
+    wait_for(lambda: not server.front_end.clients.connections)
+    server.call(server.front_end.release)
+    with RawClient(server.port) as other:
+        wait_for(lambda: other.command(b"LRANGE", b"k", b"0", b"-1") == array(b"a", b"b", b"c"))
+
+
+@pytest.mark.parametrize("error", [TRANSACTION_WITHOUT_MEMORY, MOVED, NO_LEADER, UNKNOWN_OUTCOME])
+def test_a_chain_is_repeated_only_if_it_was_not_executed(
+    server: FakeServer, worker: RawClient, error: str
+) -> None:
+    front_end = server.front_end
+
+    def fail() -> None:
+        pending, front_end._pending = front_end._pending, []
+        deliver([each[3] for each in pending], [each[4] for each in pending], [error] * 3)
+        front_end.release()
+
+    assert send_held(server, worker, b"BLPOP k 0; RPUSH k d") == 3
+    server.call(fail)
+    replies = [worker.reply(), worker.reply()]
+    if error is UNKNOWN_OUTCOME:
+        assert replies == [error.encode() + b"\r\n"] * 2
+    else:
+        assert replies == [array(b"k", b"a"), b":3\r\n"]
+
+
+def test_flushes_of_the_only_group_are_pipelined() -> None:
+    with serving(FakeFrontEnd(1)) as server, RawClient(server.port) as client:
+        assert send_held(server, client, b"SET a 1; SWAPDB 0 1; SET b 1; FLUSHDB; DBSIZE") == 5
+        server.call(server.front_end.release)
+        assert [client.reply() for _ in range(5)] == [b"+OK\r\n"] * 4 + [b":0\r\n"]
 
 
 def test_a_later_key_is_popped_only_while_the_earlier_ones_are_locked() -> None:
