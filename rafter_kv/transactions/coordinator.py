@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -10,6 +11,7 @@ from rafter_core.sessions.batch import COMMANDS_MAX, COMMANDS_MAX_BELOW_LEVEL_4
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_core.slices import Work
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource
 from rafter_kv.front_end.in_flight.transaction import Transaction
 from rafter_kv.front_end.in_flight.transaction_lanes import StepResults
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
@@ -62,6 +64,8 @@ class Coordinator:
         self.deadlines = deadlines = Deadlines(environment.now_seconds, timeout_seconds)
         self._queue = ContentionQueue(front_end, deadlines, self._start, self._settle, call_later)
         self._interactive = InteractiveCommits(environment, deadlines)
+        self.keep_deadline: Callable[[int, CommandSource, float], None] | None = None
+        """Gives the commands that a source has just submitted to a group an earlier deadline."""
 
     def is_needed(self, command: Arguments) -> bool:
         front_end, spec = self._front_end, DATA_COMMANDS.get(command[0])
@@ -88,10 +92,11 @@ class Coordinator:
 
     def _follow(self, transaction: Transaction, chosen: Plan) -> None:
         front_end = self._front_end
-        if not transaction.deadline_seconds:
+        is_first = not transaction.deadline_seconds
+        if is_first:
             self.deadlines.start(transaction)
         elif _is_batched_write(chosen) and self.deadlines.has_waited(transaction):
-            chosen.method = Method.INTERACTIVE_COMMIT  # a shared batch would outlast its deadline
+            chosen.method = Method.INTERACTIVE_COMMIT  # see SHARED_PART_MIN
         if chosen.has_scripts and self._queue.is_contended(transaction.steps[0].command):
             chosen.method = Method.INTERACTIVE_COMMIT  # its group is likely to refuse it
         if not (transaction.steps or transaction.watched):
@@ -101,6 +106,8 @@ class Coordinator:
             self._queue.add(Member(transaction, None))
         elif chosen.method is Method.SINGLE_GROUP and not chosen.is_divided:
             self._send(transaction, chosen)
+            if chosen.is_write and not is_first and self.keep_deadline is not None:
+                self.keep_deadline(chosen.group, transaction.source, transaction.deadline_seconds)
         elif chosen.is_large:
             front_end.slices.begin(self._divide(Division(front_end, transaction), chosen))
         else:

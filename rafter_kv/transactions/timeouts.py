@@ -1,9 +1,14 @@
 """The deadlines of a shard's transactions."""
 
 from collections.abc import Callable
+from typing import Final
 
 from rafter_kv.front_end.in_flight.transaction import Transaction
 from rafter_kv.script_requests import reserve_seconds
+
+SHARED_PART_MIN: Final = 0.5
+"""A write that is submitted again passes its deadline on to its batch, if it has this much of the
+timeout left. With less it commits alone, which is slow but makes no other client time out."""
 
 
 class Deadlines:
@@ -23,8 +28,8 @@ class Deadlines:
         return transaction.deadline_seconds - self.now_seconds()
 
     def has_waited(self, transaction: Transaction) -> bool:
-        """Tell whether a transaction has too little time left to share the timeout of a batch."""
-        return self.left_seconds(transaction) < self.timeout_seconds - self._reserve_seconds
+        """Tell whether a transaction has too little time left to share a batch."""
+        return self.left_seconds(transaction) < self.timeout_seconds * SHARED_PART_MIN
 
     def is_expired(self, transaction: Transaction) -> bool:
         """Tell whether it is too late to begin an attempt."""

@@ -118,9 +118,9 @@ class KvRouter(Router):
                 route.epoch = self.epoch
         return not self.is_draining
 
-    def new_deadline(self) -> float:
-        """Return the deadline of a command that arrives now."""
-        return self._now_seconds() + self._request_timeout_seconds
+    def new_deadline(self, part: float = 1.0) -> float:
+        """Return the deadline of a command that has this part of the timeout left."""
+        return self._now_seconds() + part * self._request_timeout_seconds
 
     def busy_connections(self) -> set[object]:
         """Return the connections that have unanswered commands, except on lanes."""

@@ -4,8 +4,8 @@ When a group's slots change, its route is *drained*: it takes no new commands un
 answered. All of them carry the old epoch, so once the group has refused one it refuses the rest.
 Then each connection's refused commands are submitted again, in order and before its later ones.
 They go to one group at a time. A command that now needs several groups goes to the coordinator, and
-so does a stretch of commands that alternates between groups, or a write that has waited for so long
-that the timeout of another batch would exceed its deadline.
+so does a stretch of commands that alternates between groups, or a write that has too little time
+left to share a batch.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from rafter_kv.script_requests import RUN, is_run
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import split_database
+from rafter_kv.transactions.timeouts import SHARED_PART_MIN
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
 COMMANDS_PER_ROUND: Final = 4096
 """A round takes no further connection after resubmitting this many commands."""
 _JOINED_COMMANDS_MAX: Final = 256
-_WAIT_SECONDS_MAX: Final = 0.5
 
 
 class _Submission:
@@ -162,6 +162,14 @@ class Rerouter:
         else:
             self._router.submit_together(group, commands, is_write, slot, first)
 
+    def keep_deadline(self, group: int, source: CommandSource, deadline_seconds: float) -> None:
+        """Like `Router.keep_deadline`, also for commands that wait here."""
+        backlog = self._backlogs.get(source)
+        if backlog is not None and backlog.waiting and backlog.deadline_seconds:
+            backlog.deadline_seconds = min(backlog.deadline_seconds, deadline_seconds)
+        else:
+            self._router.keep_deadline(group, source, deadline_seconds)
+
     def _must_wait(self, group: int, slot: Replies) -> bool:
         return group in self._draining or slot.connection in self._backlogs
 
@@ -212,7 +220,8 @@ class Rerouter:
         ready: list[_Submission] = []
         waiting = backlog.waiting
         deadline_seconds, backlog.deadline_seconds = backlog.deadline_seconds, 0.0
-        has_waited = 0 < deadline_seconds < self._router.new_deadline() - _WAIT_SECONDS_MAX
+        shared_seconds = self._router.new_deadline(SHARED_PART_MIN)
+        has_waited = 0 < deadline_seconds <= shared_seconds
         if has_waited and waiting and waiting[0].is_write and not waiting[0].slot.replans():
             return self._start_transaction(backlog, deadline_seconds)
         while waiting:
@@ -239,6 +248,8 @@ class Rerouter:
             else:
                 for command, position in zip(each.commands, positions, strict=True):
                     self._router.submit(each.group, command, each.is_write, slot, position)
+            if each is ready[0] and each.is_write and deadline_seconds > shared_seconds:
+                self._router.keep_deadline(each.group, slot.source, deadline_seconds)
         return len(ready)
 
     def _alternates(self, ready: list[_Submission], waiting: deque[_Submission]) -> bool:

@@ -143,6 +143,7 @@ class ClientFront:
         scripts = self._make_scripts(config, now_seconds, log_script)
         timeout_seconds = config.client.request_timeout_seconds
         self.coordinator = rerouter.coordinator = Coordinator(scripts, timeout_seconds, call_later)
+        self.coordinator.keep_deadline = rerouter.keep_deadline
         self.messages = messages
         self.request_status = status.request
         guard = QuorumGuard(status, map_requests, node_requests)

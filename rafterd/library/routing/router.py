@@ -216,6 +216,14 @@ class Router:
         if not route.is_dirty:
             self._mark(route)
 
+    def keep_deadline(self, group: int, source: object, deadline_seconds: float) -> None:
+        """Give the commands just submitted an earlier deadline, and all that wait with them."""
+        route = self._routes[group]
+        route = route.diverted.get(source, route)
+        since_seconds = deadline_seconds - self._request_timeout_seconds
+        if route.commands:
+            route.restart_wait(min(since_seconds, route.waiting_since_seconds))
+
     @property
     def is_idle(self) -> bool:
         """Whether no command waits for its result."""

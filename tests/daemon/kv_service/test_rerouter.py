@@ -3,10 +3,12 @@ from typing import Any
 
 import pytest
 
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.slot_table import MOVED, initial_table
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.library.routing.requests import Reply, ReplyStatus
-from tests.daemon.router_bench import Sent, leading, only
+from tests.daemon.fakes import FakeConnection
+from tests.daemon.router_bench import TIMEOUT_SECONDS, Sent, leading, only
 from tests.daemon.slot_migration.kit import LOWER, UPPER, Shard, on_shard
 
 BOTH = "return{redis.call('incr','a'),redis.call('incr','b')}"
@@ -98,3 +100,39 @@ def test_the_refused_commands_of_a_connection_go_to_one_group_at_a_time() -> Non
         request = only(bench.round()).request
         assert request.batch.group == group
         bench.reply(request)
+
+
+def test_writes_that_waited_for_a_handover_share_a_batch_and_keep_their_deadline() -> None:
+    bench, table = leading(), initial_table(1).with_moved(1, UPPER, 2)
+    bench.shared.set_route(2, 3, 1)
+    rerouter = Rerouter(bench.router, initial_table(1))
+    slots = [bench.submit("SET a 1", connection=FakeConnection()) for _ in range(3)]
+    ticket = only(bench.round()).request.ticket
+    bench.now_seconds += 1
+    bench.router.receive_reply(
+        Reply(ticket, 1, ReplyStatus.DONE, 0, [MOVED] * 3, True, 2, 5, table.pack())
+    )
+    rerouter.advance()
+    assert len(only(bench.round()).commands) == 3
+    bench.tick(TIMEOUT_SECONDS - 1.1)
+    assert all(slot.waiting for slot in slots)
+    bench.tick(0.2)
+    assert [slot.replies[0].split()[0] for slot in slots] == ["-TIMEOUT"] * 3
+
+
+def test_a_script_that_waited_for_a_handover_takes_no_locks(tmp_path: Path) -> None:
+    async def test(shard: Shard) -> None:
+        await shard.move(UPPER, 2)
+        front, kept = shard.services.front, []
+        keep = front.coordinator.keep_deadline
+        front.coordinator.keep_deadline = lambda *call: (kept.append(call[2]), keep(*call))
+        source = FakeConnection()
+        slot = source.slot(1)
+        command = [b"EVAL", b"return redis.call('incr',KEYS[1])", b"1", b"a"]
+        transaction = Transaction(source, [Step(0, command, slot, 0)])
+        transaction.deadline_seconds = deadline = shard.host.router.new_deadline(0.8)
+        front.coordinator.submit(transaction)
+        await shard.tick_until(lambda: not slot.waiting)
+        assert (slot.replies, {*kept}, transaction.is_interactive) == ([1], {deadline}, False)
+
+    on_shard(tmp_path, test)
