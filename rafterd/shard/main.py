@@ -27,6 +27,7 @@ logger = logging.getLogger(f"rafter.{__name__}")
 
 HEARTBEAT_SECONDS = 0.1
 SLOW_PUBLISH_SECONDS = 1.0
+"""On an idle node, most of the work of a heartbeat is done only this often."""
 TICKS_BEHIND_MAX = 2
 """After a pause of more ticks than this, the missed ticks are skipped."""
 
@@ -125,14 +126,16 @@ class ShardMain:
         if self._is_started:
             # Before the start, no other node can be reached, so elections would fail.
             self._services.tick()
-        if now_seconds >= self._next_heartbeat_seconds:
+        is_slow_due = now_seconds >= self._next_slow_publish_seconds
+        if now_seconds >= self._next_heartbeat_seconds or is_slow_due:
             self._next_heartbeat_seconds = now_seconds + HEARTBEAT_SECONDS * 0.9
             self._counters[Counter.HEARTBEAT] += 1
-            self._metrics.trim_heap()
-            self._services.expiration.expire_due_keys()
-            self._services.advance_members()
-            self._services.publish()
-        if now_seconds >= self._next_slow_publish_seconds:
+            self._services.keep_time()
+            if not self._services.is_idle() or is_slow_due:
+                self._metrics.trim_heap()
+                self._services.advance_members()
+                self._services.publish()
+        if is_slow_due:
             self._next_slow_publish_seconds = now_seconds + SLOW_PUBLISH_SECONDS
             self._metrics.publish_time()
             self._services.housekeep()

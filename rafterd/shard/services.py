@@ -37,6 +37,7 @@ from rafterd.sentinel.service import SentinelService
 from rafterd.serving.front import ClientFront
 from rafterd.serving.listeners import ClientListeners
 from rafterd.serving.node_status import StatusGatherer
+from rafterd.shard.activity import Activity
 from rafterd.shard.backups import ShardBackups
 from rafterd.shard.data_groups import DataGroups
 from rafterd.shard.draining import ShardDrain
@@ -121,6 +122,7 @@ class ShardServices:
         self.backups = ShardBackups(boot, self.host, self.checker, loop)
         self.front = self._make_front(slices)
         self.front.watch.answers[BEGIN_SAVE] = self.backups.saves.begin
+        self._activity = Activity(shared, self.front.clients)
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._sentinel = SentinelService(boot, self.host, self.front, loop.time)
         self._listeners = ClientListeners(
@@ -508,6 +510,18 @@ class ShardServices:
             migration = sharding.migration
             self._migrations.poll(None if migration is None else migration.unpack())
 
+    def keep_time(self) -> None:
+        """Do what is due ten times a second even while `is_idle`."""
+        self.expiration.expire_due_keys()
+        self._evictor.rules.set_time(int(self._loop.time() * 1000))
+        self._sentinel.poll()
+
+    def is_idle(self) -> bool:
+        """Return whether `advance_members` and `publish` have had nothing to do for a while."""
+        host = self.host
+        has_work = bool(self.engine.active or host.lanes.in_flight) or not host.router.is_idle
+        return self._activity.is_idle(self._loop.time(), has_work=has_work)
+
     def advance_members(self) -> None:
         """Advance node replacements and replica moves."""
         self._map.advance_members()
@@ -521,7 +535,6 @@ class ShardServices:
         self.front.counts.sample(self._loop.time())
         self.front.watch.poll()
         self._listeners.poll()
-        self._sentinel.poll()
         self._group_metrics.publish(self._loop.time())
         self._evictor.poll(self.front.settings, self._shared.feature_level, self._loop.time())
         self._memory.publish()

@@ -266,7 +266,7 @@ class SimShard:
         if self._is_started:
             services.tick()
         if self._ticks % HEARTBEAT_TICKS == 0:
-            services.expiration.expire_due_keys()
+            services.keep_time()
             services.advance_members()
             services.publish()
         if self._ticks % SLOW_TICKS == 0:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import math
 import os
 import re
@@ -9,9 +10,12 @@ import time
 import zlib
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from rafter_storage.portable import allowed_cores
+
+_NO_LIMIT_BYTES: Final = 1 << 62
+"""Version 1 of cgroups shows no limit as a huge one."""
 
 
 class Resources(NamedTuple):
@@ -49,13 +53,13 @@ def resources_under(root: Path, cores: Collection[int], now_seconds: float) -> R
     if ticks:
         spare[f"cores {sorted(cores)}"] = sum(ticks) / os.sysconf("SC_CLK_TCK")
     for top, path in cgroups("cpu", root / "proc/self/cgroup", root / "sys/fs/cgroup"):
-        used = [value / 1e6 for value in _numbers(top / path / "cpu.stat", "usage_usec ")] or [
-            value / 1e9 for value in _numbers(top.with_name("cpuacct") / path / "cpuacct.usage")
+        used = [value / 1e6 for value in _numbers(f"{top}/{path}/cpu.stat", "usage_usec ")] or [
+            value / 1e9 for value in _numbers(f"{top.parent}/cpuacct/{path}/cpuacct.usage")
         ]
         # Without a quota, a cgroup still shows the load of a machine whose /proc/stat is hidden.
-        quota = _quota_cores(top / path) or os.cpu_count()
+        quota = _quota_cores(f"{top}/{path}") or os.cpu_count()
         if used and quota:
-            spare[f"{top / path} {quota}"] = quota * now_seconds - used[0]
+            spare[f"{top}/{path} {quota}"] = quota * now_seconds - used[0]
     machine = _text(root / "proc/sys/kernel/random/boot_id")
     memory_bytes = min(_free_memory(root), default=None)
     return Resources(0.0, len(cores), spare, memory_bytes, zlib.crc32(machine.encode()))
@@ -64,7 +68,7 @@ def resources_under(root: Path, cores: Collection[int], now_seconds: float) -> R
 def usable_cores(root: Path) -> int:
     """Return the cores that this process may run on, or a lower cgroup limit, rounded up."""
     found = cgroups("cpu", root / "proc/self/cgroup", root / "sys/fs/cgroup")
-    limits = [math.ceil(_quota_cores(top / path)) for top, path in found]
+    limits = [math.ceil(_quota_cores(f"{top}/{path}")) for top, path in found]
     return min([len(allowed_cores()), *filter(None, limits)])
 
 
@@ -73,17 +77,25 @@ def cgroups(controller: str, own: Path, root: Path) -> Iterator[tuple[Path, Path
 
     In a container, only the mount point itself may exist.
     """
-    for line in _text(own).splitlines():
+    return iter(_cgroups_in(_text(own), controller, root))
+
+
+@functools.lru_cache(maxsize=8)
+def _cgroups_in(text: str, controller: str, root: Path) -> tuple[tuple[Path, Path], ...]:
+    found: list[tuple[Path, Path]] = []
+    for line in text.splitlines():
         _, controllers, name = line.split(":", 2)
         if not controllers or controller in controllers.split(","):
-            path = Path(name.lstrip("/"))
-            for level in (path, *path.parents):
-                yield (root / controller if controllers else root), level
+            top, path = root / controller if controllers else root, Path(name.lstrip("/"))
+            found += [(top, level) for level in (path, *path.parents)]
+    return tuple(found)
 
 
-def _quota_cores(cgroup: Path) -> float:
+def _quota_cores(cgroup: str) -> float:
     names = "cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"
-    found = re.match(r"\s*(\d+)\s+([1-9]\d*)", " ".join(_text(cgroup / name) for name in names))
+    found = re.match(
+        r"\s*(\d+)\s+([1-9]\d*)", " ".join(_text(f"{cgroup}/{name}") for name in names)
+    )
     return int(found[1]) / int(found[2]) if found else 0.0
 
 
@@ -95,17 +107,20 @@ def _free_memory(root: Path) -> Iterator[int]:
             ("memory.max", "memory.current", "(?:in)?active_file "),
             ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_(?:in)?active_file "),
         ):
-            for limit in _numbers(top / path / limit_name):
+            for limit in _numbers(f"{top}/{path}/{limit_name}"):
+                if limit >= _NO_LIMIT_BYTES:
+                    continue
                 used = sum(_numbers(top / path / used_name))
                 yield limit - max(0, used - sum(_numbers(top / path / "memory.stat", cache)))
 
 
-def _numbers(path: Path, prefix: str = "") -> list[int]:
+def _numbers(path: Path | str, prefix: str = "") -> list[int]:
     return [*map(int, re.findall(rf"^{prefix}(\d+)", _text(path), re.MULTILINE))]
 
 
-def _text(path: Path) -> str:
+def _text(path: Path | str) -> str:
     try:
-        return path.read_text(errors="replace")
+        with open(path, "rb", buffering=0) as file:
+            return file.read().decode(errors="replace")
     except OSError:
         return ""
