@@ -8,18 +8,19 @@ import os
 import time
 from collections import deque
 from collections.abc import Callable
+from typing import Final
 
 from rafter_transport.framing import FrameError
 from rafter_transport.link import drop_traceback, ignore
 from rafter_transport.ring_pair import MappedRings, RingEnd
 
-FRAMES_PER_POP = 256
+FRAMES_PER_POP: Final = 256
 """How many frames are taken from the ring at once; the last bundle may exceed it."""
-TURN_SECONDS = 0.001
+TURN_SECONDS: Final = 0.001
 """How long a link delivers or sends frames before other callbacks of the loop run."""
-SPACE_CHECK_SECONDS = 0.01
+SPACE_CHECK_SECONDS: Final = 0.01
 """How often a blocked link checks for space, in case a wake-up was lost."""
-FRAME_OVERHEAD_BYTES = 8
+FRAME_OVERHEAD_BYTES: Final = 8
 """Added to the bytes of each waiting frame, so that empty frames count towards limits too."""
 
 

@@ -140,7 +140,9 @@ class Batch:
         """Return the wire form of the batch, without copying the blob."""
         positions = self.write_positions
         reads = b""
-        if positions is not None:
+        if positions == []:
+            reads = encode(self.commands)
+        elif positions is not None:
             writes = set(positions)
             reads = encode(
                 [command for at, command in enumerate(self.commands) if at not in writes]
@@ -337,6 +339,8 @@ def _interleave(
     rules: CommandRules,
 ) -> list[tuple[bytes, ...]]:
     """Put writes and reads back in the order in which their connections sent them."""
+    if not writes and positions == []:
+        return reads
     if writes and reads and reads[0][0] in rules.read_only_headers:
         raise BatchError("a direct request has no writes")
     count = len(writes) + len(reads)

@@ -16,13 +16,15 @@ from rafter_core.features import SCRIPT_MONITOR_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.connection.redaction import without_secrets
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.in_flight.reply_slot import Answers, Replies, ReplySlot
+from rafter_kv.front_end.monitoring.command_watch import ALWAYS
 from rafter_kv.front_end.monitoring.latency_history import COMMAND, FAST_COMMAND
 from rafter_kv.results import PagedArray, Result
 from rafter_kv.script_requests import REPORTS_CALLS
 from rafter_kv.server_commands.command import find
 from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.state.databases import DATABASE_NUMBERS
+from rafter_kv.state.databases import DATABASE_NUMBERS, split_database
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -47,7 +49,7 @@ def show_commands(connection: ClientConnection, slot: ReplySlot, now_seconds: fl
     microseconds = int((now_seconds - slot.began_seconds) * 1_000_000)
     if not requests or microseconds < watch.statistics.watched_microseconds:
         return
-    if watch.is_monitored:
+    if watch.statistics.watched_microseconds == ALWAYS:
         watch.show(_lines(connection, slot, requests))
     settings = watch.settings
     is_slow = 0 <= settings.slow_microseconds <= microseconds
@@ -60,10 +62,13 @@ def show_commands(connection: ClientConnection, slot: ReplySlot, now_seconds: fl
         if name in seen:
             continue
         seen.add(name)
-        spec = find(COMMANDS, name)
+        # Under overload every command is slow, so data commands must be cheap here.
+        data_spec = DATA_COMMANDS.get(name)
+        spec = find(COMMANDS, name) if data_spec is None else data_spec
         flags = () if spec is None else spec.flags
         if is_slow and "skip_slowlog" not in flags:
-            arguments = without_secrets(request)
+            is_data = data_spec is not None  # which has no secrets
+            arguments = split_database(request)[1] if is_data else without_secrets(request)
             watch.slow_log.add(arguments, microseconds, connection.peer_address, connection.name)
         if is_late:
             event = FAST_COMMAND if "fast" in flags else COMMAND
@@ -81,7 +86,8 @@ def show_waiting(connection: ClientConnection, slot: ReplySlot) -> None:
 def shows_scripts(connection: ClientConnection) -> bool:
     """Return whether scripts have to pass through `watch_scripts`."""
     front_end = connection.front_end
-    return front_end.clients.watch.is_monitored and front_end.feature_level >= SCRIPT_MONITOR_LEVEL
+    is_monitored = front_end.clients.statistics.watched_microseconds == ALWAYS
+    return is_monitored and front_end.feature_level >= SCRIPT_MONITOR_LEVEL
 
 
 def watch_scripts(connection: ClientConnection, transaction: Transaction, slot: ReplySlot) -> None:

@@ -1,7 +1,7 @@
 """Which Redis commands a batch may hold, and how a leader refuses them in the log."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 from rafter_core.sessions.batch import (
     COMMANDS_MAX,
@@ -101,12 +101,9 @@ def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
     is_mixed = False
     if len(commands) > COMMANDS_MAX:
         raise BatchError(f"a batch has at most {COMMANDS_MAX} commands")
-    for command in commands:
-        if type(command) is not tuple or not command:
-            raise BatchError("a command is a non-empty list")
-        for argument in command:
-            if type(argument) is not bytes:
-                raise BatchError("arguments are bytes")
+    items: list[object] = [*commands]
+    for item in items:  # compiled code is much faster for a list than any sequence
+        command = _checked_words(item)
         spec = DATA_COMMANDS.get(command[0])
         size = len(command)
         if spec is None and is_write and is_step(command) and _is_in_place(commands, command):
@@ -130,6 +127,16 @@ def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
             raise BatchError(f"{command[0][:32]!r} is no {'write' if is_write else 'read'}")
         if not spec.accepts(size):
             raise BatchError(f"{spec.name!r} does not take {size - 1} arguments")
+
+
+def _checked_words(item: object) -> tuple[bytes, ...]:
+    if type(item) is not tuple or not item:
+        raise BatchError("a command is a non-empty list")
+    words: tuple[Any, ...] = item
+    for word in words:
+        if type(word) is not bytes:
+            raise BatchError("arguments are bytes")
+    return words
 
 
 def _is_in_place(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) -> bool:

@@ -1,6 +1,6 @@
 """Long reads and results: the leader sends them page by page, and the router joins the pages."""
 
-from typing import Any
+from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
 from rafter_kv.front_end.client_memory import NO_ROOM
@@ -15,6 +15,8 @@ from rafterd.library.routing.requests import Reply, ReplyStatus, Request
 
 READ_ARGUMENTS_MAX = 8192
 """Batches of reads with more arguments in sum are evaluated incrementally."""
+SLICES_PER_PAGE: Final = 16
+"""The results of this many slices share a message, which costs as much as dozens of reads."""
 
 
 def read(service: GroupService, machine: KeyValueMachine, requests: list[Request]) -> None:
@@ -29,48 +31,62 @@ def read(service: GroupService, machine: KeyValueMachine, requests: list[Request
         return
     for position, request in enumerate(requests):
         commands = request.batch.commands
-        is_long = len(commands) > 1 and sum(map(len, commands)) > READ_ARGUMENTS_MAX
-        if is_long or (position and machine.is_late()):
+        if (position and machine.is_late()) or (len(commands) > 1 and _is_long(request)):
             replica.add_slow_read(_read_incrementally(service, machine, requests[position:]))
             return
         results = machine.look_up_some(commands, request.admitted_ms)
         count = len(results)
-        if take_long_results(machine) or count < len(commands):
-            is_last = count == len(commands)
-            replica.add_slow_read(answer_in_pages(service, machine, request, results, 0, is_last))
-            replica.add_slow_read(_read_rest(service, machine, request, count))
+        has_long_results = take_long_results(machine)
+        if has_long_results or count < len(commands):
+            if has_long_results:
+                is_last = count == len(commands)
+                replica.add_slow_read(
+                    answer_in_pages(service, machine, request, results, 0, is_last)
+                )
+            unsent = [] if has_long_results else results
+            replica.add_slow_read(_read_rest(service, machine, request, count, unsent))
             replica.add_slow_read(_read_incrementally(service, machine, requests[position + 1 :]))
             return
         service.answer(request, ReplyStatus.DONE, results)
     service.count_keys()
 
 
+def _is_long(request: Request) -> bool:
+    return sum(map(len, request.batch.commands)) > READ_ARGUMENTS_MAX
+
+
 def _read_incrementally(
     service: GroupService, machine: KeyValueMachine, requests: list[Request]
 ) -> Work:
     for request in requests:
-        yield from _read_rest(service, machine, request, 0)
-        machine.lazy_free(request.batch.commands)
+        yield from _read_rest(service, machine, request, 0, [])
     service.count_keys()
 
 
 def _read_rest(
-    service: GroupService, machine: KeyValueMachine, request: Request, begin: int
+    service: GroupService, machine: KeyValueMachine, request: Request, begin: int, unsent: list[Any]
 ) -> Work:
-    """Evaluate the reads of a batch from a position on, and send a page for each slice."""
-    commands = request.batch.commands
+    """Evaluate the reads of a batch from a position on; `unsent` are the results just before."""
+    commands, is_long, slices = request.batch.commands, _is_long(request), 0
     while begin < len(commands):
-        end, steps = slice_end(commands, begin)
+        end, steps = slice_end(commands, begin) if is_long else (len(commands), 0)
         results = machine.look_up_some(commands[begin:end], request.admitted_ms)
-        is_last = begin + len(results) == len(commands)
-        if begin and not service.has_room_for_replies():
+        has_room = service.has_room_for_replies()
+        if begin and not has_room:
             _drop_large_lists(request, results, begin)
-        if take_long_results(machine):
-            yield from answer_in_pages(service, machine, request, results, begin, is_last)
-        else:
-            service.answer(request, ReplyStatus.DONE, results, begin, is_last)
         begin += len(results)
-        yield steps
+        unsent += results
+        slices += 1
+        start, is_last = begin - len(unsent), begin == len(commands)
+        if take_long_results(machine):
+            yield from answer_in_pages(service, machine, request, unsent, start, is_last)
+            unsent = []
+        elif is_last or not has_room or slices % SLICES_PER_PAGE == 0:
+            service.answer(request, ReplyStatus.DONE, unsent, start, is_last)
+            unsent = []
+        yield steps or len(results)
+    if is_long:
+        machine.lazy_free(commands)
 
 
 def _drop_large_lists(request: Request, results: list[Any], start: int) -> None:

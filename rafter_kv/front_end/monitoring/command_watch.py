@@ -27,7 +27,7 @@ Join: TypeAlias = "Callable[[list[Any]], Result]"
 """Merges the answers of all shards into one reply."""
 
 ALWAYS: Final = -1
-"""Fewer microseconds than any command takes."""
+"""Fewer microseconds than any command takes. The threshold of the statistics during MONITOR."""
 
 # Queries about the watch of each shard of a node.
 SLOW_COMMANDS: Final = "slow-commands"

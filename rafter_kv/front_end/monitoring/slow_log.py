@@ -6,6 +6,8 @@ import time
 from collections import deque
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from rafter_core.entries import new_tuple
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
@@ -51,9 +53,8 @@ class SlowLog:
         number = self._next
         self._next += self._step
         now = time.time_ns() // 1000
-        self._entries.append(
-            SlowCommand(number, now, microseconds, shortened(arguments), address, name)
-        )
+        fields = number, now, microseconds, shortened(arguments), address, name
+        self._entries.append(new_tuple(SlowCommand, fields))
 
     def last(self, count: int) -> list[SlowCommand]:
         """Return the last entries, the newest first; all for a count of -1."""
