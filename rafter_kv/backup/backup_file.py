@@ -18,8 +18,9 @@ from rafter_kv.backup.blocks import (
 )
 
 MAGIC: Final = b"rafter backup\n"
-FORMAT: Final = 2
-"""Format 2 allows packed snapshot data, whose frames older versions would skip."""
+FORMAT: Final = 3
+"""Format 2 allows packed snapshot data, whose frames older versions would skip. Format 3 allows the
+values of feature level 4, at which they would fail in the middle of a restore."""
 
 
 class Header(msgspec.Struct, frozen=True):

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, Self
 
-from rafter_core.features import PACKED_LEVEL
+from rafter_core.features import PACKED_LEVEL, STREAM_OPTIONS_LEVEL
 from rafter_kv.backup.all_groups import (
     check_count,
     execute_together,
@@ -69,8 +69,8 @@ class BackupSource:
         """The incarnations of the cluster's nodes, after `prepare`."""
         self.settings: dict[str, str] | None = None
         """The values of CONFIG SET, after `prepare`."""
-        self.is_packed = False
-        """Whether the snapshots may contain packed data, after `prepare`."""
+        self.format = 1
+        """The oldest format of backups that can hold the snapshots, after `prepare`."""
         self._name = ""
         self._miscounts = Counter[tuple[int, ...]]()
         # By group, the node that keeps its snapshot.
@@ -133,7 +133,8 @@ class BackupSource:
         owners, members = tuple(slot_owners(status)), _members(status)
         self.nodes = incarnations(status)
         self.settings = settings_of(status)
-        self.is_packed = number_of(status.others.get("feature_level")) >= PACKED_LEVEL
+        level = number_of(status.others.get("feature_level"))
+        self.format = 3 if level >= STREAM_OPTIONS_LEVEL else 2 if level >= PACKED_LEVEL else 1
         try:
             moment_ms, count = self._keep_snapshots()
             self._check_count(count, owners, bool(status.others.get("resharding")))
@@ -167,7 +168,7 @@ class BackupSource:
 
     def _keep_snapshots(self) -> tuple[int, int]:
         """Return the time of the snapshots, and their number."""
-        self._name = (PACKED_PREFIX if self.is_packed else "") + secrets.token_hex(8)
+        self._name = (PACKED_PREFIX if self.format > 1 else "") + secrets.token_hex(8)
         reply = execute_together(self._client, [[b"TIME"], [b"RAFTER.IMAGE", self._name]])
         match reply:
             case [[bytes(seconds), bytes(microseconds)], int(groups)]:

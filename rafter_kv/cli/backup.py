@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
-from rafter_kv.backup.backup_file import FORMAT
 from rafter_kv.backup.backup_users import users_for_backup
 from rafter_kv.backup.file_store import file_store, is_remote, split_location
 from rafter_kv.backup.timestamps import timestamp_text
@@ -89,7 +88,7 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
                 moment_ms,
                 len(source.groups),
                 RAFTER_VERSION,
-                format=FORMAT if source.is_packed else 1,
+                format=source.format,
                 nodes=source.nodes,
                 users=users,
                 settings=source.settings,

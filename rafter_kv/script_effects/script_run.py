@@ -51,7 +51,7 @@ from rafter_kv.server_commands.replication import wait_for_replicas
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import parse_user
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX
-from rafter_kv.state.string_limit import limit_at
+from rafter_kv.state.string_limit import STRING_BYTES_DEFAULT, limit_at
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import FrontEnd
@@ -443,6 +443,10 @@ class ScriptRun(ScriptCalls):
             limit = limit_at(front_end.feature_level, front_end.limits.value_bytes_max)
             if max(map(len, command)) > limit:
                 raise CommandError(STRING_TOO_LONG)
+            # An entry cannot be divided, so a restore has to send it in one request.
+            limit = max(limit, front_end.limits.query_buffer_bytes_max, STRING_BYTES_DEFAULT)
+            if size_bytes > limit and command[0] == b"XADD":
+                raise CommandError(f"-ERR a stream entry exceeds the limit of {limit} bytes")
         self._written_bytes += size_bytes
         if self._written_bytes > self._allowed_bytes:
             self._allow_more_writes()

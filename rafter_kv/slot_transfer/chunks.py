@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
-from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
+from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL, LARGE_REQUESTS_LEVEL
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS
 from rafter_kv.results import (
@@ -35,6 +35,7 @@ from rafter_kv.results import (
     discard_result,
 )
 from rafter_kv.state.scripts import script_name
+from rafter_kv.state.string_limit import STRING_BYTES_MAX
 from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.packed_collection import PackedCollection
 
@@ -74,11 +75,14 @@ def import_chunk(databases: Databases, chunk: bytes) -> Work:
         elif kind == REPLAY and record[5][0] == SET_FIELDS:
             yield from _set_fields(databases.open(record[1]), record[5])
         elif kind == REPLAY:
-            # The source has accepted its options, even if this leader has yet to learn the level.
-            level = databases.level
+            # The source has accepted it, even if this leader has a lower limit, or has yet to
+            # learn the level.
+            level, string_bytes_max = databases.level, databases.string_bytes_max
             databases.level = FEATURE_LEVEL if _is_newer(record[5], level) else level
+            if level >= LARGE_REQUESTS_LEVEL:
+                databases.string_bytes_max = STRING_BYTES_MAX
             yield from _replay(databases.open(record[1]), *record[2:])
-            databases.level = level
+            databases.level, databases.string_bytes_max = level, string_bytes_max
         elif kind == RECORDS:
             cost += databases.open(record[1]).import_hidden(record[2], record[3])
         elif kind == FEED:

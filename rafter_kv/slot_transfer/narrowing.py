@@ -9,6 +9,7 @@ from rafter_kv.data_commands.table import names_with
 from rafter_kv.slot_transfer.chunks import SET_FIELDS
 from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.list_value import ListValue
+from rafter_kv.values.long_string import LongString
 
 if TYPE_CHECKING:
     from rafter_kv.command_spec import CommandSpec
@@ -33,6 +34,8 @@ def narrowed(
         return None
     if spec.group == "hash" and isinstance(value, ExpiringHash):
         return _present_fields(key, value, command[2:])
+    if isinstance(value, LongString) and not is_changed and spec.group != "generic":
+        return None  # the target could accept what was too long here
     if spec.routing is Routing.KEY:
         return () if spec.group == "generic" else command
     if name not in _DIVISIBLE:

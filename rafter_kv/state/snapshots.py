@@ -23,8 +23,10 @@ The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
 - END `[3, sessions, keys, deadlines]`, the counts, last.
 
 Format versions: 1 (strings in database 0), 2 (any value in any database, and scripts), 3 (SLOTS).
-From feature level 3 on, snapshots have version 4 (PAGES and later frames). Before, they have the
-oldest version that can hold them. A build reads every older version and refuses newer ones.
+From feature level 3 on, snapshots have version 4 (PAGES and later frames), and from level 4 on
+version 5 (new segments of streams). Before, they have the oldest version that can hold them. A
+build reads every older version and refuses newer ones. The images for backups stay at version 4,
+so that an older `rafter-cli backup` can still copy them: the backup's header has its own format.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -62,7 +64,7 @@ from rafter_kv.values.long_string import LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
 
 FORMAT_NAME: Final = "rafter-kv"
-FORMAT_VERSION: Final = 4
+FORMAT_VERSION: Final = 5
 _ARRAY_OF_2: Final = b"\x92"
 _FIELDS: Final = 3
 """Fields per key in a frame: key, value and deadline."""
@@ -130,7 +132,8 @@ class PreparedSnapshot:
             for number, keys in self.databases
         )
         older = 3 if self._slots else 1 if is_plain else 2
-        version = FORMAT_VERSION if self._is_packed or self._feeds else older
+        newer = FORMAT_VERSION if self._has_stream_chunks else 4
+        version = newer if self._is_packed or self._feeds else older
         yield [msgpack.packb([FrameKind.HEADER, FORMAT_NAME, version, self.timestamp_ms])]
         yield from map(body_of, self._owed)
         for record in self._slots:

@@ -93,7 +93,7 @@ def test_a_script_that_has_written_is_killed_from_another_node_and_changes_nothi
 
 @pytest.mark.long
 @in_any_groups
-def test_behind_an_endless_script_reads_wait_and_overdue_writes_never_run(
+def test_behind_an_endless_script_overdue_reads_and_writes_are_refused(
     nodes: Cluster, clients: list[Any], keys: Keys
 ) -> None:
     """The default limit is longer than the default request timeout."""
@@ -111,7 +111,6 @@ def test_behind_an_endless_script_reads_wait_and_overdue_writes_never_run(
         }
     assert STOPPED in str(script.exception())
     assert "client.script_cpu_seconds" in str(script.exception())
-    assert waiting.pop("read").result() is None
     for name, each in waiting.items():
         assert "nothing was executed" in str(each.exception()), name
     assert clients[2].mget(keys) == [None, None]

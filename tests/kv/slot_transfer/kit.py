@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from rafter_core.sessions.batch import Batch, pack_payload
+from rafter_core.sessions.batch import Batch, pack_payload, with_trailer
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import MIGRATE, TOGETHER
@@ -20,6 +20,8 @@ class Group:
     def __init__(self) -> None:
         self.machine, self.follower = KeyValueMachine(), KeyValueMachine()
         self.now_ms = 1_000_000
+        self.trailer: list[object] = []
+        """Further fields of its entries, such as their level."""
         self._index = 0
 
     def run(self, *commands: Any) -> Any:
@@ -27,7 +29,7 @@ class Group:
         self._index += 1
         words = [each.encode().split() if isinstance(each, str) else each for each in commands]
         batch = Batch(1, 7, self._index, self._index, [[TOGETHER], *words])
-        payload = pack_payload(self.now_ms, [batch])
+        payload = with_trailer(pack_payload(self.now_ms, [batch]), self.trailer)
         self.follower.update([Update(self._index, payload, None)])
         outcomes: Any = self.machine.update([Update(self._index, payload, [batch])])
         result = outcomes[0][0].results[-1]
@@ -73,7 +75,8 @@ class Move:
         self.target.migrate(IMPORT, mask)
         while self.source.migrate(EXPORT, mask)[0]:
             pass
-        self.export = Export(self.source.machine.databases, follows_all, is_packed)
+        has_level_4 = is_packed and bool(self.source.trailer)
+        self.export = Export(self.source.machine.databases, follows_all, is_packed, has_level_4)
 
     def send(self, time_ms: int = 0) -> Any:
         if self.export.is_round_over:

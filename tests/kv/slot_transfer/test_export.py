@@ -77,3 +77,41 @@ def test_recorded_writes_take_no_more_room_than_their_collection() -> None:
     move.source.run(*["LSET q 0 " + "x" * 1000] * 1000)
     move.finish()
     assert move.sent_bytes < 100_000
+
+
+LEVEL_4: list[object] = [1 << 61, [], 4, 0]
+
+
+@pytest.mark.parametrize(("source_bytes", "target_bytes"), [(65 << 20, 0), (0, 65 << 20)])
+def test_a_string_arrives_as_it_is_although_the_leaders_have_different_limits(
+    source_bytes: int, target_bytes: int
+) -> None:
+    move = Move()
+    move.source.trailer = [*LEVEL_4, [], source_bytes]
+    move.target.trailer = [*LEVEL_4, [], target_bytes]
+    move.source.run("SETBIT b 8000000 1")
+    move.begin()
+    move.round()
+    move.source.run(f"SETRANGE b {64 << 20} x")
+    move.hand_over()
+    assert move.target.run("STRLEN b") == ((64 << 20) + 1 if source_bytes else 1_000_001)
+
+
+@pytest.mark.parametrize("is_followed", [False, True])
+def test_a_stream_arrives_with_its_producers_and_released_entries(is_followed: bool) -> None:
+    move = Move()
+    move.source.trailer = move.target.trailer = LEVEL_4
+    move.source.run(*[f"XADD s {1 + at}-1 f v" for at in range(300)], "XGROUP|CREATE CREATE s g 0")
+    if is_followed:
+        move.begin()
+        move.round()
+    move.source.run("XCFGSET s IDMP-MAXSIZE 7", "XREADGROUP GROUP g c COUNT 5 STREAMS s >")
+    move.source.run("XNACK s g FAIL IDS 3 4-1 2-1 3-1", "XADD s IDMPAUTO p * f v")
+    move.source.run("XREADGROUP GROUP g d COUNT 1 CLAIM 9000 STREAMS s >", "XTRIM s MINID 2 DELREF")
+    added = move.source.run("XADD s IDMP p request * f v")
+    if not is_followed:
+        move.begin()
+    move.finish()
+    assert move.target.run("XADD s IDMP p request * f v") == added
+    claimed = move.target.run("XREADGROUP GROUP g d COUNT 2 CLAIM 9000 STREAMS s >")
+    assert [entry[0] for entry in claimed[2]] == [b"2-1", b"3-1"]

@@ -205,7 +205,7 @@ def test_a_damaged_image_is_refused(data: st.DataObject) -> None:
         ([HEADER, HEADER, END], "exactly one header"),
         ([HEADER, END, END], "trailing bytes"),
         ([[FrameKind.HEADER, "other", 1, 99], END], "not the snapshot data of a key-value group"),
-        ([[FrameKind.HEADER, "rafter-kv", 5, 99], END], "format 5, this build reads up to 4"),
+        ([[FrameKind.HEADER, "rafter-kv", 6, 99], END], "format 6, this build reads up to 5"),
         ([[FrameKind.HEADER, "rafter-kv", 1], END], "malformed"),
         ([HEADER, [99], END], "unknown kind 99"),
         ([HEADER, [FrameKind.PAGES, 0, 0, [b"cut"]], END], "malformed"),

@@ -51,3 +51,13 @@ def test_clients_can_send_longer_values_only_from_level_4(level: int) -> None:
             reply = later.run([b"SET", b"k", b"x" * (17 << 20)])
         assert is_error(reply) == ("needs feature level 4" in reply) == (level == 3)
         assert client.run("STRLEN k") == (0 if level == 3 else 17 << 20)
+
+
+def test_a_script_adds_no_stream_entry_that_a_restore_could_not_send() -> None:
+    script = (
+        b"local v = ('x'):rep(2^22) local t = {} for i = 1, 18 do t[i] = v end "
+        b"return redis.pcall('XADD', KEYS[1], '*', unpack(t))"
+    )
+    with connected(1) as client:
+        assert "a stream entry exceeds the limit" in client.run([b"EVAL", script, b"1", b"s"])
+        assert client.run("EXISTS s") == 0
