@@ -202,6 +202,7 @@ def test_a_restore_reports_no_reset_before_the_feed_runs(node, client, tmp_path)
     feed(client, "CREATE", "s")
     cli(node, "backup", str(tmp_path / "backup"))
     feed(client, "DROP", "s")
+    client.flushall()
     client.config_resetstat()
     with ThreadPoolExecutor() as pool:
         restoring = pool.submit(cli, node, "restore", str(tmp_path / "backup"))
