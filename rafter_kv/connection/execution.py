@@ -122,6 +122,13 @@ def execute_queued(connection: ClientConnection, order: CommandOrder | None) -> 
     return PENDING
 
 
+def _freeing(commands: list[list[bytes]]) -> Work:
+    """Empty a list incrementally. Its commands stay whole, since batches may still have them."""
+    while commands:
+        del commands[-STEPS_PER_PAGE:]
+        yield STEPS_PER_PAGE // 8
+
+
 def _spec_of(command: list[bytes]) -> CommandSpec:
     spec = COMMANDS[command[0]]
     found = find_subcommand(spec, command) if spec.subcommands else spec
@@ -307,9 +314,11 @@ class _Execution(ReplySlot):
                 is_flat = False
                 if self.requests[position][0] in _MOVES and result == [NO_ARRAY]:
                     results[position] = None
-        now_seconds = monotonic()
+        now_seconds, commands = monotonic(), self.requests
         if connection.front_end.clients.statistics.count(self, now_seconds):
             show_commands(connection, self, now_seconds)
+        if len(commands) > STEPS_AT_ONCE_MAX:
+            connection.front_end.slices.begin_soon(_freeing(commands))
         reply: Result = results
         if not is_flat:
             protocols = self._protocols or [self.protocol] * len(results)

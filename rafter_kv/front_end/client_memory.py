@@ -85,6 +85,10 @@ def _alone(_own_bytes: int) -> int:
     return 0
 
 
+def _unlimited() -> int:
+    return UNLIMITED
+
+
 class ClientMemory:
     """One shard's part of the budget. Without an owner that sets a limit, it only counts."""
 
@@ -95,6 +99,8 @@ class ClientMemory:
         """Whether `maxmemory-clients` sets the limit. Otherwise one client alone may exceed it."""
         self.exchange: Callable[[int], int] = _alone
         """Publishes the usage of this shard, and returns that of the others."""
+        self.spare_bytes: Callable[[], int] = _unlimited
+        """Returns the memory that the machine has for a short time, even beyond `maxmemory`."""
         self.is_full = False
         """The opposite of the last result of `has_room`."""
         self.connection_bytes = 0

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Generator, Iterable, Iterator
 from typing import Final
 
+from rafter_core.long_bytes import views_of
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.rdb.errors import RdbError
@@ -34,6 +35,7 @@ _VERSIONS: Final = {
     ValueType.STREAM_4: 13,
     ValueType.STREAM_5: 14,
 }
+_JOINED_BYTES_MAX: Final = 1 << 20
 _VERSION_OLDEST: Final = 6
 """The version of Redis 2.6, which introduced RESTORE."""
 
@@ -84,13 +86,18 @@ def dump_in_slices(
     for part in parts:
         if earliest_ms and isinstance(part, HashData):
             kind, head = ValueType.EXPIRING_HASH, redis_head(count, earliest_ms)
-            body = redis_fields(part, earliest_ms)
+            strings = [redis_fields(part, earliest_ms)]
         else:
             kind, (_, *strings) = write_value(part)
-            head, body = write_length(count), b"".join(strings)
-        chunks.append(body if chunks else bytes((kind,)) + head + body)
-        checksum = crc64(chunks[-1], checksum)
-        yield STEPS_PER_SLICE
+            head = write_length(count)
+        if not chunks:
+            strings.insert(0, bytes((kind,)) + head)
+        is_long = sum(map(len, strings)) > _JOINED_BYTES_MAX
+        for chunk in strings if is_long else [b"".join(strings)]:
+            chunks.append(chunk)
+            for view in views_of(chunk):
+                checksum = crc64(view, checksum)
+                yield STEPS_PER_SLICE
     version = _VERSIONS.get(ValueType(kind), _VERSION_OLDEST).to_bytes(2, "little")
     chunks += (version, crc64(version, checksum).to_bytes(8, "little"))
     return (yield from joining(chunks))

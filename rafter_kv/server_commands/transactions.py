@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_core.features import LARGE_REQUESTS_LEVEL, TRANSACTIONS_LEVEL
 from rafter_kv.command_spec import Access, Trait
 from rafter_kv.data_commands.declare import EACH
-from rafter_kv.front_end.in_flight.queued_commands import COMMANDS_MAX_BELOW_LEVEL_4, QueuedCommands
+from rafter_kv.front_end.in_flight.queued_commands import QueuedCommands
 from rafter_kv.results import OK
 from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands
 
@@ -28,9 +28,10 @@ local: Final = server_commands(group="transactions")
 def _multi(connection: ClientConnection, _command: list[bytes]) -> Result:
     limits = connection.front_end.limits
     if connection.front_end.feature_level >= LARGE_REQUESTS_LEVEL:
-        connection.queued = QueuedCommands(limits.query_buffer_bytes_max)
+        spare_bytes = connection.front_end.clients.memory.spare_bytes
+        connection.queued = QueuedCommands(limits.query_buffer_bytes_max, spare_bytes)
     else:
-        connection.queued = QueuedCommands(limits.unanswered_bytes_max, COMMANDS_MAX_BELOW_LEVEL_4)
+        connection.queued = QueuedCommands(limits.unanswered_bytes_max)
     return OK
 
 

@@ -40,7 +40,7 @@ _LARGE_FRAME_BYTES: Final = 2 * CHUNK_BYTES
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 Body = Sequence[Chunk]
-"""The body of a frame in pieces, none of them much longer than a chunk."""
+"""The body of a frame in pieces."""
 
 
 class FrameKind(IntEnum):
@@ -109,7 +109,10 @@ def chunks_of(bodies: Iterable[Body]) -> Iterator[bytes]:
     A chunk ends with each frame that is not short: between two chunks the thread may rest.
     """
     buffered = bytearray()
-    for number, body in enumerate(bodies):
+    for number, pieces in enumerate(bodies):
+        body = pieces
+        if max(map(len, pieces)) > _LARGE_FRAME_BYTES:  # it has a large member of a collection
+            body = [view for piece in pieces for view in views_of(piece)]
         buffered += _PREFIX.pack(sum(map(len, body)), checksum(body, number))
         for piece in body:
             buffered += piece

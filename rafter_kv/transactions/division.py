@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
-from rafter_core.slices import Work
+from rafter_core.slices import Slices, Work
 from rafter_kv.command_spec import CommandSpec
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.table import DATA_COMMANDS
@@ -18,7 +18,13 @@ from rafter_kv.machine.steps import TRANSACTION
 from rafter_kv.results import OK, Result, wrong_arity
 from rafter_kv.state.databases import split_database, with_database
 from rafter_kv.transactions.outcomes import DONE
-from rafter_kv.transactions.planner import EVALUATED, STEPS_PER_PAGE, for_leader, needs_slices
+from rafter_kv.transactions.planner import (
+    EVALUATED,
+    STEPS_AT_ONCE_MAX,
+    STEPS_PER_PAGE,
+    for_leader,
+    needs_slices,
+)
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
@@ -63,15 +69,20 @@ class GroupPart:
 class _Results(ReplySlot):
     """One result for each step."""
 
-    __slots__ = ("_transaction",)
+    __slots__ = ("_slices", "_transaction")
 
-    def __init__(self, transaction: Transaction) -> None:
+    def __init__(self, transaction: Transaction, slices: Slices) -> None:
         super().__init__(transaction.source, len(transaction.steps), 0)
         self._transaction = transaction
+        self._slices = slices
         self.waiting += 1  # for `Division.succeed`
 
     def complete(self) -> None:
-        self._transaction.finish(DONE, self.replies)
+        transaction = self._transaction
+        if len(transaction.steps) > STEPS_AT_ONCE_MAX and transaction.is_atomic:
+            self._slices.begin_soon(transaction.finishing(DONE, self.replies))
+        else:
+            transaction.finish(DONE, self.replies)
 
 
 class Division:
@@ -79,7 +90,7 @@ class Division:
 
     def __init__(self, groups: Groups, transaction: Transaction) -> None:
         self._groups = groups
-        self._results = _Results(transaction)
+        self._results = _Results(transaction, groups.slices)
         self.transaction = transaction
         self.table = groups.table
         self.parts: dict[int, GroupPart] = {}

@@ -38,7 +38,7 @@ class ClientBudget:
         self._tracked_keys = tracked_keys
         self._messages = messages
         self._maxmemory_bytes = self._configured_bytes = self._percent = self._keys_max = 0
-        memory.exchange = self._exchange
+        memory.exchange, memory.spare_bytes = self._exchange, self._spare_bytes
 
     def configure(self, settings: Mapping[str, str]) -> None:
         """Apply the settings, which have the names of CONFIG GET."""
@@ -75,6 +75,16 @@ class ClientBudget:
         shard_bytes = counters[Counter.MEMORY_SHARD_SAFE_BYTES] or UNLIMITED
         own_bytes = counters[Counter.MEMORY_USED_BYTES] + self._memory.own_bytes
         return min(self._node_bytes() - used_bytes, shard_bytes - own_bytes)
+
+    def _spare_bytes(self) -> int:
+        """See `ClientMemory`. A cache is always at `maxmemory`, and must still delete its keys."""
+        counters, memory = self._counters, self._memory
+        used_bytes = self._shared.total(Counter.MEMORY_USED_BYTES) + memory.used_bytes()
+        own_bytes = counters[Counter.MEMORY_USED_BYTES] + memory.own_bytes
+        return min(
+            _room(counters[Counter.MEMORY_SAFE_BYTES] or UNLIMITED, used_bytes),
+            _room(counters[Counter.MEMORY_SHARD_SAFE_BYTES] or UNLIMITED, own_bytes),
+        )
 
     def _count(self) -> None:
         memory, tracked, counters = self._memory, self._tracked_keys, self._counters

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol, TypeAlias
 
 from rafter_core.sessions.outcome import Outcome
+from rafter_core.slices import STEPS_PER_SLICE, Work
 from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.results import Arguments, Result
 from rafter_kv.slots import slot_of
@@ -30,6 +31,14 @@ class Step:
         self.position = position
         self.hash_slot = -1
         """The hash slot of a short single-key command, if already computed."""
+
+    def deliver(self, result: Result) -> None:
+        """Put the result in its place, and complete the slot if that was the last."""
+        slot = self.slot
+        slot.replies[self.position] = result
+        slot.waiting -= 1
+        if not slot.waiting:
+            slot.complete()
 
 
 class Transaction:
@@ -77,13 +86,19 @@ class Transaction:
     def finish(self, outcome: Outcome, results: list[Result] | None = None) -> None:
         """Deliver the results, or else the outcome in place of each, and then call `end`."""
         for at, step in enumerate(self.steps):
-            slot = step.slot
-            slot.replies[step.position] = outcome if results is None else results[at]
-            slot.waiting -= 1
-            if not slot.waiting:
-                slot.complete()
+            step.deliver(outcome if results is None else results[at])
         if self.end is not None:
             self.end(outcome)
+
+    def finishing(self, outcome: Outcome, results: list[Result]) -> Work:
+        """Like `finish`, but incremental. The steps are removed, so that they are freed too."""
+        steps = self.steps
+        while steps:
+            step = steps.pop()
+            step.deliver(results[len(steps)])
+            if not len(steps) % STEPS_PER_SLICE:
+                yield STEPS_PER_SLICE // 8
+        self.finish(outcome)
 
 
 class TransactionRunner(Protocol):

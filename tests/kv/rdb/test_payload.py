@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import tracemalloc
 from pathlib import Path
 
 import lzf
@@ -191,3 +192,15 @@ def test_collections_without_members_are_refused() -> None:
 def test_a_nan_score_is_refused() -> None:
     with pytest.raises(RdbError, match="not a number"):
         load(dump(SortedSetData({b"a": math.nan})))
+
+
+def test_a_large_member_is_dumped_without_a_copy_before_the_first_pauses() -> None:
+    value = HashData({b"small": b"1", b"large": bytes(8 << 20)})
+    work = dump_in_slices(2, [value])
+    tracemalloc.start()
+    for _ in range(32):
+        next(work)
+    peak_bytes = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert peak_bytes < 4 << 20
+    assert finish(work) == dump(value)

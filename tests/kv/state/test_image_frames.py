@@ -1,5 +1,6 @@
 """Frames of any size are packed and decoded in pieces."""
 
+import tracemalloc
 from collections.abc import Sized
 from typing import Any
 
@@ -59,3 +60,13 @@ def test_the_long_results_of_a_session_that_is_forgotten_are_freed_in_parts() ->
     session.record(1, [result])
     sessions.evict(IDLE_MILLISECONDS_MAX + 1)
     assert freed == [result]
+
+
+def test_a_long_piece_of_a_frame_is_not_copied_whole() -> None:
+    body = [b"head", bytes(8 << 20)]
+    tracemalloc.start()
+    length = sum(map(len, chunks_of([body])))
+    peak_bytes = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert (length, peak_bytes < 8 * CHUNK_BYTES) == (20 + (8 << 20), True)
+    assert [b"".join(each) for each in bodies_in(chunks_of([body]))] == [b"".join(body)]
