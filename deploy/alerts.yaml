@@ -43,7 +43,13 @@ groups:
           summary: A disk is full
           runbook: docs/guides/monitoring.md#rafterdiskfull
       - alert: RafterMemoryHigh
-        expr: rafter_memory_limit_ratio > 0.9 unless on (job) rate(rafter_evicted_keys_total[1h]) > 0
+        # Only leaders evict, so evictions count for all nodes of the same cluster.
+        expr: >-
+          (rafter_memory_limit_ratio > 0.9)
+          * on (job, instance) group_left (cluster, exported_cluster) rafter_node_info
+          unless on (job, cluster, exported_cluster)
+          (rate(rafter_evicted_keys_total[1h]) > 0)
+          * on (job, instance) group_left (cluster, exported_cluster) rafter_node_info
         for: 5m
         labels:
           severity: warning
@@ -58,6 +64,14 @@ groups:
         annotations:
           summary: No backup has completed for 25 hours
           runbook: docs/guides/monitoring.md#rafterbackupold
+      - alert: RafterCertificateExpiring
+        expr: rafter_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A TLS certificate expires within 14 days
+          runbook: docs/guides/monitoring.md#raftercertificateexpiring
       - alert: RafterRepairBlocked
         expr: rafter_repairs_blocked > 0
         for: 0m

@@ -47,6 +47,7 @@ FEED_BYTES_LEVEL: Final = 4  # the definition of a feed may have MAXBYTES
 ANNOUNCE_MODE_LEVEL: Final = 4  # CONFIG SET announce-mode
 BIT_OPERATORS_LEVEL: Final = 4  # BITOP DIFF, DIFF1, ANDOR and ONE
 SCRIPT_MONITOR_LEVEL: Final = 4  # REPORTS_CALLS
+LEADER_ZONES_LEVEL: Final = 4  # CONFIG SET leader-zones
 STREAM_CHUNKS_LEVEL: Final = 4  # snapshots and slot migrations contain `EntryChunk`s
 STREAM_OPTIONS_LEVEL: Final = 4  # IDMP, CLAIM, XNACK and the policies of trimming
 FEED_RESET_LEVEL: Final = 4  # a feed may begin with a `reset` entry

@@ -3,13 +3,14 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 permissions:
   contents: read
 env:
   RAFTER_COMPILE: "1"
 jobs:
   test:
-    runs-on: ubuntu-22.04
+    runs-on: ubuntu-24.04
     container:
       image: buildpack-deps:bookworm
       options: --init --cap-add SYS_PTRACE --shm-size 1g

@@ -9,7 +9,7 @@ env:
   RAFTER_COMPILE: "1"
 jobs:
   campaign:
-    runs-on: ubuntu-22.04
+    runs-on: ubuntu-24.04
     container:
       image: buildpack-deps:bookworm
       options: --init --cap-add SYS_PTRACE --shm-size 1g

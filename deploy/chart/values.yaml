@@ -13,6 +13,7 @@ image:
 
 # One of the two is required.
 auth:
+  # Quote it if it looks like a number.
   password: ""
   # A Secret with the key `password`.
   existingSecret: ""
@@ -39,10 +40,17 @@ storage:
   size: 20Gi
   className: ""
 
+# Where a pod learns its zone, unless config.node.zone is set.
+#   podLabel: from its label topology.kubernetes.io/zone, which Kubernetes 1.35 and later set.
+#   nodeLabel: from that label of its machine, on any version. Adds a ClusterRole that reads nodes.
+#   none: pods have no zone.
+zoneFrom: podLabel
+
 # required: at most one pod on a machine. preferred: pods may share one, as in a test cluster.
 antiAffinity: required
 nodeSelector: {}
 tolerations: []
+# Empty: pods are spread over the zones, if the scheduler can.
 topologySpreadConstraints: []
 podAnnotations: {}
 clusterDomain: cluster.local

@@ -17,6 +17,7 @@ from rafter_kv.client.cluster_status import (
 )
 from rafter_kv.replica_placement.plan import all_moves
 from rafter_kv.replica_placement.spread import Load, Move
+from rafter_kv.replica_placement.zones import zones_in
 from rafter_kv.terminal.output import cell_text
 from rafter_kv.terminal.printing import complain
 
@@ -46,12 +47,13 @@ def balance(settings: Settings, nodes: bool) -> None:
     }
     loads = {group: _load(each) for group, each in groups.items()}
     copies = number_of(status.others.get("replication"))
+    leader_zones = zones_in(cell_text(status.others.get("leader_zones")))
     # As the cluster does, plan the groups without slots separately.
     unused = {group: places[group] for group, each in groups.items() if each.get("slot_count") == 0}
     used = {group: nodes for group, nodes in places.items() if group not in unused}
-    moves = [*all_moves(used, zones, copies, moving, loads)]
+    moves = [*all_moves(used, zones, copies, moving, loads, leader_zones)]
     if unused:
-        moves += all_moves(unused, zones, copies, moving, {})
+        moves += all_moves(unused, zones, copies, moving, {}, leader_zones)
     after = places | {move.group: move.nodes for move in moves}
     output = settings.output(default="table")
     if nodes:

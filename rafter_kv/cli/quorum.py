@@ -1,11 +1,11 @@
-"""Finds the groups that have no quorum in the status of a cluster."""
+"""Finds the groups that have no quorum in the status of a cluster, or would have none."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from rafter_kv.client.cluster_status import ClusterStatus, members_of, number_of, records_of
-from rafter_kv.replica_placement.quorum_risks import Replicas
+from rafter_kv.replica_placement.quorum_risks import Replicas, listed
 from rafter_kv.terminal.output import cell_text
 
 RECOVERY_ADVICE: Final = (
@@ -17,6 +17,39 @@ RECOVERY_ADVICE: Final = (
 def groups_without_quorum(status: ClusterStatus) -> list[int]:
     """Return the groups of which too few replicas are healthy."""
     return [each.group for each in _all_groups(status) if each.lacks_quorum()]
+
+
+def critical_nodes(status: ClusterStatus) -> list[int]:
+    """Return the nodes whose loss would leave a group without a quorum."""
+    return [*map(number_of, _items(status, "critical_nodes"))]
+
+
+def critical_zones(status: ClusterStatus) -> list[str]:
+    """Return the zones whose loss would leave a group without a quorum."""
+    return [*map(cell_text, _items(status, "critical_zones"))]
+
+
+def survival_text(status: ClusterStatus) -> str:
+    """Say which single failures the cluster survives now.
+
+    Returns "" if a quorum is already lost, or the node has a version that does not tell.
+    """
+    if "critical_nodes" not in status.others or groups_without_quorum(status):
+        return ""
+    nodes, zones = critical_nodes(status), ", ".join(critical_zones(status))
+    if nodes:
+        return f"does not survive the loss of node {listed(nodes)}" + (
+            zones and f", or of zone {zones}"
+        )
+    if zones:
+        return f"survives the loss of any node, but not of zone {zones}"
+    has_zones = any(row.get("zone") for row in status.nodes)
+    return "survives the loss of any node" + (" or zone" if has_zones else "")
+
+
+def _items(status: ClusterStatus, field: str) -> list[object]:
+    items = status.others.get(field)
+    return items if isinstance(items, list) else []
 
 
 def groups_that_need(node: int, status: ClusterStatus, earlier: ClusterStatus) -> list[int]:
@@ -58,7 +91,8 @@ def _all_groups(status: ClusterStatus) -> list[Replicas]:
     damaged = {number_of(row.get("node")) for row in status.shards if row.get("map_damaged")}
     joined |= up
     up -= {number_of(row.get("id")) for row in status.nodes if row.get("sick")}
-    found = [Replicas(0, joined, up - damaged)]
+    voters = {*map(number_of, _items(status, "system_voters"))}
+    found = [Replicas(0, voters or joined, (voters or joined) & up - damaged, bool(voters))]
     for group in status.groups:
         damaged = {
             number_of(row.get("node"))

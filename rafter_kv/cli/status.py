@@ -9,12 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from rafter_kv.cli.health import warnings_of
+from rafter_kv.cli.quorum import survival_text
 from rafter_kv.client.cluster_status import (
     ClusterStatus,
     Record,
     number_of,
+    records_of,
 )
 from rafter_kv.terminal.output import Output, cell_text
+from rafter_kv.terminal.units import size_text
 
 NODE_COLUMNS: Final = ("id", "state", "address", "client", "version", "shards")
 SHARD_COLUMNS: Final = (
@@ -25,6 +29,11 @@ REPLICA_COLUMNS: Final = ("node", "role", "state", "commit", "applied", "last_in
 LOAD_COLUMNS: Final = (
     "group", "slot_count", "data_bytes", "commands_per_second", "writes_per_second",
 )  # fmt: skip
+
+_HEADINGS: Final = {
+    "memory_bytes": "memory", "data_bytes": "size", "slot_count": "slots",
+    "commands_per_second": "commands/s", "writes_per_second": "writes/s",
+}  # fmt: skip
 
 NO_LEADER_TEXT: Final = "none"
 
@@ -50,27 +59,66 @@ def write_status(status: ClusterStatus, output: Output) -> None:
             }
         )
         return
-    level = status.others.get("feature_level")
+    if output.format == "table":
+        _write_tables(status, output)
+        return
     nodes = [_cells(node, NODE_COLUMNS) for node in status.nodes]
     shards = [_cells(shard, SHARD_COLUMNS) for shard in status.shards]
     groups = [row for group in status.groups for row in _group_rows(group)]
-    loads = [_cells(group, LOAD_COLUMNS) for group in status.groups if group.get("slot_count")]
-    if output.format == "table":
-        output.table("Nodes", NODE_COLUMNS, nodes, STYLES)
-        output.table("Shards", SHARD_COLUMNS, shards, STYLES)
-        output.table("Groups", GROUP_COLUMNS + REPLICA_COLUMNS, groups, STYLES)
-        if loads:
-            output.table("Size and load", LOAD_COLUMNS, loads)
-        if level is not None:
-            output.line(f"Feature level of the cluster: {cell_text(level)}")
-        for line in (*_sharding(status.others), *_held_keys(status), *_troubles(status)):
-            output.line(line)
-        return
     for kind, rows in (("node", nodes), ("shard", shards), ("group", groups)):
         for row in rows:
             output.line("\t".join((kind, *row)))
-    if level is not None:
+    if (level := status.others.get("feature_level")) is not None:
         output.line(f"cluster\t{cell_text(level)}")
+
+
+def _write_tables(status: ClusterStatus, output: Output) -> None:
+    """Print tables that usually fit into 80 columns, and then sentences."""
+
+    def table(title: str, columns: tuple[str, ...], records: list[Record]) -> None:
+        rows = [[_readable(column, each.get(column)) for column in columns] for each in records]
+        output.table(title, [_HEADINGS.get(column, column) for column in columns], rows, STYLES)
+
+    has_zones = any(node.get("zone") for node in status.nodes)
+    table("Nodes", (*NODE_COLUMNS, "zone") if has_zones else NODE_COLUMNS, status.nodes)
+    table("Shards", SHARD_COLUMNS, status.shards)
+    groups = [each | {"leader": each.get("leader") or NO_LEADER_TEXT} for each in status.groups]
+    table("Groups", GROUP_COLUMNS, groups)
+    replicas = [
+        replica | {"group": group.get("group")}
+        for group in groups
+        for replica in records_of(group["replicas"])
+    ]
+    table("Replicas", ("group", *REPLICA_COLUMNS), replicas)
+    if loaded := [group for group in groups if group.get("slot_count")]:
+        table("Size and load", LOAD_COLUMNS, loaded)
+    for text in (
+        *_cluster(status),
+        *_sharding(status.others),
+        *_held_keys(status),
+        *_troubles(status),
+    ):
+        output.paragraph(text)
+
+
+def _readable(column: str, value: object) -> str:
+    is_size = column.endswith("_bytes") and isinstance(value, int)
+    return size_text(number_of(value)) if is_size else cell_text(value)
+
+
+def _cluster(status: ClusterStatus) -> Iterator[str]:
+    """Yield lines on the feature level, the redundancy and the zones."""
+    fields = status.others
+    if fields.get("feature_level") is not None:
+        yield f"Feature level of the cluster: {cell_text(fields['feature_level'])}"
+    if fields.get("system_voters"):
+        yield f"Voters of group 0: {cell_text(fields['system_voters'])}"
+    if fields.get("leader_zones"):
+        yield f"Leader zones: {cell_text(fields['leader_zones'])}"
+    if survival := survival_text(status):
+        yield f"The cluster {survival}."
+    for warning in warnings_of(status):
+        yield f"Warning: {warning}"
 
 
 def _sharding(fields: Record) -> Iterator[str]:

@@ -1,13 +1,14 @@
 """Finds groups that have no quorum, or would have none after an administrative command.
 
-The `…_risk` methods return the reason to refuse a command, or "". Status reports do not say which
-nodes vote in group 0, so all count as its members.
+The `…_risk` methods return the reason to refuse a command, or "".
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Generator, Iterable, Mapping
 from typing import Final, NamedTuple
+
+from rafter_kv.replica_placement.zones import shares
 
 _LISTED_MAX: Final = 10
 
@@ -18,11 +19,14 @@ class Replicas(NamedTuple):
     group: int
     members: set[int]
     healthy: set[int]
+    is_exact: bool = False
+    """Whether the members of group 0 are its voters. If those are unknown, all nodes count."""
 
     def lacks_quorum(self, without: int = 0) -> bool:
         """Return whether too few replicas are healthy, not counting the node `without`."""
         # Of an even number of nodes, one may have no vote in group 0.
-        return 2 * len(self.healthy - {without}) + (self.group == 0) <= len(self.members)
+        doubt = self.group == 0 and not self.is_exact
+        return 2 * len(self.healthy - {without}) + doubt <= len(self.members)
 
 
 class Redundancy(NamedTuple):
@@ -41,7 +45,9 @@ class Redundancy(NamedTuple):
     def replace_risk(self, node: int) -> str:
         """Check that no group needs the data of a node for its quorum."""
         # The map refuses to give up an only replica, forced or not.
-        groups = (self.system, *self.groups, *self.voters)
+        groups = (*self.groups, *self.voters)
+        if not self.voters[0].is_exact:
+            groups = (self.system, *groups)
         shared = [each for each in groups if {node} < each.members]
         return _reason(f"without node {node}", (each for each in shared if each.lacks_quorum(node)))
 
@@ -55,6 +61,8 @@ class Redundancy(NamedTuple):
             and self.serving <= each.members < system.members
             and each.lacks_quorum(node)
         ]
+        if self.voters[0].is_exact and system.healthy <= self.voters[0].members:
+            system = self.voters[0]  # no learner can take the vote
         is_counted = is_removed and node in system.healthy and len(system.members) > 1
         if is_counted and 2 * (len(system.healthy) - 1) <= len(system.members) - 1:
             found.append(system)
@@ -68,6 +76,23 @@ class Redundancy(NamedTuple):
             if count < len(each.members) and 2 * len(each.members - each.healthy) >= count
         ]
         return _reason(f"with a replication of {count}", found)
+
+
+def fatal_failures(
+    groups: Iterable[Replicas], zones: Mapping[int, str]
+) -> Generator[int, None, tuple[list[int], list[str]]]:
+    """Return the nodes and the zones whose loss would leave one of these groups without a quorum.
+
+    The members of each group are its voters. It works incrementally: see `rafter_core.slices`.
+    """
+    nodes, domains = set[int](), set[str | int]()
+    for each in groups:
+        spare = len(each.healthy) - len(each.members) // 2 - 1
+        if spare < 1:
+            nodes |= each.healthy
+        domains.update(zone for zone, share in shares(each.healthy, zones).items() if share > spare)
+        yield 4 * len(each.members)
+    return sorted(nodes), sorted(zone for zone in domains if isinstance(zone, str))
 
 
 def listed(numbers: Collection[int]) -> str:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
-from rafter_kv.replica_placement.zones import leader_ranks, shares
+from rafter_kv.replica_placement.zones import leading_nodes, shares
 
 
 class Move(NamedTuple):
@@ -42,9 +42,7 @@ class Spread:
 
     def __init__(self, zones: Mapping[int, str], leader_zones: Sequence[str] = ()) -> None:
         self.zones = zones
-        ranks = leader_ranks(zones, leader_zones)
-        best = min(ranks.values(), default=0)
-        self.leaders = {node for node, rank in ranks.items() if rank == best}
+        self.leaders = leading_nodes(zones, leader_zones)
         self.members: dict[int, Sequence[int]] = {}
         self.counts = Counter(dict.fromkeys(zones, 0))
         self.leading = Counter(dict.fromkeys(zones, 0))

@@ -41,10 +41,17 @@ def choose_voters(candidates: Sequence[int], zones: Mapping[int, str], count: in
     return next((each for each in choices if survives_zone_loss(each, zones)), ordered[:count])
 
 
-def leader_ranks(zones: Mapping[int, str], leader_zones: Sequence[str]) -> dict[int, int]:
-    """Return the position of each node's zone in `leader_zones`; other zones come last."""
-    last = len(leader_zones)
-    return {
-        node: leader_zones.index(zone) if zone in leader_zones else last
-        for node, zone in zones.items()
-    }
+def zones_in(text: str) -> tuple[str, ...]:
+    """Return the zones in a list with commas between them."""
+    return tuple(filter(None, map(str.strip, text.split(","))))
+
+
+def leader_rank(zone: str, leader_zones: Sequence[str]) -> int:
+    """Return the position of a zone among the preferred ones; other zones come last."""
+    return leader_zones.index(zone) if zone in leader_zones else len(leader_zones)
+
+
+def leading_nodes(zones: Mapping[int, str], leader_zones: Sequence[str]) -> set[int]:
+    """Return the nodes of the first of `leader_zones` that has any; otherwise all nodes."""
+    best = min((leader_rank(zone, leader_zones) for zone in zones.values()), default=0)
+    return {node for node, zone in zones.items() if leader_rank(zone, leader_zones) == best}

@@ -131,6 +131,7 @@ def _hello(connection: ClientConnection, command: list[bytes]) -> Incremental[Re
     connection.choose_commands()
     if name is not None:
         connection.name = name
+    zone = connection.front_end.configuration().get("availability-zone")
     return {
         b"server": b"redis",
         b"version": REDIS_VERSION.encode(),
@@ -139,6 +140,7 @@ def _hello(connection: ClientConnection, command: list[bytes]) -> Incremental[Re
         b"mode": connection.front_end.limits.announced_mode.encode(),
         b"role": b"master",
         b"modules": [],
+        **({b"availability_zone": zone.encode()} if zone else {}),
     }
 
 

@@ -91,6 +91,7 @@ def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
             "server_time_usec": time.time_ns() // 1000,
             "uptime_in_seconds": uptime_seconds,
             "uptime_in_days": uptime_seconds // 86400,
+            "availability_zone": front_end.configuration().get("availability-zone", ""),
         },
         "Clients": {
             "connected_clients": len(clients.connections),

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import base64
 import json
-import os
+import shutil
 import sys
+import textwrap
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
@@ -81,6 +82,13 @@ class Output:
         self._write(text)
         self._stream.flush()
 
+    def paragraph(self, text: str) -> None:
+        """Write a line of prose; on a terminal it is wrapped between words."""
+        if self._is_terminal:
+            width = shutil.get_terminal_size().columns
+            text = textwrap.fill(text, width, break_long_words=False, break_on_hyphens=False)
+        self.line(text)
+
     def _write(self, text: str) -> None:
         self._stream.write(text.encode("utf-8", "backslashreplace") + b"\n")
 
@@ -134,7 +142,10 @@ class Output:
     ) -> None:
         """Write a table; `styles` maps cell texts to rich's styles, where colours are wanted."""
         if self._is_terminal:
-            self._rich_table(title, columns, rows, styles or {})
+            # Imported here: rich takes longer than everything else rafter-cli does.
+            from rafter_kv.terminal.tables import print_table
+
+            print_table(title, columns, rows, styles or {})
             return
         widths = [max(map(len, column)) for column in zip(columns, *rows, strict=True)]
         if title:
@@ -143,28 +154,6 @@ class Output:
             padded = (cell.ljust(width) for cell, width in zip(row, widths, strict=True))
             self._write("  ".join(padded).rstrip())
         self._stream.flush()
-
-    def _rich_table(
-        self,
-        title: str,
-        columns: Sequence[str],
-        rows: Sequence[Sequence[str]],
-        styles: Mapping[str, str],
-    ) -> None:
-        # Imported here: it takes longer than everything else rafter-cli does.
-        from rich.console import Console
-        from rich.table import Table
-        from rich.text import Text
-
-        # Without a colour system rich writes no escape sequence at all, not even for bold.
-        plain = bool(os.environ.get("NO_COLOR"))
-        console = Console(color_system=None if plain else "auto", markup=False, highlight=False)
-        table = Table(title=title or None, title_justify="left")
-        for column in columns:
-            table.add_column(column, overflow="fold")
-        for row in rows:
-            table.add_row(*(Text(cell, styles.get(cell, "")) for cell in row))
-        console.print(table)
 
 
 def cell_text(value: object) -> str:

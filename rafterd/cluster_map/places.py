@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from rafter_kv.replica_placement.zones import leader_rank
 from rafterd.cluster_map.layout import LayoutRecord, Placement
 from rafterd.config.schema import Config
 from rafterd.library.placement import SYSTEM_GROUP, group_members, node_of
@@ -14,7 +15,7 @@ class Places:
 
     `unsettled` are the placements that the members of their groups do not match yet. `version` is
     that of the map. The groups are 1 to `count`; `created` are the initial members of those that
-    were created at run time.
+    were created at run time. `leader_zones` is the setting in force.
     """
 
     def __init__(self, config: Config) -> None:
@@ -27,6 +28,8 @@ class Places:
         self.version = 0
         self.count = config.cluster.groups
         self.created: Sequence[Sequence[int]] = ()
+        self.zones: dict[int, str] = {}
+        self.leader_zones: tuple[str, ...] = ()
 
     def take_created(self, created: Sequence[Sequence[int]]) -> range:
         """Adopt the groups that a committed map has created; return the new ones."""
@@ -49,6 +52,7 @@ class Places:
         ]
         self._moved = moved
         self.version = version
+        self.zones = {plan.node: plan.zone for plan in layout.plans}
         self.unsettled = [item for item in layout.placements if not item.is_settled]
         return changed
 
@@ -82,7 +86,13 @@ class Places:
     def preferred_leader(self, group: int) -> int:
         """Return the preferred leader of a group; 0 without `raft.first_leader` = "spread"."""
         members = self.members(group)
-        return members[0] if members and self._config.raft.first_leader == "spread" else 0
+        if not members or self._config.raft.first_leader != "spread":
+            return 0
+        return min(members, key=self.leader_rank) if self.leader_zones else members[0]
+
+    def leader_rank(self, node: int) -> int:
+        """Return 0 for a node in the zone that should lead, and more for less preferred zones."""
+        return leader_rank(self.zones.get(node, ""), self.leader_zones)
 
     def replica_on(self, group: int, node: int) -> int:
         """Return the Raft ID of the replica assigned to a node, or 0.

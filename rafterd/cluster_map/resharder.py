@@ -12,6 +12,7 @@ from typing import Final, Protocol
 
 from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_core.log_event import LogEvent
+from rafter_kv.replica_placement.zones import leading_nodes
 from rafter_kv.slot_table import SlotTable
 from rafterd.cluster_map.layout import PlaceGroup
 from rafterd.cluster_map.layout_changes import placement_of, replication_of
@@ -61,9 +62,9 @@ class MoveAdvisor(Protocol):
         """Return all moves toward even groups. Raises NoSpaceError."""
 
     def next_automatic(
-        self, table: SlotTable, members: Members, zones: Mapping[int, str]
+        self, table: SlotTable, members: Members, zones: Mapping[int, str], leaders: Collection[int]
     ) -> Move | None:
-        """Return a move that the load calls for, once."""
+        """Return a move that the load calls for, once. Only `leaders` may lead its target."""
 
 
 class Resharder:
@@ -81,7 +82,9 @@ class Resharder:
         present: Callable[[], Collection[int]],
         lead: Callable[[int, int], object],
         now_seconds: Callable[[], float],
+        leader_zones: Callable[[], Sequence[str]] = tuple,
     ) -> None:
+        self._leader_zones = leader_zones
         self._advisor = advisor
         self._is_automatic = is_automatic
         self._present = present
@@ -187,8 +190,9 @@ class Resharder:
         number, now_seconds = state.sharding.number, self._now_seconds()
         decision = self._decision
         if decision is None or decision[1] != number or decision[2] < now_seconds:
-            members = partial(self._members, state)
-            move = self._advisor.next_automatic(table_of(state), members, self._zones(state))
+            members, zones = partial(self._members, state), self._zones(state)
+            leaders = leading_nodes(zones, self._leader_zones())
+            move = self._advisor.next_automatic(table_of(state), members, zones, leaders)
             if move is None:
                 return None
             decision = self._decision = move, number, now_seconds + DECISION_SECONDS

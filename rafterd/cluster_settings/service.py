@@ -60,6 +60,7 @@ class ShardSettings:
         publication: Callable[[], Publication],
         send: Callable[[ChangeSettings], None],
         use_events: Callable[[str], None],
+        use_leader_zones: Callable[[str], None],
         links: Exchanger,
         schedule: Callable[[], None],
         random_bits: Callable[[int], int],
@@ -77,6 +78,7 @@ class ShardSettings:
         self._front = front
         self._publication = publication
         self._use_events = use_events
+        self._use_leader_zones = use_leader_zones
         self._links = links
         self._schedule = schedule
         self._loop = loop
@@ -177,6 +179,7 @@ class ShardSettings:
         values = self._files.values | document.values
         self._front.use_settings(values, document.values.keys())
         self._use_events(values["notify-keyspace-events"])
+        self._use_leader_zones(values["leader-zones"])
         self._shared.set_counter(self._boot.shard, Counter.SETTINGS_VERSION, self._settings.version)
         self._shared.set_counter(self._boot.shard, Counter.LAST_BACKUP_MS, document.backup_ms)
         if self._boot.shard == 0:

@@ -73,8 +73,9 @@ def available_bytes(own: Path = OWN_CGROUP, root: Path = CGROUPS) -> int:
 
 def _cgroup_limits(own: Path, root: Path) -> Iterator[int]:
     for top, path in cgroups("memory", own, root):
-        name = "memory.max" if top == root else "memory.limit_in_bytes"
-        yield from _read_limit(top / path / name)
+        # Above memory.high the kernel throttles a process, so that it would miss its heartbeats.
+        for name in ("memory.max", "memory.high") if top == root else ("memory.limit_in_bytes",):
+            yield from _read_limit(top / path / name)
 
 
 def _read_limit(path: Path) -> Iterator[int]:

@@ -16,6 +16,7 @@ from msgspec import Meta
 
 from rafter_kv.front_end.monitoring.slow_log import ENTRIES_MAX, TIME_MAX
 from rafter_kv.password import PASSWORD_BYTES_MAX
+from rafter_kv.replica_placement.zones import zones_in
 from rafter_kv.state.event_classes import canonical_classes
 from rafterd.config.joining import JoinToken, read_token
 from rafterd.library.address import Address, parse_member
@@ -90,6 +91,13 @@ def _parse_events(text: str) -> str:
     return canonical_classes(text)
 
 
+def _parse_zones(text: str) -> str:
+    if len(text) > 1024 or not text.isprintable():
+        raise ValueError("argument must be zone names with commas between them")
+    return ",".join(zones_in(text))
+
+
+_ZONES = Form("zone names with commas between them", _parse_zones)
 _MEMORY = Form(
     '"off", a size such as "500mb" or "4gb", or a percentage such as "75%"',
     lambda text: _PERCENTAGE.fullmatch(text) or _parse_maxmemory(text),
@@ -107,8 +115,8 @@ _Buffer = Annotated[int, Meta(ge=16384, le=1 << 30)]
 class NodeSection(HostNode, frozen=True):
     """The node's identity, processes and memory."""
 
-    zone: Annotated[str, Meta(max_length=64)] = ""
-    """Failure domain, such as a rack. The replicas of a group are spread across zones."""
+    zone: Annotated[str, Meta(max_length=64), Redis("availability-zone", False)] = ""
+    """Failure domain, such as a rack. The replicas of a group are spread evenly over zones."""
     maxmemory: Annotated[int | str, _MEMORY, Redis("maxmemory", parse=_parse_maxmemory)] = "off"
     """Memory limit for the data of all shards. A percentage refers to the memory of the machine or
     cgroup, less 64 MiB per shard. With `off`, writes are refused at 75%, without eviction."""
@@ -283,6 +291,9 @@ class ClusterSection(HostCluster, frozen=True):
     is set. `rafter-cli replicas` overrides it."""
     away_seconds: Annotated[float, Meta(ge=0, le=31_536_000)] = 600.0
     """Move the replicas of a node that is down for this long to other nodes; 0 disables this."""
+    leader_zones: Annotated[str, _ZONES, Redis("leader-zones", parse=_parse_zones)] = ""
+    """Zones that should lead, in order of preference, such as `east,west`. Other zones lead only
+    while these cannot."""
     join: Annotated[list[str], Meta(max_length=NODES_MAX), MEMBER] = []  # noqa: RUF012 - copied
     """Members that a joining node contacts. In this section it needs only `join` and `token`."""
     token: Annotated[str, Meta(max_length=4096), Form("a join token", read_token)] = ""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from rafter_kv.terminal.units import EXPIRY_WARNING_DAYS, expires_within, expiry_text
+from rafterd.config.expiry import expiry_times
 from rafterd.config.schema import Config
 
 CLIENT_TIMEOUT_SECONDS = 5.0
@@ -20,6 +22,11 @@ def config_warnings(config: Config) -> list[str]:
             f"{CLIENT_TIMEOUT_SECONDS:g} s and retry, so a command may be executed twice; use 4 "
             "or less"
         )
+    warnings += [
+        f"{key} {expiry_text(expiry)}: renew it; see docs/guides/tls.md"
+        for key, expiry in expiry_times(config).items()
+        if expires_within(expiry, EXPIRY_WARNING_DAYS)
+    ]
     return warnings
 
 

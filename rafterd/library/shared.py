@@ -13,6 +13,8 @@ into one counter (ROUTE).
 | the routes that other nodes report (`heard_route`), the loads of groups (`load`) | shard 0 |
 | the counters at the last CONFIG RESETSTAT (`origin_words`) | the shard that executes the command |
 | the feature level of the cluster (`feature_level`), the nodes (`add_node`) | shard 0 |
+| the voters of the system group (`system_voters`) | shard 0 |
+| when the TLS certificates expire (`certificate_words`) | the supervisor |
 | whether this node was removed from the cluster (`is_removed`) | shard 0 |
 | what CONFIG SET has changed (`settings_words`) | the shard that executes the command |
 | the slot table and its migrations (`sharding_words`) | shard 0 |
@@ -43,6 +45,7 @@ NODES_MAX: Final = MEMBERS_MAX
 STATISTICS_WORDS: Final = 49_152
 """For the statistics of commands and errors. `rafterd.serving.counts` has their layout."""
 SETTINGS_WORDS: Final = 8
+CERTIFICATE_WORDS: Final = 4
 _MAXMEMORY_WORD: Final = 6
 _FILE_CHANGES_WORD: Final = 7
 WORD_BYTES: Final = 8
@@ -64,6 +67,7 @@ class SharedState:
     """
 
     __slots__ = (
+        "_certificates_base",
         "_exists_at",
         "_groups_base",
         "_heard_base",
@@ -75,6 +79,7 @@ class SharedState:
         "_peers_base",
         "_removed_at",
         "_statistics_base",
+        "_voters_base",
         "_words",
         "capacity",
         "file_text",
@@ -109,7 +114,9 @@ class SharedState:
         # Pages without a write take no memory.
         self._removed_at = self._level_at + 1 + SETTINGS_WORDS
         self._nodes_base = self._removed_at + 1 + len(ShardingCounter)
-        self._exists_at = (self._nodes_base + NODES_MAX) * WORD_BYTES
+        self._voters_base = self._nodes_base + NODES_MAX
+        self._certificates_base = self._voters_base + NODES_MAX + 1
+        self._exists_at = (self._certificates_base + CERTIFICATE_WORDS) * WORD_BYTES
         self._map = mmap.mmap(-1, self._exists_at + (capacity // WORD_BYTES + 1) * WORD_BYTES)
         self.add_groups(groups)
         self._words = memoryview(self._map).cast("Q")
@@ -138,6 +145,22 @@ class SharedState:
         known = self.nodes
         if node not in known and len(known) < NODES_MAX:
             self._words[self._nodes_base + len(known)] = node
+
+    @property
+    def system_voters(self) -> list[int]:
+        """The nodes that vote in the system group; none while this node does not run it."""
+        words = self._words[self._voters_base : self._certificates_base].tolist()
+        return sorted(set(words[: words.index(0)]))
+
+    def set_system_voters(self, nodes: tuple[int, ...]) -> None:
+        """Store them. Only shard 0 may call this. A concurrent reader may see old and new ones."""
+        self._words[self._voters_base + len(nodes)] = 0
+        for at, node in enumerate(nodes):
+            self._words[self._voters_base + at] = node
+
+    def certificate_words(self) -> memoryview:
+        """Return the Unix time of expiry of each `rafterd.config.expiry.TLS_FILES`; 0 if unused."""
+        return self._words[self._certificates_base : self._certificates_base + CERTIFICATE_WORDS]
 
     @property
     def feature_level(self) -> int:

@@ -106,7 +106,8 @@ class StatusGatherer:
         self._is_publishing = False
 
     def _redundancy(self, reports: Answers) -> Generator[int, None, Redundancy]:
-        return redundancy_of(self._registry, self._cluster_map, self._places, reports)
+        voters = self._shared.system_voters
+        return redundancy_of(self._registry, self._cluster_map, self._places, reports, voters)
 
     def _gather(self, finish: Callable[[dict[int, list[Any]]], Work]) -> None:
         own = self._config.node.id

@@ -1,9 +1,9 @@
 """Node status reports, and the RAFTER.STATUS reply built from them.
 
 A report is an array of the node's version, a row for each of its shards, a row for each of its
-groups, the highest feature level that the version knows, and the node's `Condition`. It travels
-between nodes of different versions: a later version may add fields at the end of rows, and elements
-at the end of the report.
+groups, the highest feature level that the version knows, the node's `Condition`, and the Unix time
+at which its first certificate expires. It travels between nodes of different versions: a later
+version may add fields at the end of rows, and elements at the end of the report.
 """
 
 from collections import Counter as Counts
@@ -14,7 +14,7 @@ import msgspec
 
 from rafter_core import NO_NODE
 from rafter_core.features import FEATURE_LEVEL
-from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas
+from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas, fatal_failures
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.registry import NodeInfo, Registry
 from rafterd import __version__
@@ -110,7 +110,8 @@ def local_report(shared: SharedState) -> list[Any]:
     for row in groups if condition else ():
         if row[state_at] == GroupState.SERVING:
             row[state_at] = int(GroupState.SICK)
-    return [__version__, shards, groups, FEATURE_LEVEL, int(condition)]
+    expiry = min(filter(None, shared.certificate_words().tolist()), default=0)
+    return [__version__, shards, groups, FEATURE_LEVEL, int(condition), expiry]
 
 
 def is_valid_report(report: list[Any]) -> bool:
@@ -163,12 +164,22 @@ def status_reply(
         for row in report[1] if report is not None else ():
             fields = dict(zip(_SHARD_FIELDS + _NEWER_SHARD_FIELDS, row, strict=False))
             shards.append(_shard_row(node, fields))
+    voters = shared.system_voters
+    redundancy = yield from redundancy_of(registry, cluster_map, places, reports, voters)
+    fatal_nodes, fatal_zones = yield from fatal_failures(
+        [*redundancy.voters, *_before_moves(places.unsettled, redundancy.system.healthy)],
+        places.zones,
+    )
     return {
         b"nodes": nodes,
         b"shards": shards,
         b"groups": (yield from _group_rows(table, places, reports, shared)),
         b"feature_level": shared.feature_level,
         b"replication": layout.replication or config.cluster.replication,
+        b"system_voters": voters,
+        b"critical_nodes": fatal_nodes,
+        b"critical_zones": [*map(str.encode, fatal_zones)],
+        b"leader_zones": ",".join(places.leader_zones).encode(),
         b"balanced": int(layout != AS_FOUNDED),
         b"last_backup_ms": shared.get(0, Counter.LAST_BACKUP_MS),
         b"slot_table": table.pack(),
@@ -180,9 +191,16 @@ def status_reply(
 
 
 def redundancy_of(
-    registry: Registry, cluster_map: MapView, places: Places, reports: Mapping[int, list[Any]]
+    registry: Registry,
+    cluster_map: MapView,
+    places: Places,
+    reports: Mapping[int, list[Any]],
+    system_voters: Sequence[int],
 ) -> Generator[int, None, Redundancy]:
-    """Find the healthy replicas incrementally. Invited nodes are not members yet."""
+    """Find the healthy replicas incrementally. Invited nodes are not members yet.
+
+    `system_voters` is empty if the voters of the system group are unknown.
+    """
     damaged: dict[int, set[int]] = {}
     for node, report in reports.items():
         for row in report[1]:
@@ -201,7 +219,21 @@ def redundancy_of(
         yield STEPS_OF_ROW
     leaving = {plan.node for plan in cluster_map.layout.plans if plan.stage is not Stage.SERVING}
     voters = voters_of(groups, places.unsettled, cluster_map.replacements())
+    if system_voters:
+        exact = {*system_voters}
+        voters[0] = Replicas(SYSTEM_GROUP, exact, exact & groups[0].healthy, is_exact=True)
     return Redundancy(groups[0], groups[1:], up - leaving, voters)
+
+
+def _before_moves(unsettled: Sequence[Placement], up: set[int]) -> list[Replicas]:
+    """Return the groups that move with their old nodes, which vote until the new have caught up."""
+    found = []
+    for item in unsettled:
+        if item.leaving and item.group != SYSTEM_GROUP:
+            kept = [each for each in item.replicas if generation_of(each) != item.version]
+            nodes = {*map(node_of, (*kept, *item.leaving))}
+            found.append(Replicas(item.group, nodes, nodes & up))
+    return found
 
 
 def voters_of(
@@ -221,7 +253,7 @@ def voters_of(
             learners.setdefault(group, set()).add(replacement.node)
     return [
         Replicas(group, nodes, healthy & nodes)
-        for group, members, healthy in groups
+        for group, members, healthy, _ in groups
         if (nodes := members.difference(learners.get(group, ())) or members)
     ]
 
@@ -245,8 +277,9 @@ def _node_row(info: NodeInfo, report: list[Any] | None) -> dict[bytes, Any]:
         b"version": b"" if report is None else report[0].encode(),
         b"shards": info.shards or 0,
         b"incarnation": b"" if info.incarnation is None else b"%016x" % info.incarnation,
-        b"feature_level": b"" if report is None else _known_level(report),
+        b"feature_level": b"" if report is None else _number_at(report, 3),
         b"sick": b"" if report is None else _sickness(report),
+        b"certificate_expiry": 0 if report is None else _number_at(report, 5),
     }
 
 
@@ -282,10 +315,10 @@ def _group_rows(
     return rows
 
 
-def _known_level(report: list[Any]) -> int:
-    """Return the feature level in a report; versions of level 0 do not report it."""
-    level = report[3] if len(report) > 3 else 0
-    return level if type(level) is int else 0
+def _number_at(report: list[Any], position: int) -> int:
+    """Return a number in a report; 0 if the version does not report it."""
+    number = report[position] if len(report) > position else 0
+    return number if type(number) is int else 0
 
 
 def _sickness(report: list[Any]) -> bytes:

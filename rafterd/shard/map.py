@@ -102,6 +102,7 @@ class ShardMap:
         self._places = places
         self._spare = spare
         self._sharding_version = -1
+        self._voters: tuple[int, ...] | None = None
         self._layout: LayoutRecord | None = None
         self._on_places_changed = on_places_changed
         self._on_groups_created = on_groups_created
@@ -135,7 +136,9 @@ class ShardMap:
             self._distribution.restore(self._spare.load())
         members = SystemMembers(made.replica, self._hand_over)
         away_seconds = self._boot.config.cluster.away_seconds
-        planner = Planner(away_seconds, self._now_seconds, self._loads)
+        planner = Planner(
+            away_seconds, self._now_seconds, self._loads, lambda: self._places.leader_zones
+        )
 
         def next_layout_change(state: MapState, present: Collection[int]) -> Command | None:
             lost = planner.presence.lost_nodes(state, present)
@@ -202,8 +205,7 @@ class ShardMap:
     def _is_to_vote(self, group: int, node: int) -> bool:
         if group != SYSTEM_GROUP:
             return node in self._places.members(group)
-        zones = {plan.node: plan.zone for plan in self.layout.plans}
-        voters = {*self._engine.replicas[group].voters}
+        zones, voters = self._places.zones, {*self._engine.replicas[group].voters}
         if survives_zone_loss(voters, zones) and not survives_zone_loss({node, *voters}, zones):
             return False
         return initial_membership(self._boot.config, group).is_voter(node)
@@ -218,6 +220,7 @@ class ShardMap:
         if self._boot.shard == 0:
             self._publish_feature_level()
             self._publish_sharding()
+            self._publish_voters()
             self._boot.shared.set_counter(0, Counter.HAS_JOINED, self.may_lead())
         rejecting = self._exchanger.nodes_rejecting_us()
         if not self._is_given_up:
@@ -278,6 +281,14 @@ class ShardMap:
         if level > shared.feature_level:
             shared.set_feature_level(level)
             logger.info(LogEvent("feature level raised", feature_level=level))
+
+    def _publish_voters(self) -> None:
+        """Let all shards of this node know who votes in the system group."""
+        replica = None if self._system is None else self._engine.replicas.get(SYSTEM_GROUP)
+        voters = () if replica is None else replica.voters
+        if voters != self._voters:
+            self._voters = voters
+            self._boot.shared.set_system_voters(voters)
 
     def _publish_sharding(self) -> None:
         """Store the metrics of the slot table and its migrations when they change."""

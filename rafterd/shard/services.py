@@ -10,6 +10,7 @@ from typing import Any
 
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices
+from rafter_kv.replica_placement.zones import zones_in
 from rafter_kv.server_commands.persistence import BEGIN_SAVE
 from rafter_kv.slot_table import SlotTable
 from rafter_storage.quarantine import Quarantine
@@ -153,6 +154,7 @@ class ShardServices:
             is_automatic=self._config.cluster.is_automatic,
             present=self.exchanger.present_hellos,
             lead=self.host.leadership.request_takeover,
+            leader_zones=lambda: self.places.leader_zones,
             now_seconds=self._loop.time,
         )
         start = partial(self._map.start_system_group, resharder=resharder)
@@ -321,11 +323,17 @@ class ShardServices:
             publication=self._map.publication,
             send=self._map.requests.send_to_leader,
             use_events=self._data_groups.use_events,
+            use_leader_zones=self._use_leader_zones,
             links=self.exchanger,
             schedule=self.engine.schedule,
             random_bits=environment.random_bits,
             loop=self._loop,
         )
+
+    def _use_leader_zones(self, text: str) -> None:
+        if zones_in(text) != self.places.leader_zones:
+            self.places.leader_zones = zones_in(text)
+            self.host.leadership.use_ranks(self.places.leader_rank)
 
     def _make_memory(self) -> ShardMemory:
         config = self._config
@@ -448,6 +456,7 @@ class ShardServices:
         """Handle groups whose placement has changed."""
         self._data_groups.follow([group for group in groups if group != SYSTEM_GROUP])
         self._keeper.places_changed(groups)
+        self.host.leadership.preference_changed(groups)
 
     def _table_changed(self, table: SlotTable) -> None:
         """Follow a new slot table, which may name groups that this shard's map still lacks."""

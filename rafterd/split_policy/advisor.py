@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from rafter_core.log_event import LogEvent
@@ -71,9 +71,13 @@ class Advisor:
         return fitted_plan(table, count, figures.sizes, members, figures.rooms, figures.large)
 
     def next_automatic(
-        self, table: SlotTable, members: Members, zones: Mapping[int, str]
+        self,
+        table: SlotTable,
+        members: Members,
+        zones: Mapping[int, str],
+        leaders: Collection[int] = (),
     ) -> Move | None:
-        """Return and log the policy's next move, once. `zones` has the serving nodes."""
+        """Return and log the policy's next move, once. `Cluster` describes the arguments."""
         now_seconds = self._now_seconds()
         if now_seconds - self._called_seconds > self._settings.split_seconds + _LATE_SECONDS:
             self._changed_seconds = now_seconds
@@ -90,7 +94,7 @@ class Advisor:
         if not period_seconds / 2 <= self._covered_seconds <= period_seconds + _LATE_SECONDS:
             return None  # too short to be exact, or it includes a migration or a pause
         self._has_moved = False
-        cluster = Cluster(table, figures, members, zones)
+        cluster = Cluster(table, figures, members, zones, leaders)
         decision = policy.decide(cluster, now_seconds, self._covered_seconds)
         if decision is None:
             return None

@@ -323,7 +323,9 @@ class Policy:
             nodes = _roomy_nodes(cluster, group, {*nodes} - crowded)
         if len(nodes) < replication:
             return f"fewer than {replication} nodes are up and have free memory and disk space"
-        places = coolest_places(figures, nodes)
+        places = coolest_places(figures, {*nodes}.intersection(cluster.leaders or nodes))
+        if not places:
+            return "no node of the leader zone has free memory and disk space"
         if reason == LOAD:
             if _is_limited_by_connections(figures):
                 return "the shards that serve its connections are saturated"

@@ -21,6 +21,8 @@ class Cluster(NamedTuple):
     figures: Figures
     members: Members
     zones: Mapping[int, str]
+    leaders: Collection[int] = ()
+    """The nodes that may lead a new group; all if it is empty."""
 
 
 class Target(NamedTuple):

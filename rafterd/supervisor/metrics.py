@@ -21,6 +21,7 @@ from prometheus_client.registry import Collector
 
 from rafter_kv.compilation import is_compiled
 from rafterd import __version__
+from rafterd.config.expiry import TLS_FILES
 from rafterd.config.schema import Config
 from rafterd.library.condition import condition_of
 from rafterd.library.counters import Counter
@@ -71,6 +72,7 @@ class NodeCollector(Collector):
             kind = CounterMetricFamily if word.name.endswith("_TOTAL") else GaugeMetricFamily
             yield kind(name, documentation, value=self._shared.sharding_words()[word])
         yield from self._collect_cluster_health()
+        yield self._collect_certificates()
         yield from self._collect_shard_health()
         yield from self._collect_shards()
         yield from collect_client_metrics(self._counts)
@@ -104,6 +106,17 @@ class NodeCollector(Collector):
             "Unix time of the last complete backup; 0 if none is recorded.",
             value=self._shared.get(0, Counter.LAST_BACKUP_MS) / 1000,
         )
+
+    def _collect_certificates(self) -> Metric:
+        family = GaugeMetricFamily(
+            "rafter_certificate_expiry_timestamp_seconds",
+            "Unix time at which a loaded TLS certificate expires.",
+            labels=["setting"],
+        )
+        for key, seconds in zip(TLS_FILES, self._shared.certificate_words().tolist(), strict=True):
+            if seconds:
+                family.add_metric([key], seconds)
+        return family
 
     def _collect_shard_health(self) -> Iterator[Metric]:
         serving = GaugeMetricFamily(

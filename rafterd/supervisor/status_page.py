@@ -60,7 +60,8 @@ class StatusPage:
 
 def _judge(packed: bytes) -> dict[str, Any]:
     # Importing the command line client would delay the start of every node.
-    from rafter_kv.cli.health import problems_of
+    from rafter_kv.cli.health import problems_of, warnings_of
+    from rafter_kv.cli.quorum import survival_text
     from rafter_kv.client.cluster_status import parse_status
 
     gathered, tolerance, reply = msgspec.msgpack.decode(packed)
@@ -69,6 +70,8 @@ def _judge(packed: bytes) -> dict[str, Any]:
         "time": gathered,
         "tolerance": tolerance,
         "problems": problems_of(status),
+        "warnings": warnings_of(status),
+        "survival": survival_text(status),
         "nodes": status.nodes,
         "shards": status.shards,
         "groups": status.groups,

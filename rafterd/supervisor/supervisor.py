@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING
 from rafter_core.log_event import LogEvent
 from rafter_transport.ring_pair import ShardEnd
 from rafterd.boot import EXIT_CONFIG, EXIT_FAILURE, EXIT_OK, ShardBoot
+from rafterd.config.expiry import expiry_times
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
 from rafterd.library.condition import STALLED_SECONDS
@@ -87,6 +88,7 @@ class Supervisor:
             notifier, watchdog_seconds, partial(status_line, config, shared)
         )
         self._tls = tls
+        self._publish_expiry()
         self._on_serving = on_serving
         self._reload_log_level = reload_log_level
         generator = random.Random()
@@ -319,6 +321,7 @@ class Supervisor:
             logger.error(LogEvent("not reloaded", reason=error))
         else:
             self._tls.use(update)
+            self._publish_expiry()
             for process in self._processes:
                 if level is not None:
                     process.queue_log_level(level)
@@ -327,6 +330,12 @@ class Supervisor:
                 self._flush(process)
             logger.info(LogEvent("reloaded", log_level=level))
         self._report_state()
+
+    def _publish_expiry(self) -> None:
+        """Share when the certificates expire that were just loaded."""
+        with self._shared.certificate_words() as words:
+            for at, seconds in enumerate(expiry_times(self._config).values()):
+                words[at] = seconds
 
     # Stopping.
 

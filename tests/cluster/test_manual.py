@@ -266,7 +266,8 @@ def test_one_node_grows_by_one_command_and_survives_the_loss_of_its_disk(tmp_pat
         for node in (second, third):
             node.start(secret, arguments=join_at(first))
             node.wait_ready()
-        wait_for(lambda: ask("health") == (0, "healthy\nlast backup: none recorded\n"), "replicas")
+        healthy = "healthy\nlast backup: none recorded\nsurvives the loss of any node\n"
+        wait_for(lambda: ask("health") == (0, healthy), "replicas")
         assert ask("put", "lock", "one")[0] == ask("backup", str(tmp_path / "backup"))[0] == 0
         wait_for(lambda: third.metric("rafter_last_backup_timestamp_seconds"), "it is recorded")
         wait_for(lambda: "s ago" in ask("health")[1], "health names the backup")

@@ -125,15 +125,19 @@ def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         pytest.skip("chromium or prometheus is not installed")
     panels = json.loads((ROOT / "deploy/dashboard.json").read_text())["panels"]
     queries = [panel["targets"][0]["expr"].replace("$__rate_interval", "1m") for panel in panels]
-    queries += re.findall(r"(?:expr:|unless on \(job\)) (.+?) (?:>|==) \d+", RULES)
+    queries += re.findall(r"expr: (.+?) (?:>|==) \d+", RULES)
+    queries += ["rafter_memory_limit_ratio", "rafter_evicted_keys_total", "rafter_node_info"]
     with (
         running_cluster(tmp_path, extra={"node": 'zone = "<i>"'}) as cluster,
         _prometheus(cluster, tmp_path) as address,
         redis.Redis.from_url(f"redis://{cluster[1].endpoint}") as client,
     ):
         client.set("secret", "secret")
+        wait_for(lambda: "losing zone" in cluster[1].http("/status.json")[1], "zones are known")
         page = _expect_page(cluster[1], tmp_path, "Healthy", 1)
         assert "Tolerates 1 more" in page
+        assert "any node, but not of zone &lt;i&gt;." in page
+        assert "<li>losing zone &lt;i&gt; would cost a quorum" in page
         assert "<td>&lt;i&gt;</td>" in page
         assert "secret" not in cluster[1].http("/status.json")[1]
         _expect_load_and_progress(cluster[1], tmp_path)

@@ -12,6 +12,7 @@ import signal
 import socket
 import ssl
 import subprocess
+import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -21,6 +22,8 @@ import pytest
 import redis
 from redis.cluster import RedisCluster
 
+from rafter_kv.cli.health import problems_of
+from rafter_kv.client.cluster_status import parse_status
 from rafter_transport.framing import HEADER_BYTES, frame_header
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Hello, decode_answer, encode_hello
 from rafterd.config.loading import load_config
@@ -53,11 +56,11 @@ class Certificates:
         make_authority(other, "other", 10)
         self.stranger: Authority = open_authority(other)
 
-    def issue_node(self, node: int) -> None:
+    def issue_node(self, node: int, days: int = 10) -> None:
         """Write a node's certificate, anew if there is one."""
         for path in self.files(node):
             path.unlink(missing_ok=True)
-        self.authority.issue_node(f"node-{node}", [HOST], 10)
+        self.authority.issue_node(f"node-{node}", [HOST], days)
 
     def files(self, node: int) -> CertificateFiles:
         return CertificateFiles(
@@ -347,6 +350,12 @@ def serial_number(certificates: Certificates, port: int) -> object:
         return (stream.getpeercert() or {})["serialNumber"]
 
 
+def days_left(node: Node) -> int:
+    pattern = r'^rafter_certificate_expiry\w+\{setting="peer.tls_certificate"\} (\S+)$'
+    (seconds,) = re.findall(pattern, node.http("/metrics")[1], re.MULTILINE)
+    return round((float(seconds) - time.time()) / 86400)
+
+
 def test_renewed_certificates_count_for_new_connections_after_sighup(
     cluster: Cluster, certificates: Certificates
 ) -> None:
@@ -363,8 +372,9 @@ def test_renewed_certificates_count_for_new_connections_after_sighup(
     for number, client in enumerate(opened):
         client.set(f"renewed:{number}", "before")
     numbers = [client.client_id() for client in opened]
-    certificates.issue_node(1)
+    certificates.issue_node(1, days=1)
     assert shown() == {first}
+    assert days_left(node) == 10, "the loaded certificate counts, not the file"
     process.send_signal(signal.SIGHUP)
     wait_for(lambda: first not in (now := shown()) and len(now) == 1, "all ports show the new one")
     (second,) = shown()
@@ -374,6 +384,10 @@ def test_renewed_certificates_count_for_new_connections_after_sighup(
     process.send_signal(signal.SIGHUP)
     wait_for(lambda: count_lines(node, r"not reloaded.* \(mode 0644\)"), "it is refused")
     assert shown() == {second}
+    assert days_left(node) == 1
+    with connect(cluster[2], certificates) as other:
+        status = parse_status(other.execute_command("RAFTER.STATUS"))
+    assert [line[:23] for line in problems_of(status, 2)] == ["a certificate of node 1"]
     for number, client in enumerate(opened):
         assert client.get(f"renewed:{number}") == b"before"
     assert [client.client_id() for client in opened] == numbers

@@ -120,6 +120,30 @@ def test_the_chart_refuses_unusable_values(value: str) -> None:
         render(*REQUIRED, value)
 
 
+@pytest.mark.parametrize("value", ["auth.password=48151623", "storage.sise=1Gi", "config.nod.id=1"])
+def test_the_schema_refuses_a_number_as_password_and_misspelt_keys(value: str) -> None:
+    with pytest.raises(AssertionError, match="specifications of the schema"):
+        render(*REQUIRED, value)
+
+
+@pytest.mark.parametrize(
+    ("value", "source"),
+    [
+        ("zoneFrom=null", "metadata.labels['topology.kubernetes.io/zone']"),
+        ("zoneFrom=nodeLabel", "/tmp/zone.toml"),
+        ("config.node.zone=east", "east"),
+    ],
+)
+def test_a_pod_has_one_source_for_its_zone(value: str, source: str) -> None:
+    objects = render(*REQUIRED, value)
+    pod = objects["StatefulSet/rafter"]["spec"]["template"]["spec"]
+    names = "RAFTERD_NODE__ZONE", "RAFTERD_CONFIG"
+    (variable,) = [each for each in pod["containers"][0]["env"] if each["name"] in names]
+    assert source in (variable.get("value") or variable["valueFrom"]["fieldRef"]["fieldPath"])
+    is_asking = value == "zoneFrom=nodeLabel"
+    assert ("initContainers" in pod) == ("ClusterRole/rafter.shop" in objects) == is_asking
+
+
 def test_a_release_grows_loses_volumes_and_shrinks(network: Network) -> None:
     release = Release(network, *SMALL, *BACKUP, "config.cluster.groups=4")
     release.start(0, 1, 2, resolves=False)

@@ -105,6 +105,8 @@ class Release:
         match variable.get("valueFrom"):
             case {"fieldRef": {"fieldPath": "metadata.name"}}:
                 return pod
+            case {"fieldRef": {"fieldPath": "metadata.labels['topology.kubernetes.io/zone']"}}:
+                return f"zone-of-{pod}"
             case {"secretKeyRef": {"name": name, "key": key}}:
                 return str(self._objects[f"Secret/{name}"]["stringData"][key])
             case {"configMapKeyRef": {"name": name, "key": key}}:

@@ -40,6 +40,7 @@ def cluster_behind_proxies(
     groups: int = 3,
     replication: int = 3,
     extra: Mapping[str, str] | None = None,
+    extra_of_node: Mapping[int, Mapping[str, str]] | None = None,
 ) -> Iterator[tuple[Cluster, Network]]:
     """Run a cluster and its network for the length of a with statement.
 
@@ -53,6 +54,7 @@ def cluster_behind_proxies(
         groups=groups,
         replication=replication,
         extra={"peer": "idle_seconds = 3", **(extra or {})},
+        extra_of_node=extra_of_node,
         peer_host=PROXY_HOST,
     )
     with contextlib.ExitStack() as stack:

@@ -56,3 +56,8 @@ securityContext:
 - {name: RAFTERCLI_CACERT, value: /tls/ca.crt}
 {{- end }}
 {{- end }}
+
+{{/* With --reuse-values, a release of an older chart lacks the value. */}}
+{{- define "rafter.zoneFrom" -}}
+{{ ternary "none" (.Values.zoneFrom | default "podLabel") (hasKey (.Values.config.node | default dict) "zone") }}
+{{- end }}

@@ -11,6 +11,9 @@
 {{- $stopSeconds := add 20 (dig "node" "drain_seconds" 10 .Values.config) }}
 {{- /* With --reuse-values, a release of an older chart lacks this value. */}}
 {{- $waitSeconds := int (ternary .Values.quorumWaitSeconds 3600 (hasKey .Values "quorumWaitSeconds")) }}
+{{- $zoneFrom := include "rafter.zoneFrom" . }}
+{{- $selector := dict "matchLabels" (include "rafter.selector" . | fromYaml) }}
+{{- $spread := dict "topologyKey" "topology.kubernetes.io/zone" "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $selector }}
 {{- if lt (int .Values.replicas) 3 }}
 {{- fail "replicas must be at least 3" }}
 {{- end }}
@@ -34,10 +37,9 @@ spec:
     spec:
       {{- include "rafter.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ add $waitSeconds $stopSeconds }}
-      topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson (.Values.topologySpreadConstraints | default (list $spread)) }}
       affinity:
         podAntiAffinity:
-          {{- $selector := dict "matchLabels" (include "rafter.selector" . | fromYaml) }}
           {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
           {{- if eq .Values.antiAffinity "required" }}
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -48,6 +50,21 @@ spec:
           {{- else }}
           {{- fail "antiAffinity must be required or preferred" }}
           {{- end }}
+      {{- if eq $zoneFrom "nodeLabel" }}
+      serviceAccountName: {{ $name }}
+      initContainers:
+        - name: zone
+          {{- include "rafter.container" . | nindent 10 }}
+          command: [python3, -c, {{ .Files.Get "files/node_zone.py" | toJson }}, /api, /tmp/zone.toml]
+          env:
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+            - {name: api, mountPath: /api, readOnly: true}
+      {{- end }}
       containers:
         - name: rafter
           {{- include "rafter.container" . | nindent 10 }}
@@ -55,6 +72,13 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            {{- if eq $zoneFrom "podLabel" }}
+            - name: RAFTERD_NODE__ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            {{- else if eq $zoneFrom "nodeLabel" }}
+            - {name: RAFTERD_CONFIG, value: /tmp/zone.toml}
+            {{- end }}
             - name: RAFTERD_CLUSTER__PODS
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}, key: pods}
@@ -112,6 +136,14 @@ spec:
             {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
+      {{- if eq $zoneFrom "nodeLabel" }}
+        # Only the init container gets the token.
+        - name: api
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
+              - configMap: {name: kube-root-ca.crt}
+      {{- end }}
       {{- with .Values.tls.existingSecret }}
         - name: tls
           secret: {secretName: {{ . }}, defaultMode: 0440}

@@ -105,6 +105,7 @@ def _free_memory(root: Path) -> Iterator[int]:
     for top, path in cgroups("memory", root / "proc/self/cgroup", root / "sys/fs/cgroup"):
         for limit_name, used_name, cache in (
             ("memory.max", "memory.current", "(?:in)?active_file "),
+            ("memory.high", "memory.current", "(?:in)?active_file "),
             ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_(?:in)?active_file "),
         ):
             for limit in _numbers(f"{top}/{path}/{limit_name}"):

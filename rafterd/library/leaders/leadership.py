@@ -11,6 +11,9 @@ The pause before the next transfer grows each time, whatever the result: a group
 node that keeps failing, and a sleeping group is not woken again and again. A group that an operator
 has moved stays where it is until its next election.
 
+The server may also rank the nodes by their zones. A leader then transfers in the same way to any
+node of a better rank, so the second-best zone leads while the best is down.
+
 Older versions ignore the messages of this module.
 """
 
@@ -88,6 +91,7 @@ class Leadership:
         self._now_seconds = now_seconds
         self._is_replayed = is_replayed
         self._is_sick = is_sick
+        self._rank: Callable[[int], int] = lambda _node: 0
         self._recovered_seconds = 0.0
         self._is_stopping = self._is_handing_over = False
         self._unwilling_until: dict[tuple[int, int], float] = {}
@@ -96,6 +100,8 @@ class Leadership:
         self._had_leader: set[int] = set()
         # Groups that this node leads, but another node should.
         self._misplaced: set[int] = set()
+        # Groups that this node leads on the request of an operator.
+        self._pinned: set[int] = set()
         # By group: the end of the current pause, and the length of the next one. Every replica
         # keeps count when the preferred leader takes over, as each may be the next leader.
         self._pauses: dict[int, tuple[float, float]] = {}
@@ -111,13 +117,36 @@ class Leadership:
             self._had_leader.add(group)
         if leader != self._node:
             self._misplaced.discard(group)
-            if leader and leader == self._preferred_leader(group):
+            self._pinned.discard(group)
+            if leader and self._is_better(leader, group):
                 self._begin_pause(group)
             return
         if had_leader and not self._engine.replicas[group].node.is_successor:
             self._counters[Counter.LEADERS_LOST_TOTAL] += 1
-        is_manual = self._manual_until.pop(group, 0.0) > self._now_seconds()
-        if not is_manual and self._preferred_leader(group) not in (NO_NODE, self._node):
+        if self._manual_until.pop(group, 0.0) > self._now_seconds():
+            self._pinned.add(group)
+        self._judge(group)
+
+    def use_ranks(self, rank: Callable[[int], int]) -> None:
+        """Prefer nodes with a lower `rank(node)`. This overrides earlier manual transfers."""
+        self._rank = rank
+        self._pinned.clear()
+        self._pauses.clear()
+        self.preference_changed(self._engine.replicas)
+
+    def preference_changed(self, groups: Iterable[int]) -> None:
+        """Record that these groups may have another preferred leader."""
+        for group in groups:
+            replica = self._engine.replicas.get(group)
+            if replica is not None and replica.is_leader:
+                self._judge(group)
+
+    def _judge(self, group: int) -> None:
+        """Decide whether a group that this node leads should go elsewhere."""
+        is_home = self._preferred_leader(group) in (NO_NODE, self._node)
+        if group in self._pinned or (is_home and not self._rank(self._node)):
+            self._misplaced.discard(group)
+        else:
             self._misplaced.add(group)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
@@ -160,6 +189,7 @@ class Leadership:
         if replica is None or self._is_unwilling():
             return
         if replica.is_leader:
+            self._pinned.add(group)
             self._misplaced.discard(group)
             return
         self._manual_until[group] = self._now_seconds() + MANUAL_SECONDS
@@ -245,6 +275,10 @@ class Leadership:
         if not replica.is_leader:
             return
         fit = [node for node in replica.voters if self._is_fit(node, replica.group)]
+        if len({*map(self._rank, fit)}) > 1:
+            fit = [node for node in fit if _has_caught_up(replica, node)] or fit
+            best = min(map(self._rank, fit))
+            fit = [node for node in fit if self._rank(node) == best]
         target = _most_advanced(replica, fit) if fit else 0
         if target:
             _transfer(replica, target)
@@ -257,19 +291,33 @@ class Leadership:
             self._engine.replicas[group]
             for group in sorted(self._misplaced)
             if self._pauses.get(group, (0.0, 0.0))[0] <= now_seconds
-            and self._is_fit(self._preferred_leader(group), group, SETTLED_SECONDS)
             and group in self._engine.replicas
+            and self._better_leaders(self._engine.replicas[group])
         ]
         if due:
             self._engine.for_each_of(due, self._return_group)
 
     def _return_group(self, replica: Replica) -> None:
-        group = replica.group
-        preferred = self._preferred_leader(group)
-        if not (replica.is_leader and _has_caught_up(replica, preferred)):
-            return
-        self._begin_pause(group)
-        _transfer(replica, preferred)
+        for node in self._better_leaders(replica) if replica.is_leader else ():
+            if _has_caught_up(replica, node):
+                self._begin_pause(replica.group)
+                _transfer(replica, node)
+                return
+
+    def _is_better(self, node: int, group: int) -> bool:
+        """Whether another node should lead a group rather than this one."""
+        rank, own_rank = self._rank(node), self._rank(self._node)
+        return rank < own_rank or (rank == own_rank and node == self._preferred_leader(group))
+
+    def _better_leaders(self, replica: Replica) -> list[int]:
+        """Return the settled voters that should lead rather than this node, the best first."""
+        group, preferred = replica.group, self._preferred_leader(replica.group)
+        found = [
+            node
+            for node in replica.voters
+            if self._is_better(node, group) and self._is_fit(node, group, SETTLED_SECONDS)
+        ]
+        return sorted(found, key=lambda node: (self._rank(node), node != preferred))
 
     def _begin_pause(self, group: int) -> None:
         """Begin the pause after a transfer to the preferred leader, unless one has begun."""

@@ -18,6 +18,8 @@ MACHINE_BYTES = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
         ("0::/a/b", {}, MACHINE_BYTES),
         ("0::/a/b", {"a/b/memory.max": "max\n"}, MACHINE_BYTES),
         ("0::/a/b", {"a/b/memory.max": "9000000\n", "a/memory.max": "8000000\n"}, 8_000_000),
+        ("0::/a", {"a/memory.max": "9000000\n", "a/memory.high": "5000000\n"}, 5_000_000),
+        ("0::/a", {"a/memory.max": "9000000\n", "a/memory.high": "max\n"}, 9_000_000),
         # A container sees its own cgroup at the top, and the path of the host.
         ("0::/host/path", {"memory.max": "7000000\n"}, 7_000_000),
         (

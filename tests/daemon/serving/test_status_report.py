@@ -12,7 +12,7 @@ from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas
 from rafter_kv.results import finish
 from rafter_transport import NodeInfo, Registry
-from rafterd.cluster_map.layout import AS_FOUNDED, Layout, Placement
+from rafterd.cluster_map.layout import AS_FOUNDED, Layout, NodePlan, Placement
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
 from rafterd.cluster_map.sharding import Sharding
@@ -233,3 +233,24 @@ def test_a_node_is_not_replaced_while_another_replica_of_its_group_is_rebuilt() 
     rebuilding = three_nodes(up, [Placement(1, 9, [1, 2, replica_id(3, 9)], [], False)], [])
     assert "group 1 may have no quorum" in rebuilding.replace_risk(2)
     assert not rebuilding.replace_risk(3)
+
+
+def test_a_zone_is_critical_until_the_voters_and_the_replicas_have_left_it(
+    tmp_path: Path, shared: SharedState
+) -> None:
+    config = make_config(tmp_path, nodes=4, groups=1)
+    plans = {node: NodePlan(node, zone) for node, zone in enumerate("aabc", 1)}
+    reports = dict.fromkeys(plans, local_report(shared))
+
+    def critical(voters: tuple[int, ...], *, is_moved: bool) -> object:
+        placement = Placement(1, 9, [1, 3, replica_id(4, 9)], [] if is_moved else [2], is_moved)
+        view, places = MapView(layout=Layout(3, 0, {1: placement}, plans)), Places(config)
+        places.take(view.layout, 9)
+        shared.set_system_voters(voters)
+        reply = reply_with(config, registry_of(config), view, places, reports, shared)
+        assert reply[b"system_voters"] == [*voters]
+        return reply[b"critical_zones"]
+
+    assert critical((1, 2, 3, 4), is_moved=True) == [b"a"]
+    assert critical((1, 3, 4), is_moved=False) == [b"a"]
+    assert critical((1, 3, 4), is_moved=True) == []

@@ -21,6 +21,7 @@ SECTIONS = {
     (): "Node and cluster\n\nAll nodes report the same resharding metrics, so do not sum them.",
     None: "Commands and errors\n\nLabel: `command`, or `error` for `rafter_errors_total`. "
     "Error codes that scripts define count as `OTHER`.",
+    ("setting",): "Certificates\n\nLabel: `setting`, such as `peer.tls_ca`, for each file in use.",
     ("group",): "Groups\n\nLabel: `group`, for each local replica. Group 0 is the cluster map.",
     ("shard",): "Shards\n\nLabel: `shard`.",
     ("shard", "node"): "Peer links\n\nLabels: `shard` (local) and `node` (the peer).",
@@ -33,7 +34,9 @@ def page() -> str:
     """Return the text of the page."""
     config = load_config(overrides={"node.shards": "1"}).config
     shards = [ShardHealth(0, 1, is_alive=True, is_serving=True, restarts=0)]
-    collector = NodeCollector(config, SharedState(1, 1, (1, 2)), lambda: shards)
+    shared = SharedState(1, 1, (1, 2))
+    shared.certificate_words()[0] = 1
+    collector = NodeCollector(config, shared, lambda: shards)
     sections: dict[tuple[str, ...] | None, str] = {
         labels: f"\n## {text}\n\n| Metric | Type | Description |\n|---|---|---|\n"
         for labels, text in SECTIONS.items()

@@ -105,5 +105,5 @@ def test_status_shows_size_load_and_the_cross_group_share(server: RespServer) ->
     rates = {"keyed_per_second": 80, "cross_group_per_second": 20}
     answer_status(server, {"groups": [group], "sharding": "auto", **rates})
     shown = b" ".join(run(server, "status").stdout.split())
-    assert b"1 9 77 5 2" in shown
+    assert b"1 9 77 B 5 2" in shown
     assert b"Sharding: auto Cross-group commands: 25% of 80" in shown

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import sys
 
 import hiredis
@@ -157,3 +158,27 @@ def test_a_table_shows_where_keys_are_locked(monkeypatch: pytest.MonkeyPatch) ->
     assert printed(parse_status({"shards": shards}), "table", monkeypatch).splitlines()[-1] == (
         "Node 1, shard 0: transactions holding locks: 3; batches waiting for locks: 6."
     )
+
+
+@pytest.mark.parametrize("host", ["10.0.0.1", "rafter-0.rafter-peers.production.svc.cluster.local"])
+def test_no_word_or_number_is_cut_on_a_terminal_of_80_columns(
+    host: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    node = {"id": 1, "state": "up", "address": f"{host}:17379", "client": f"{host}:7379"}
+    replica = {"node": 1, "role": "follower", "state": "serving", "keys": 12_345_678}
+    replica |= dict.fromkeys(("commit", "applied", "last_index"), 1_234_567_890)
+    slots = [f"{first}-{first + 191}" for first in range(8000, 16000, 500)]
+    group = {"group": 1, "slots": ",".join(slots), "leader": 1, "replicas": [replica]}
+    shard = {"node": 1, "shard": 0, "memory_bytes": 3 << 29, "disk_full": 1}
+    status = {"nodes": [node | {"zone": "eu-central-1a"}], "shards": [shard], "groups": [group]}
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("NO_COLOR", "1")
+    output = Output("table")
+    output._is_terminal = True
+    write_status(parse_status(status), output)
+    text = capsys.readouterr().out
+    assert max(map(len, text.splitlines())) <= 80
+    words = re.split(r"[\s,]+", text)
+    assert {*slots, node["address"], "eu-central-1a", "last_index", "follower"} <= {*words}
+    assert words.count("1234567890") == 3
+    assert "1.5 GiB" in text

@@ -1,6 +1,7 @@
 """Administrative commands that may cost a quorum."""
 
-from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas
+from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas, fatal_failures
+from rafter_kv.results import finish
 
 
 def cluster(count: int, *down: int, damaged: int = 0) -> Redundancy:
@@ -32,3 +33,17 @@ def test_a_needed_replica_is_drained_only_to_a_node_that_is_up() -> None:
 def test_fewer_replicas_must_have_a_quorum_whichever_stay() -> None:
     assert cluster(3, 3).replication_risk(2)
     assert not cluster(3).replication_risk(1)
+
+
+def test_a_node_is_replaced_while_the_voters_of_group_0_have_a_quorum() -> None:
+    found = cluster(7, 3, 4, 5, 6, 7)
+    assert found.replace_risk(3)
+    exact = Replicas(0, {1, 2, 3}, {1, 2}, is_exact=True)
+    assert not found._replace(voters=[exact, *found.groups]).replace_risk(3)
+
+
+def test_fatal_failures_count_only_healthy_voters() -> None:
+    zones = dict(enumerate("aabbc", 1))
+    assert finish(fatal_failures([Replicas(1, {*zones}, {*zones})], zones)) == ([], [])
+    assert finish(fatal_failures([Replicas(1, {*zones}, {1, 2, 3, 5})], zones)) == ([], ["a"])
+    assert finish(fatal_failures([Replicas(1, {1, 3, 5}, {1, 3})], zones)) == ([1, 3], ["a", "b"])

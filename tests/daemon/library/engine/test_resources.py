@@ -59,6 +59,7 @@ def test_the_tightest_of_affinity_and_quotas_counts(
             150,
         ),
         (V1 | {"memory/memory.limit_in_bytes": "900", "memory/memory.usage_in_bytes": "700"}, 200),
+        (V2 | {"a/memory.max": "900", "a/memory.high": "850", "a/memory.current": "800"}, 50),
         ({"proc/meminfo": ""}, None),
     ],
 )
