@@ -72,6 +72,14 @@ groups:
         annotations:
           summary: A TLS certificate expires within 14 days
           runbook: docs/guides/monitoring.md#raftercertificateexpiring
+      - alert: RafterArchiveLate
+        expr: rafter_archive_late > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: An archive has no recent restore point
+          runbook: docs/guides/monitoring.md#rafterarchivelate
       - alert: RafterRepairBlocked
         expr: rafter_repairs_blocked > 0
         for: 0m

@@ -204,6 +204,11 @@ class GroupIndex:
             self._lengths[position],
         )
 
+    def bytes_between(self, after: int, last: int) -> int:
+        """Return the size of the records that end after the index `after`, up to `last`."""
+        ends = self._last_indexes
+        return sum(self._lengths[bisect_right(ends, after) : bisect_right(ends, last)])
+
     def slots_in(self, sequence: int, count_max: int) -> list[Slot]:
         """Return the first slots, up to `count_max`, that lie in a segment."""
         found: list[Slot] = []

@@ -247,6 +247,10 @@ class SegmentManager:
         """Return the metadata of a group, as of the jobs that are complete."""
         return self._state(group).metadata
 
+    def entries_bytes(self, group: int, after: int, last: int) -> int:
+        """Return the disk space of a group's entries after the index `after`, up to `last`."""
+        return self._state(group).index.bytes_between(after, last)
+
     def damage_of(self, group: int) -> Damage | None:
         """Return why a group must not be served, or None. The log need not know the group."""
         return self.shard_damage or self.damaged.get(group)

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from rafter_kv.backup.file_store import FileStore
 
 PREFIX: Final = "rafter-"
+NAME_FILE: Final = "rafter-archive.id"
+"""Random text that identifies the folder, whatever the path to it."""
 _NAME: Final = re.compile(r"rafter-(\d{8}T\d{6}\.\d{3}Z)(?:-(\d{1,9})\.copy|\.log)")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -119,8 +121,8 @@ class ArchiveFolder:
 
 
 def is_archive_name(name: str) -> bool:
-    """Return whether a file name follows the archive's naming scheme."""
-    return _NAME.fullmatch(name) is not None
+    """Return whether the name of an unfinished file is that of a copy or log chunk."""
+    return _NAME.match(name) is not None
 
 
 def chunk_name(moment_ms: int) -> str:

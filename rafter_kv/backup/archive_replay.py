@@ -64,6 +64,8 @@ class RestorePoint:
         self.moment_ms = moment_ms
         self.offset = 0
         """Always 0: there is no single file to report progress for."""
+        self.recorded_keys: int | None = None
+        """Always None: logs do not count keys."""
         self.settings: dict[str, str] | None = None
         self.users: list[bytes] | None = None
         """See `backup_users`. None if the archive does not include them."""
@@ -91,6 +93,9 @@ class RestorePoint:
         """Yield the snapshot of each group at the restore point; takes the memory of one group."""
         for group in sorted(self._ends):
             yield GroupSnapshot(group, self._ends[group].ahead_ms, self._image(group))
+
+    def rewind(self) -> None:
+        """Do nothing: `groups` replays the archive each time."""
 
     # Checks -----------------------------------------------------------------------------------
 

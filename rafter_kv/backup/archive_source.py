@@ -22,6 +22,7 @@ from rafter_kv.backup.backup_users import users_for_backup
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import fetch_status, number_of
 from rafter_kv.client.connection import (
+    RafterError,
     ServerError,
     TimedOut,
     Unavailable,
@@ -32,7 +33,10 @@ PATIENCE_SECONDS: Final = 30.0
 """How long to retry while the cluster is unreachable or a group has no leader."""
 SNAPSHOT_SECONDS: Final = 3600.0
 """How long a node may take to make the snapshot of a group."""
+KEEP_SECONDS: Final = 10.0
+"""How often the nodes are reminded of the snapshots that wait to be read."""
 _PAUSE_SECONDS: Final = 0.2
+_NO_CHUNK: Final = -1
 _ALL: Final = (1 << 63) - 1
 
 Value = TypeVar("Value")
@@ -89,8 +93,13 @@ class SnapshotGone(Exception):
 class ArchiveSource:
     """Asks any node of a cluster. All methods raise RafterError."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, on_request: Callable[[], None] = lambda: None) -> None:
+        """`on_request` is called before each request, as a sign of life."""
         self._client = client
+        self._on_request = on_request
+        # By group, the node and index of a snapshot that waits to be read.
+        self._waiting: dict[int, tuple[int, int]] = {}
+        self._kept_seconds = time.monotonic()
         self.settings: dict[str, str] | None = None
         """The values of CONFIG SET at the last `look`."""
         # By group, the nodes that have a replica, the leader first.
@@ -98,18 +107,18 @@ class ArchiveSource:
 
     def look(self) -> ClusterView:
         """Return the groups and the nodes, once all groups with slots have leaders."""
-        return _patiently(self._look)
+        return self._patiently(self._look)
 
     def now_ms(self) -> int:
         """Return the cluster's time."""
-        match _patiently(lambda: self._client.call(b"TIME")):
+        match self._patiently(lambda: self._client.call(b"TIME")):
             case [bytes(seconds), bytes(microseconds)]:
                 return milliseconds(seconds, microseconds)
             case reply:
                 raise _unexpected(reply)
 
     def users(self, warn: Callable[[str], None]) -> list[bytes] | None:
-        return _patiently(partial(users_for_backup, self._client, warn))
+        return self._patiently(partial(users_for_backup, self._client, warn))
 
     def mark(self, groups: int) -> Mark:
         """Write a barrier to each group with slots. The count changes only if slots have moved."""
@@ -118,7 +127,7 @@ class ArchiveSource:
             name = secrets.token_hex(8).encode()  # an in-doubt attempt may still use the old name
             return name, execute_together(self._client, [[b"RAFTER.MARK", name]])
 
-        match _patiently(mark):
+        match self._patiently(mark):
             case (name, [list(marks)]):
                 return Mark(name, self.now_ms(), _mark_indexes(marks, groups))
             case (_, reply):
@@ -133,7 +142,7 @@ class ArchiveSource:
             raise LogGone(group)  # an older log than before
         position = since
         while True:
-            data, end = _patiently(partial(self._next_part, group, position, last))
+            data, end = self._patiently(partial(self._next_part, group, position, last))
             if data:
                 yield data
             position = end.position
@@ -142,30 +151,67 @@ class ArchiveSource:
 
     def first_entries(self, group: int, since: Position) -> tuple[bytes, int]:
         """Return the first entries after a position, if any, and their last index."""
-        data, end = _patiently(partial(self._part, group, since, _ALL))
+        data, end = self._patiently(partial(self._part, group, since, _ALL))
         return data, end.position.index
 
+    def has_log(self, group: int, since: Position) -> bool:
+        """Return whether the entries after a position can still be read."""
+        try:
+            self._patiently(partial(self._part, group, since, since.index))
+        except LogGone:
+            return False
+        return True
+
+    def request_snapshot(self, group: int, least: int) -> None:
+        """Have the leader begin what `snapshot` will wait for, if it can be reached."""
+        if group in self._members:
+            with suppress(RafterError):
+                self._chunk(group, self._members[group][0], least, _NO_CHUNK)
+
     def snapshot(self, group: int, least: int) -> Snapshot:
-        """Return a snapshot that includes the entry `least`, taking one if necessary."""
+        """Return a snapshot that includes the entry `least`, taking one if necessary.
+
+        Its node keeps it until it is read, or `leave_snapshots`.
+        """
         end = time.monotonic() + SNAPSHOT_SECONDS
         while True:
-            node = _patiently(partial(self._leader, group))
             try:
-                data, position, count = _patiently(partial(self._chunk, group, node, least, 0))
+                node, position, count = self._patiently(partial(self._open, group, least))
             except ServerError as error:
                 if error.code != "NOSNAPSHOT" or time.monotonic() > end:
                     raise
                 time.sleep(_PAUSE_SECONDS)
             else:
-                return Snapshot(position, self._chunks(group, node, data, position, count))
+                self._waiting[group] = node, position.index
+                return Snapshot(position, self._chunks(group, node, position, count))
 
-    def _chunks(
-        self, group: int, node: int, data: bytes, position: Position, count: int
-    ) -> Iterator[bytes]:
-        yield data
-        for number in range(1, count):
+    def leave_snapshots(self) -> None:
+        """Let the nodes drop the snapshots that were not read."""
+        self._waiting = {}
+
+    def _patiently(self, ask: Callable[[], Value]) -> Value:
+        self._on_request()
+        if time.monotonic() - self._kept_seconds > KEEP_SECONDS:
+            silent = set()
+            for group, (node, index) in self._waiting.items():
+                try:
+                    if node not in silent:
+                        with suppress(ServerError):
+                            self._chunk(group, node, index, _NO_CHUNK)
+                except RafterError:
+                    silent.add(node)
+            self._kept_seconds = time.monotonic()
+        return patiently(ask)
+
+    def _open(self, group: int, least: int) -> tuple[int, Position, int]:
+        node = self._leader(group)
+        return node, *self._chunk(group, node, least, 0)[1:]
+
+    def _chunks(self, group: int, node: int, position: Position, count: int) -> Iterator[bytes]:
+        self._waiting.pop(group, None)
+        for number in range(count):
             try:
-                data, found, _ = _patiently(
+                data, found, _ = self._patiently(
                     partial(self._chunk, group, node, position.index, number)
                 )
             except (ServerError, Unavailable, TimedOut) as error:
@@ -270,7 +316,7 @@ def _mark_indexes(marks: list[object], founding: int) -> dict[int, int]:
     return dict(zip(groups, indexes, strict=True))
 
 
-def _patiently(ask: Callable[[], Value]) -> Value:
+def patiently(ask: Callable[[], Value]) -> Value:
     """Retry an idempotent request while the cluster is unavailable."""
     end = time.monotonic() + PATIENCE_SECONDS
     while True:

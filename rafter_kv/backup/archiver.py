@@ -1,6 +1,9 @@
 """Keeps an archive of a cluster up to date, one log chunk after the other.
 
 All its state is in the archive, so it may be killed at any time.
+
+A full copy is taken in this order: snapshots, a barrier, the short logs between them, and only then
+the snapshots' data. So it yields a restore point however long it takes to download.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ from rafter_kv.backup.archive_source import (
     ClusterView,
     LogGone,
     Mark,
+    Snapshot,
     SnapshotGone,
 )
 from rafter_kv.backup.blocks import BackupError
@@ -38,7 +42,7 @@ from rafter_kv.version import RAFTER_VERSION
 _BATCH_FIELDS: Final = 4
 """The number of fields per batch in an entry."""
 _MARK: Final = b"RAFTER.MARK"
-_TRIES: Final = 3
+_TRIES: Final = 4
 """Attempts to read a snapshot or log that is removed meanwhile."""
 _MARKS_MAX: Final = 16
 """How often, for one log chunk, a barrier may reach groups that have no copy yet."""
@@ -61,11 +65,16 @@ class Archiver:
         *,
         copy_milliseconds: int,
         tell: Callable[[str], None],
+        keep_log: Callable[[dict[int, int]], None] = lambda _: None,
     ) -> None:
         """Resume at the end of the archive, and take full copies at the given interval.
 
-        `tell` receives messages for the operator.
+        `tell` receives messages for the operator. `keep_log` asks the nodes to keep each group's
+        entries after an index, before snapshots are taken.
         """
+        self.restorable_ms = 0
+        """The time until which the last step has archived all changes."""
+        self._keep_log = keep_log
         self._source = source
         self._folder = folder
         self._copy_milliseconds = copy_milliseconds
@@ -76,6 +85,9 @@ class Archiver:
         self._positions: dict[int, Position] = {}
         # By group, the position of a copy that no log chunk follows yet.
         self._copied: dict[int, Position] = {}
+        # The time of the full copy in use, and the snapshots that this step will add to it.
+        self._copies_ms = folder.newest_copies_ms
+        self._pending: dict[int, Snapshot] = {}
         # By group, up to where the log has nothing that changes keys.
         self._quiet: dict[int, int] = {}
         self._has_more = False
@@ -85,28 +97,45 @@ class Archiver:
         self._warning = ""
         self._take_up()
 
+    @property
+    def positions(self) -> dict[int, int]:
+        """By group, the index after which the archive needs the entries."""
+        return {group: position.index for group, position in self._starts.items()}
+
     def step(self, *, is_last: bool = False) -> Written | None:
         """Write the next log chunk; return None if nothing has changed since the last.
 
         Changes of the last tenths of a second may be left to the next step, if there is one.
         """
-        for _ in range(_TRIES):
-            view = self._source.look()
-            self._follow(view)
-            try:
-                self._copy_groups(view)
-                if (
-                    self._is_quiet(view, is_last)
-                    and self._read_users()[1] == self._users_digest
-                    and self._source.settings == self._settings
-                ):
-                    return None
-                return self._write_chunk(self._mark(view))
-            except LogGone as gone:
-                self._jump(gone)
-        raise Unavailable(
-            "the cluster compacts its logs faster than they are read: raise its snapshot.log_bytes"
-        )
+        try:
+            for _ in range(_TRIES):
+                try:
+                    return self._try_step(is_last)
+                except LogGone as gone:
+                    self._jump(gone)
+                    reason = "the cluster compacts its logs faster than they are read"
+                except SnapshotGone as gone:
+                    self._pending, reason = {}, str(gone)
+            raise Unavailable(reason)
+        finally:
+            self._pending = {}
+            self._source.leave_snapshots()
+
+    def _try_step(self, is_last: bool) -> Written | None:
+        now_ms = self._source.now_ms()
+        view = self._source.look()
+        self._follow(view)
+        self._plan_copies(view)
+        if (
+            self._is_quiet(view, is_last)
+            and self._read_users()[1] == self._users_digest
+            and self._source.settings == self._settings
+        ):
+            self.restorable_ms = now_ms
+            return None
+        written = self._write_chunk(self._mark(view))
+        self.restorable_ms = written.moment_ms
+        return written
 
     # Where the archive ends -------------------------------------------------------------------
 
@@ -150,7 +179,7 @@ class Archiver:
     @property
     def _is_copying(self) -> bool:
         """Whether no log chunk follows the newest copies, of which some may be missing."""
-        return self._folder.newest_copies_ms > self._folder.newest_chunk_ms
+        return self._copies_ms > self._folder.newest_chunk_ms
 
     def _follow(self, view: ClusterView) -> None:
         """Start a new history if the cluster has changed."""
@@ -168,90 +197,99 @@ class Archiver:
     def _is_other_cluster(self, view: ClusterView) -> bool:
         return bool(self._nodes and view.nodes) and {*self._nodes}.isdisjoint(view.nodes)
 
-    def _jump(self, gone: LogGone) -> None:
-        """Resume after the newest copies if no log chunk follows them; else request new copies.
+    @property
+    def _starts(self) -> dict[int, Position]:
+        """By group, where the next log chunk begins."""
+        pending = {group: snapshot.position for group, snapshot in self._pending.items()}
+        return self._copied | pending | self._positions
 
-        All groups do, since no restore point can be restored from copies before the gap.
+    def _jump(self, gone: LogGone) -> None:
+        """Request new copies. If no log chunk follows the newest, replace only those without log.
+
+        All groups skip to them, since no restore point can be restored from copies before the gap.
         """
-        if self._is_copying and self._positions != self._copied:
-            self._positions = self._copied.copy()
+        has_gap, self._positions = gone.group in self._positions, {}
+        if not self._is_copying:
+            self._tell(f"{gone}: starting a new full copy")
+            self._must_copy = True
             return
-        self._tell(f"{gone}: starting a new full copy")
-        self._positions = {}
-        self._must_copy = True
+        owners = self._source.look().owners
+        for group, since in self._starts.items():
+            is_gone = group == gone.group and not has_gap
+            if is_gone or (group in owners and not self._source.has_log(group, since)):
+                self._copied.pop(group, None)
+                self._pending.pop(group, None)
 
     # Full copies ------------------------------------------------------------------------------
 
-    def _copy_groups(self, view: ClusterView) -> None:
-        """Start or resume the full copies that are due."""
-        folder = self._folder
-        moment_ms = folder.newest_copies_ms
+    def _plan_copies(self, view: ClusterView) -> None:
+        """Start or resume the full copy that is due."""
         now_ms = self._source.now_ms()
-        is_due = not self._is_copying and now_ms >= moment_ms + self._copy_milliseconds
-        if self._must_copy or not moment_ms or is_due:
-            moment_ms = max(now_ms, folder.last_ms + 1)
-            self._copied = {}
-            self._must_copy = True  # until the first of them is written
-        elif not self._is_copying:
-            return
-        self._add_copies(moment_ms, view, view.owners)
+        is_due = not self._is_copying and now_ms >= self._copies_ms + self._copy_milliseconds
+        if self._must_copy or not self._copies_ms or is_due:
+            self._copies_ms = max(now_ms, self._folder.last_ms + 1)
+            self._copied, self._pending, self._must_copy = {}, {}, False
+        if self._is_copying:
+            self._add_snapshots(view, view.owners)
 
-    def _add_copies(self, moment_ms: int, view: ClusterView, groups: Iterable[int]) -> None:
-        """Copy the given groups that are missing from a full copy."""
-        for group in groups:
-            if group not in self._folder.copies.get(moment_ms, ()):
-                # With all that is archived, so that nothing before these copies is needed.
-                least = self._positions.get(group, Position(1, 0)).index
-                if group in view.groups:
-                    least = max(least, view.groups[group].commit)
-                self._copied[group] = self._copy(moment_ms, group, least, len(view.owners))
-                self._must_copy = False
-        self._positions = self._copied | self._positions
+    def _has_copy(self, group: int) -> bool:
+        stored = self._copied if self._is_copying else self._folder.copies[self._copies_ms]
+        return group in stored or group in self._pending
 
-    def _copy(self, moment_ms: int, group: int, least: int, groups: int) -> Position:
-        tries = 0
-        while True:
-            snapshot = self._source.snapshot(group, least)
+    def _add_snapshots(self, view: ClusterView, groups: Iterable[int]) -> None:
+        """Have snapshots taken of the given groups that are missing from the full copy."""
+        # With all that is archived, so that nothing before these copies is needed.
+        least = {
+            group: max(
+                self._positions.get(group, Position(1, 0)).index,
+                view.groups[group].commit if group in view.groups else 0,
+            )
+            for group in groups
+            if not self._has_copy(group)
+        }
+        if least:
+            self._keep_log(least | self.positions)
+        for group, index in least.items():
+            self._source.request_snapshot(group, index)
+        for group, index in least.items():
+            self._pending[group] = self._source.snapshot(group, index)
+
+    def _write_copies(self, groups: int) -> None:
+        for group, (position, chunks) in [*self._pending.items()]:
+            moment_ms = self._copies_ms
             header = CopyHeader(
                 moment_ms,
                 self._history,
                 self._nodes,
                 group,
-                snapshot.position,
+                position,
                 RAFTER_VERSION,
                 groups=groups,
             )
             name = copy_name(moment_ms, group)
-            try:
-                with self._folder.store.write(name) as file:
-                    writer = ArchiveWriter(file, header)
-                    writer.begin(group, snapshot.position)
-                    for chunk in snapshot.chunks:
-                        writer.add(chunk)
-                    writer.finish({})
-            except SnapshotGone as error:
-                tries += 1
-                if tries == _TRIES:
-                    raise Unavailable(str(error)) from error
-            else:
-                self._folder.copies.setdefault(moment_ms, {})[group] = name
-                return snapshot.position
+            with self._folder.store.write(name) as file:
+                writer = ArchiveWriter(file, header)
+                writer.begin(group, position)
+                for chunk in chunks:
+                    writer.add(chunk)
+                writer.finish({})
+            self._folder.copies.setdefault(moment_ms, {})[group] = name
+            self._copied[group] = self._pending.pop(group).position
 
     # Log chunks -------------------------------------------------------------------------------
 
     def _mark(self, view: ClusterView) -> Mark:
-        """Return a barrier in groups that all have a copy from before it."""
-        folder = self._folder
+        """Return a barrier in groups that all have a copy or snapshot from before it."""
         for _ in range(_MARKS_MAX):
             mark = self._source.mark(len(view.owners))
-            copied = mark.indexes.keys() & folder.copies[folder.newest_copies_ms].keys()
-            if not copied <= self._positions.keys():
+            copied = {*filter(self._has_copy, mark.indexes)}
+            if not copied <= self._starts.keys():
                 self._must_copy = True  # a group has slots again, after a gap in its archived log
             elif len(copied) == len(mark.indexes):
                 return mark
             view = self._look_again()
-            self._copy_groups(view)
-            self._add_copies(folder.newest_copies_ms, view, mark.indexes)
+            self._plan_copies(view)
+            self._add_snapshots(view, mark.indexes)
         raise Unavailable("slots move to new groups faster than these are copied")
 
     def _look_again(self) -> ClusterView:
@@ -262,7 +300,9 @@ class Archiver:
 
     def _is_quiet(self, view: ClusterView, is_last: bool) -> bool:
         """Return whether no key has changed since the last log chunk. Wakes no group."""
-        if self._copied or self._has_more or self._positions.keys() != {*view.owners}:
+        if self._copied or self._pending or self._has_more:
+            return False
+        if self._positions.keys() != {*view.owners}:
             return False
         for group, since in self._positions.items():
             found = view.groups[group]
@@ -288,7 +328,7 @@ class Archiver:
 
     def _write_chunk(self, mark: Mark) -> Written:
         folder = self._folder
-        moment_ms = max(mark.moment_ms, folder.last_ms + 1)
+        moment_ms = max(mark.moment_ms, folder.last_ms + 1, self._copies_ms + 1)
         users, digest = self._read_users()
         header = ChunkHeader(
             moment_ms,
@@ -305,10 +345,12 @@ class Archiver:
         name = chunk_name(moment_ms)
         with folder.store.write(name) as file:
             writer = ArchiveWriter(file, header)
+            starts = self._starts
             for group, last in mark.indexes.items():
-                since = self._positions[group]
+                since = starts[group]
                 writer.begin(group, since)
                 ends[group] = _write_all(self._source.entries(group, since, last), writer)
+            self._write_copies(len(mark.indexes))
             self._look_again()  # requests are retried, and may have outlasted the cluster
             writer.finish(ends)
         folder.chunks[moment_ms] = name

@@ -79,6 +79,9 @@ class BackupReader:
     """Reads a backup from the beginning, once. Raises BackupError wherever it is not valid."""
 
     def __init__(self, file: BinaryIO) -> None:
+        self.recorded_keys: int | None = None
+        """The number of keys in the trailer, once it was read."""
+        self._file = file
         self._blocks = BlockReader(file, MAGIC)
         self.header = self._blocks.block.decoded(Header)
         check_format(self.header.format, FORMAT, self.header.version)
@@ -114,6 +117,12 @@ class BackupReader:
                 pass
             block = self._blocks.block
         self.totals = self._blocks.finish(Totals)
+        self.recorded_keys = self.totals.keys
+
+    def rewind(self) -> None:
+        """Prepare to yield the groups again. The file must be seekable."""
+        self._file.seek(0)
+        self._blocks = BlockReader(self._file, MAGIC)
 
 
 def find_damage(file: BinaryIO) -> Iterator[Damage]:

@@ -10,7 +10,6 @@ lost, repeated or swapped. The first one begins after the line that names the ki
 from __future__ import annotations
 
 import struct
-import zlib
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from typing import BinaryIO, Final, NamedTuple, TypeVar
@@ -18,13 +17,18 @@ from typing import BinaryIO, Final, NamedTuple, TypeVar
 import msgspec
 from xxhash import xxh3_64
 
+try:
+    from isal import isal_zlib as zlib  # the same format, several times as fast
+except ImportError:  # it has wheels only for x86-64 and ARM64
+    import zlib  # type: ignore[no-redef]
+
 BLOCK_BYTES_MAX: Final = 1 << 20
 
 _PREFIX: Final = struct.Struct("<BIIQ")
 _CHECKED: Final = _PREFIX.size - 8
 _CUT_SHORT: Final = "is truncated"
 _LEVEL: Final = 1
-"""The zlib level: three times as fast as the default, and 10% larger."""
+"""The compression level: about 10% larger than zlib's default, and much faster."""
 
 Record = TypeVar("Record")
 
@@ -150,7 +154,7 @@ def unpacked(parts: Iterable[bytes]) -> Iterator[bytes]:
     for part in parts:
         try:
             yield zlib.decompress(part)
-        except zlib.error as error:
+        except zlib.error as error:  # type: ignore[misc,unused-ignore]  # isal's stub is wrong
             raise BackupError(f"a part is malformed: {error}") from error
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import errno
 import os
+import secrets
 import stat
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
-from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
+from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple, TypeAlias
 
 from rafter_kv.terminal.whole_file import sync_directory, written_whole
 
@@ -17,6 +18,9 @@ if TYPE_CHECKING:
 
 _PARTIAL: Final = ".partial"
 _S3: Final = "s3://"
+
+Fence: TypeAlias = Callable[[], None]
+"""Raises if a file must not be completed."""
 
 
 class StoredFile(NamedTuple):
@@ -41,12 +45,23 @@ class FileStore(ABC):
         It does not recurse: `first/` lists the files directly in `first`.
         """
 
+    def has(self, name: str) -> bool:
+        """Return whether a file exists. A missing folder is an error."""
+        try:
+            self.read(name).close()
+        except FileNotFoundError:
+            return any(file.name == name for file in self.names(name))
+        return True
+
     @abstractmethod
-    def write(self, name: str) -> AbstractContextManager[BinaryIO]:
+    def write(self, name: str, fence: Fence | None = None) -> AbstractContextManager[BinaryIO]:
         """Open a file for sequential writing.
 
         When the block ends, it durably replaces any older file. If the block raises, nothing
         changes. A killed process may leave an unfinished file.
+
+        `fence` is called after the block, while the file is among the `unfinished`, under a name
+        that begins with `name`. If it is removed from there, it cannot be completed.
         """
 
     @abstractmethod
@@ -79,12 +94,16 @@ class LocalFolder(FileStore):
         return [found for found in self._list(prefix) if not found.name.endswith(_PARTIAL)]
 
     @contextmanager
-    def write(self, name: str) -> Iterator[BinaryIO]:
+    def write(self, name: str, fence: Fence | None = None) -> Iterator[BinaryIO]:
         """See `FileStore`. A symbolic link stays, and its target is replaced."""
         self._make_folders(name)
         path = os.path.realpath(self._path_of(name))
-        with written_whole(path, path + _PARTIAL) as file:
+        # A former writer of the same name must not touch this one's file.
+        own = "" if fence is None else f".{secrets.token_hex(4)}"
+        with written_whole(path, path + own + _PARTIAL) as file:
             yield file
+            if fence is not None:
+                fence()
 
     def read(self, name: str) -> BinaryIO:
         return open(self._path_of(name), "rb")
@@ -154,8 +173,8 @@ class S3Folder(FileStore):
         except PermissionError:
             return False
 
-    def write(self, name: str) -> AbstractContextManager[BinaryIO]:
-        return self._bucket.upload(self._prefix + name)
+    def write(self, name: str, fence: Fence | None = None) -> AbstractContextManager[BinaryIO]:
+        return self._bucket.upload(self._prefix + name, fence)
 
     def read(self, name: str) -> BinaryIO:
         return self._bucket.download(self._prefix + name)

@@ -15,10 +15,12 @@ from typing import Final
 from rafter_kv.backup.archive_folder import ArchiveFolder
 from rafter_kv.backup.backup_file import BackupReader
 from rafter_kv.backup.blocks import BackupError
-from rafter_kv.backup.file_store import FileStore
+from rafter_kv.backup.file_store import FileStore, StoredFile
 from rafter_kv.terminal.printing import complain, printable
 
 _DATED_NAME: Final = re.compile(r"rafter-\d{8}T\d{6}Z\.backup")
+_EXTRA: Final = ".extra"
+"""An empty file with this suffix marks a backup that does not count: its command has failed."""
 _ABANDONED_MILLISECONDS: Final = 20 * 3_600_000
 """A younger unfinished backup may be that of another cluster, and still in progress."""
 
@@ -26,6 +28,17 @@ _ABANDONED_MILLISECONDS: Final = 20 * 3_600_000
 def dated_name(moment_ms: int) -> str:
     """Return the name of a backup in a folder."""
     return f"rafter-{datetime.fromtimestamp(moment_ms / 1000, UTC):%Y%m%dT%H%M%SZ}.backup"
+
+
+def dated_backups(store: FileStore) -> dict[int, StoredFile]:
+    """Return the backups in a folder by the time in their names, in order. Raises OSError."""
+    backups = {}
+    for file in store.names():
+        if _DATED_NAME.fullmatch(file.name):
+            with suppress(ValueError):
+                moment = datetime.strptime(file.name, "rafter-%Y%m%dT%H%M%S%z.backup")
+                backups[round(moment.timestamp() * 1000)] = file
+    return backups
 
 
 def unused_name(store: FileStore, moment_ms: int) -> str:
@@ -43,7 +56,8 @@ def remove_unfinished(store: FileStore, is_abandoned: Callable[[str], bool]) -> 
     """Remove the leftovers of killed processes. A failure is only a warning."""
     try:
         for name in filter(is_abandoned, store.unfinished()):
-            store.remove_unfinished(name)
+            with suppress(FileNotFoundError):  # its writer has just ended
+                store.remove_unfinished(name)
     except OSError as error:
         complain(f"Warning: unfinished files cannot be removed: {error.strerror}")
 
@@ -53,29 +67,39 @@ def prune_backups(
 ) -> bool:
     """Keep `keep` backups of the cluster with these node incarnations, including `written`.
 
-    Returns whether that succeeded; failures are printed.
+    Returns whether that succeeded; failures are printed. The command is then likely to be
+    repeated, so `written` is marked as an extra, which never displaces another backup.
     """
     abandoned = dated_name(moment_ms - _ABANDONED_MILLISECONDS)
     remove_unfinished(store, lambda name: bool(_DATED_NAME.fullmatch(name)) and name < abandoned)
+    if _remove_backups(store, keep, written, {*nodes}):
+        return True
+    with suppress(OSError), store.write(written + _EXTRA):
+        pass
+    return False
+
+
+def _remove_backups(store: FileStore, keep: int, written: str, known: set[str]) -> bool:
     try:
-        names = {file.name for file in store.names() if _DATED_NAME.fullmatch(file.name)}
+        names = {file.name for file in store.names()}
     except OSError as error:
         complain(f"Older backups cannot be listed: {error.strerror}")
         return False
-    known = {*nodes}
-    own, others, is_done = 1, 0, True
-    for name in sorted(names - {written}, reverse=True):
+    counted, others, is_done = 1, 0, True
+    for name in sorted(filter(_DATED_NAME.fullmatch, names - {written}), reverse=True):
+        found = _nodes_of(store, name)
+        if known.isdisjoint(found):
+            others += 1
+            continue
+        known.update(found)  # nodes are replaced over time
+        if counted < keep:
+            counted += name + _EXTRA not in names
+            continue
         try:
-            found = _nodes_of(store, name)
-            if known.isdisjoint(found):
-                others += 1
-                continue
-            known.update(found)  # nodes are replaced over time
-            own += 1
-            if own > keep:
-                store.remove(name)
+            for each in sorted(names & {name, name + _EXTRA}):
+                store.remove(each)
         except OSError as error:
-            complain(f"{printable(name)} cannot be checked or removed: {error.strerror}")
+            complain(f"{printable(name)} cannot be removed: {error.strerror}")
             is_done = False
     if others:
         complain(f"{others:,} backups of another or an unknown cluster stay until you remove them")
@@ -83,8 +107,11 @@ def prune_backups(
 
 
 def _nodes_of(store: FileStore, name: str) -> list[str]:
-    with store.read(name) as file, suppress(BackupError):
-        return BackupReader(file).header.nodes
+    try:
+        with store.read(name) as file, suppress(BackupError):
+            return BackupReader(file).header.nodes
+    except OSError as error:
+        complain(f"Warning: {printable(name)} cannot be read: {error.strerror}")
     return []
 
 

@@ -10,7 +10,7 @@ import errno
 import io
 import os
 from base64 import b64encode
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from hashlib import md5
@@ -38,6 +38,7 @@ _CONNECT_SECONDS: Final = 10
 _CAUSES: Final = {
     "NoSuchBucket": (errno.ENOENT, "there is no bucket {bucket} at {host}: create it first"),
     "NoSuchKey": (errno.ENOENT, "there is no such object in the bucket {bucket} at {host}"),
+    "NoSuchUpload": (errno.ENOENT, "the upload to {host} was aborted by another process"),
     "AccessDenied": (
         errno.EACCES,
         "{host} does not allow this access key to do {operation} in the bucket {bucket}",
@@ -111,15 +112,16 @@ class Bucket:
                         yield found
 
     @contextmanager
-    def upload(self, key: str) -> Iterator[BinaryIO]:
+    def upload(self, key: str, fence: Callable[[], None] | None = None) -> Iterator[BinaryIO]:
         """Open an object that appears when the block ends. If the block raises, nothing changes.
 
-        Buffers two parts, one of which is in flight.
+        Buffers two parts, one of which is in flight. `fence` is called after the block, while
+        others can list and abort the upload.
         """
         upload = _Upload(self, key)
         try:
             yield cast("BinaryIO", upload)
-            upload.finish()
+            upload.finish(fence)
         except BaseException:
             upload.abort()
             raise
@@ -183,14 +185,16 @@ class _Upload(io.BufferedIOBase):
             self._send_part()
         return memoryview(data).nbytes
 
-    def finish(self) -> None:
-        """Complete the upload."""
-        if not self._id:
+    def finish(self, fence: Callable[[], None] | None) -> None:
+        """Complete the upload. With a fence it is multipart, since only those can be aborted."""
+        if not self._id and fence is None:
             self._bucket.ask("put_object", Key=self._key, **_with_checksum(self._gathered))
         else:
-            if self._gathered:
+            if self._gathered or not self._id:
                 self._send_part()
             parts = [part.result() for part in self._parts]
+            if fence is not None:
+                fence()
             self._bucket.ask(
                 "complete_multipart_upload",
                 Key=self._key,

@@ -5,27 +5,28 @@ Slow imports are deferred until the command runs.
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, NoReturn
+import os
+import socket
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from rafter_kv.backup.file_store import file_store
+from rafter_kv.backup.file_store import file_store, is_remote
 from rafter_kv.backup.timestamps import exact_text
 from rafter_kv.cli.opened_files import Location, fail
 from rafter_kv.cli.options import SECONDS, Settings, common_options
-from rafter_kv.client.connection import RafterError
+from rafter_kv.cli.termination import unwinding_on_sigterm
 from rafter_kv.terminal.printing import complain, printable
 
 if TYPE_CHECKING:
     from rafter_kv.backup.archive_folder import ArchiveFolder
-    from rafter_kv.backup.archiver import Archiver, Written
+    from rafter_kv.backup.archiver import Written
 
 EVERY_SECONDS: Final = 10.0
 FULL_HOURS: Final = 24.0
+LEASE_SECONDS: Final = 30.0
+AGE_SECONDS_MAX: Final = 300.0
 _HOUR_MILLISECONDS: Final = 3_600_000
-_RETRY_SECONDS_MAX: Final = 60.0
 
 
 @click.command()
@@ -62,6 +63,28 @@ _RETRY_SECONDS_MAX: Final = 60.0
     type=click.FloatRange(min=0, max=1e6),
     help="Keep restore points for at least this many hours. Default: N times --full-every.",
 )
+@click.option(
+    "--age-max",
+    "age_seconds_max",
+    type=SECONDS,
+    help="The cluster reports the archive as late if it is older. Default: "
+    f"{AGE_SECONDS_MAX:g} or 3 times --every, whichever is more; with --once, unchanged.",
+)
+@click.option(
+    "--lease",
+    "lease_seconds",
+    metavar="SECONDS",
+    type=click.FloatRange(min=1, max=3600),
+    default=LEASE_SECONDS,
+    show_default=True,
+    help="Another archiver takes over if this one is silent for this long.",
+)
+@click.option(
+    "--forget",
+    is_flag=True,
+    help="Stop monitoring a retired archive, and exit. Give its name in `rafter-cli status` "
+    "instead of FOLDER. No file is removed.",
+)
 @common_options(top=False)
 @click.pass_obj
 def archive(
@@ -72,76 +95,75 @@ def archive(
     full_hours: float,
     keep: int | None,
     keep_hours: float | None,
+    age_seconds_max: float | None,
+    lease_seconds: float,
+    forget: bool,
 ) -> None:
     """Archive all changes continuously for point-in-time recovery.
 
     Writes a full copy to FOLDER, then every change until stopped. It resumes from its last
-    position, even after a crash. Restore with `rafter-cli restore FOLDER --to TIME`.
+    position, even after a crash. Of several archivers for one FOLDER, one writes and the others
+    stand by. Restore with `rafter-cli restore FOLDER --to TIME`.
     """
-    from rafter_kv.backup.archive_folder import ArchiveFolder, is_archive_name
-    from rafter_kv.backup.archive_source import ArchiveSource
-    from rafter_kv.backup.archiver import Archiver
-    from rafter_kv.backup.retention import prune_archive, remove_unfinished
+    from rafter_kv.backup.archive_lease import ArchiveLease, name_of
+    from rafter_kv.backup.archive_service import ArchiveService, Schedule
+    from rafter_kv.backup.retention import prune_archive
 
+    if forget:
+        _forget(settings, name)
+        return
     if keep_hours is None and keep is not None:
         keep_hours = keep * full_hours
+    if age_seconds_max is None:
+        age_seconds_max = 0.0 if once else max(AGE_SECONDS_MAX, 3 * every_seconds)
 
-    def prune() -> None:
+    def prune(folder: ArchiveFolder) -> None:
         if keep_hours is not None:
             prune_archive(folder, keep or 1, round(keep_hours * _HOUR_MILLISECONDS))
 
-    with settings.client() as client:
+    schedule = Schedule(every_seconds, lease_seconds, round(full_hours * _HOUR_MILLISECONDS), prune)
+    connect = settings.connector()
+    with unwinding_on_sigterm(), connect(0) as client:
         try:
-            folder = ArchiveFolder(file_store(name))
-            remove_unfinished(folder.store, is_archive_name)
-            archiver = Archiver(
-                ArchiveSource(client),
-                folder,
-                copy_milliseconds=round(full_hours * _HOUR_MILLISECONDS),
-                tell=complain,
-            )
-            if once:
-                written = archiver.step(is_last=True)
-                prune()
+            store = file_store(name)
+            name_of(store)  # a wrong address is not worth retrying
+            with ArchiveLease(
+                client,
+                connect(0),
+                store,
+                location=name
+                if is_remote(name)
+                else f"{socket.gethostname()}:{os.path.abspath(name)}",
+                seconds=lease_seconds,
+                age_max_seconds=age_seconds_max,
+                warn=_tell,
+            ) as lease:
+                service = ArchiveService(client, lease, schedule, _tell)
+                written = service.run_once() if once else service.run(name)
         except OSError as error:
             fail(f"{printable(name)} cannot be used: {error.strerror}")
-        if once:
-            _report(settings, folder, written)
-        else:
-            _work(name, archiver, folder, every_seconds, prune)
+    _report(settings, service.newest_ms, written)
 
 
-def _work(
-    name: str,
-    archiver: Archiver,
-    folder: ArchiveFolder,
-    every_seconds: float,
-    prune: Callable[[], None],
-) -> NoReturn:
-    """Write a log chunk at each interval, forever."""
-    fault = ""
-    pause_seconds = every_seconds
-    while True:
-        started = time.monotonic()
+def _tell(message: str) -> None:
+    complain(printable(message))
+
+
+def _forget(settings: Settings, name: str) -> None:
+    from rafter_kv.backup.archive_lease import NotHolder, send_request
+    from rafter_kv.backup.archive_table import LeaseRequest
+
+    if not (name.isascii() and name.isalnum()):
+        raise click.UsageError("--forget takes the name of an archive: see rafter-cli status")
+    with settings.client() as client:
         try:
-            archiver.step()
-            prune()
-        except (RafterError, OSError) as error:
-            reason = (isinstance(error, OSError) and error.strerror) or str(error)
-            if reason != fault:
-                complain(f"{printable(name)}: {printable(reason)}; trying again")
-                fault = reason
-            pause_seconds = min(2 * pause_seconds, max(every_seconds, _RETRY_SECONDS_MAX))
-        else:
-            if fault:
-                complain(f"archiving resumed, up to {exact_text(folder.newest_chunk_ms)}")
-                fault = ""
-            pause_seconds = every_seconds
-        time.sleep(max(0.0, started + pause_seconds - time.monotonic()))
+            send_request(client, LeaseRequest("forget", name))
+        except NotHolder as error:
+            fail(f"{printable(str(error))}: stop it first")
+    settings.output().fields({"forgotten": name}, plain="OK")
 
 
-def _report(settings: Settings, folder: ArchiveFolder, written: Written | None) -> None:
-    moment_ms = folder.newest_chunk_ms
+def _report(settings: Settings, moment_ms: int, written: Written | None) -> None:
     size_bytes = 0 if written is None else written.size_bytes
     settings.output().fields(
         {"moment_ms": moment_ms, "bytes": size_bytes},

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 LINE_SECONDS: Final = 10.0
 """Between two lines of progress."""
 _TAKE: Final = "take"
+_VERBS: Final = ("check", "help", "info", "ls", "prune", "restore", "show", "status")
+"""Mistaken subcommands, which would otherwise name a file."""
 _DAMAGES_SHOWN: Final = 10
 
 
@@ -36,12 +38,16 @@ class _BackupGroup(PrintingGroup):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Insert the default subcommand if none is given."""
+        if args and args[0] in _VERBS:
+            raise click.UsageError(
+                f"No such command {args[0]!r}. For a file of that name, write ./{args[0]}", ctx
+            )
         if args and args[0] not in (*self.commands, *self.get_help_option_names(ctx)):
             args = [_TAKE, *args]
         return super().parse_args(ctx, args)
 
 
-@click.group(cls=_BackupGroup, subcommand_metavar="FILE | verify FILE")
+@click.group(cls=_BackupGroup, subcommand_metavar="FILE | COMMAND [ARGS]...")
 def backup() -> None:
     """Write a consistent backup of the cluster to FILE.
 
@@ -148,6 +154,37 @@ def _copy(source: BackupSource, writer: BackupWriter) -> int:
         keys += counts.keys
     writer.finish(Totals(keys))
     return keys
+
+
+@backup.command("list")
+@click.argument("name", metavar="FOLDER", type=Location(exists=True))
+@common_options(top=False)
+@click.pass_obj
+def list_folder(settings: Settings, name: str) -> None:
+    """List the backups and restore points in FOLDER, oldest first.
+
+    It reads only the names of the files; `verify` and `drill` check them.
+    """
+    from rafter_kv.backup.archive_folder import ArchiveFolder
+    from rafter_kv.backup.retention import dated_backups
+
+    try:
+        store = file_store(name)
+        backups, points = dated_backups(store), ArchiveFolder(store).points()
+    except OSError as error:
+        fail(f"{printable(name)} cannot be listed: {error.strerror}")
+    found = [
+        (ms, ms, f"{file.name}, {file.size_bytes:,} bytes") for ms, file in backups.items()
+    ] + [
+        (each[0], each[-1], f"{len(each):,} restore point{'s' * (len(each) > 1)} of a full copy")
+        for each in points.values()
+        if each
+    ]
+    records = [
+        {"first": timestamp_text(first_ms), "last": timestamp_text(last_ms), "content": content}
+        for first_ms, last_ms, content in sorted(found)
+    ]
+    settings.output(default="table").records(("first", "last", "content"), records)
 
 
 @backup.command()

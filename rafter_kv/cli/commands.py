@@ -20,6 +20,7 @@ from rafter_kv.cli.arguments import TextCommand
 from rafter_kv.cli.backup import backup
 from rafter_kv.cli.balance import balance
 from rafter_kv.cli.check import check
+from rafter_kv.cli.drill import drill
 from rafter_kv.cli.export import export
 from rafter_kv.cli.health import health
 from rafter_kv.cli.import_file import import_file
@@ -312,6 +313,7 @@ def status(settings: Settings) -> None:
 
 cli.add_command(archive)
 cli.add_command(backup)
+backup.add_command(drill)
 cli.add_command(check)
 cli.add_command(restore)
 cli.add_command(import_file)

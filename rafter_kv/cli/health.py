@@ -8,6 +8,7 @@ from typing import Final
 
 import click
 
+from rafter_kv.cli.archive_status import archive_details, archive_problems, archives_of
 from rafter_kv.cli.options import SECONDS, Settings, common_options
 from rafter_kv.cli.quorum import (
     RECOVERY_ADVICE,
@@ -61,7 +62,8 @@ def health(
 ) -> None:
     """Check the health of the cluster.
 
-    Exits with code 1 if a node is down, sick or has an alarm, or a group lacks a leader or replica.
+    Exits with code 1 if a node is down, sick or has an alarm, a group lacks a leader or replica, or
+    an archive is late.
     """
     with settings.client() as client:
         status = fetch_status(client)
@@ -83,12 +85,15 @@ def health(
                 "critical_nodes": status.others.get("critical_nodes"),
                 "critical_zones": status.others.get("critical_zones"),
                 "last_backup_age_seconds": age,
+                "archives": archives_of(status),
             }
         )
     else:
         for line in problems or ["healthy"]:
             output.line(line)
         output.line("last backup: " + ("none recorded" if age is None else f"{age} s ago"))
+        for line in archive_details(status):
+            output.line(line)
         if survival := survival_text(status):
             output.line(survival)
         for line in warnings:
@@ -104,6 +109,7 @@ def problems_of(status: ClusterStatus, certificate_days_min: int = 0) -> list[st
     return [
         *_node_problems(status),
         *_group_problems(status),
+        *archive_problems(status),
         *_expiring(status, certificate_days_min),
     ]
 

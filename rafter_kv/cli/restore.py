@@ -22,6 +22,7 @@ from rafter_kv.cli.import_progress import Progress, shown_progress
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input
 from rafter_kv.cli.options import BYTES, Settings, common_options
 from rafter_kv.client.client import Client
+from rafter_kv.client.cluster_status import number_of
 from rafter_kv.client.connection import RafterError
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 _DATABASES: Final = 16
 
 
-class _Backup(Protocol):
+class Source(Protocol):
     """The source of a restore: a backup file, or a restore point of an archive."""
 
     @property
@@ -51,8 +52,15 @@ class _Backup(Protocol):
     def settings(self) -> dict[str, str] | None:
         """The values of CONFIG SET, if it includes them."""
 
+    @property
+    def recorded_keys(self) -> int | None:
+        """The number of keys that it claims to have, once it was read; None for an archive."""
+
     def groups(self) -> Iterator[GroupSnapshot]:
         """Yield the images of the groups."""
+
+    def rewind(self) -> None:
+        """Prepare to yield the images again."""
 
 
 @click.command()
@@ -115,9 +123,7 @@ def restore(
     from_archive = is_archive(name)
     if to_ms is not None and not from_archive:
         raise click.UsageError("--to requires an archive: a backup has only one restore point")
-    with (
-        _opened_archive(name, to_ms) if from_archive else _opened_file(name) as (source, size_bytes)
-    ):
+    with opened_archive(name, to_ms) if from_archive else opened_file(name) as (source, size_bytes):
         users = source.users
         if with_users and users is None:
             fail(f"{printable(name)} does not include users; restore it without --users")
@@ -125,13 +131,15 @@ def restore(
             _refuse_keys(connect)
         _take_settings(connect, name, source.settings, with_settings)
         with shown_progress(printable(name), size_bytes) as progress:
-            restoring = _Restoring(connect, replace, progress, source, pattern)
+            restoring = Restoring(connect, replace, progress, source, pattern)
             try:
                 restoring.run()
-            except BackupError as error:
-                fail(f"{printable(name)}: {error}")
-            except RafterError:
-                complain("Interrupted: resume with --continue")
+            except (BackupError, OSError, RafterError) as error:
+                # By then, the archive may have a newer restore point.
+                to = f" --to '{exact_text(source.moment_ms)}'" * from_archive
+                complain(f"Interrupted: resume with --{'replace' if replace else 'continue'}{to}")
+                if isinstance(error, BackupError):
+                    fail(f"{printable(name)}: {error}")
                 raise
     if users and with_users:
         with connect(0) as client:
@@ -143,7 +151,7 @@ def restore(
 
 
 @contextmanager
-def _opened_file(name: str) -> Iterator[tuple[_Backup, int | None]]:
+def opened_file(name: str) -> Iterator[tuple[Source, int | None]]:
     """Open a backup, and report its length if known."""
     from rafter_kv.backup.backup_file import BackupReader
     from rafter_kv.backup.blocks import BackupError
@@ -159,7 +167,7 @@ def _opened_file(name: str) -> Iterator[tuple[_Backup, int | None]]:
 
 
 @contextmanager
-def _opened_archive(name: str, to_ms: int | None) -> Iterator[tuple[_Backup, int | None]]:
+def opened_archive(name: str, to_ms: int | None) -> Iterator[tuple[Source, int | None]]:
     """Open a restore point of an archive."""
     from rafter_kv.backup.archive_check import cluster_spans, open_restore_point, spans_text
     from rafter_kv.backup.archive_folder import ArchiveFolder
@@ -194,23 +202,31 @@ def _take_settings(
 
 
 def _refuse_keys(connect: Callable[[int], Client]) -> None:
-    for database in range(_DATABASES):
+    """Exit if the cluster has keys, other than the streams in which feeds report a flush."""
+    from rafter_kv.backup.backup_feeds import live_streams
+
+    def count(database: int) -> int:
         with connect(database) as client:
-            keys = client.call(b"DBSIZE")
-        if keys:
+            return number_of(client.call(b"DBSIZE"))
+
+    for database in filter(count, range(_DATABASES)):
+        streams = [found for found, _ in live_streams(connect)].count(database)
+        if (keys := count(database) - streams) > 0:  # counted again, since a stream may be new
             fail(
                 f"the cluster is not empty: database {database} has {keys:,} keys. Use --continue "
                 "to keep them and resume an interrupted restore, or --replace to overwrite them"
             )
 
 
-class _Restoring:
+class Restoring:
+    """Sends the content of a source to a cluster."""
+
     def __init__(
         self,
         connect: Callable[[int], Client],
         replace: bool,
         progress: Progress,
-        source: _Backup,
+        source: Source,
         pattern: bytes | None,
     ) -> None:
         self._connect = connect
@@ -279,6 +295,11 @@ class _Restoring:
             complain(f"{existing:,} existing keys were kept")
         if self._expired:
             complain(f"{self._expired:,} keys have expired since the backup")
+        self.check()
+
+    def check(self) -> None:
+        """End the process with an error if keys were refused."""
+        outcome = self._importer.outcome
         for key, reason in outcome.failures:
             complain(f"{escaped(key)}: {printable(reason)}")
         if outcome.failed:

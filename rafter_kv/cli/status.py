@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from rafter_kv.cli.archive_status import archive_details
 from rafter_kv.cli.health import warnings_of
 from rafter_kv.cli.quorum import survival_text
 from rafter_kv.client.cluster_status import (
@@ -95,6 +96,7 @@ def _write_tables(status: ClusterStatus, output: Output) -> None:
     for text in (
         *_cluster(status),
         *_sharding(status.others),
+        *archive_details(status),
         *_held_keys(status),
         *_troubles(status),
     ):

@@ -8,7 +8,8 @@ image, name, offset      `[bytes, size so far, is complete, ahead_ms]`; RAFTER.I
 log, index, term, last   `[entries, index, term, ahead_ms]`: committed entries behind (index, term)
                          up to `last`, and where they end. -NOLOG if the log does not go on there.
 snapshot, least, chunk   `[bytes, index, term, chunks]`: of the oldest snapshot that has the entry
-                         `least`. -NOSNAPSHOT until there is one; it is being taken.
+                         `least`. -NOSNAPSHOT until there is one; it is being taken. It stays
+                         readable for a minute after each query, even for the chunk -1.
 check, start             `[state, detail, node]` of the integrity check that `start` 1 has begun.
 =======================  ===============================================================
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import ARCHIVE_LEASES_LEVEL
 from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.results import SYNTAX_ERROR
 from rafter_kv.server_commands.local_command import ADMIN, server_commands
@@ -27,6 +28,8 @@ _HELP: Final = (
     "    Let each group have this many replicas.",
     "BACKUP <unix-time-milliseconds>",
     "    Record the time of a complete backup, for monitoring.",
+    "ARCHIVE <request>",
+    "    Acquire, renew or release the lease of an archive, for rafter-cli archive.",
 )
 
 local: Final = server_commands(group="server")
@@ -34,6 +37,9 @@ local: Final = server_commands(group="server")
 
 @local(b"RAFTER.NODE|ADD", 3, ADMIN, "7.2.4",
        "Admits a new node and returns its ID, join token and seed addresses.")  # fmt: skip
+@local(b"RAFTER.NODE|ARCHIVE", 3, ADMIN, "7.2.4",
+       "Acquires, renews or releases the lease of an archive. Needs feature level 4.",
+       find_level=lambda _: ARCHIVE_LEASES_LEVEL)  # fmt: skip
 @local(b"RAFTER.NODE|BACKUP", 3, ADMIN, "7.2.4",
        "Records the time of a complete backup, for monitoring.")  # fmt: skip
 @local(b"RAFTER.NODE|DRAIN", -3, ADMIN, "7.2.4", "Moves all replicas of a node to others.")

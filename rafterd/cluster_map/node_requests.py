@@ -39,6 +39,7 @@ class NodeRequests:
         self._requests = requests
         self._publication = publication
         self.record_backup: Callable[[int, Finish], None] | None = None
+        self.change_archive: Callable[[str, Finish], None] | None = None
 
     def request(self, action: str, argument: str, slot: ReplySlot, position: int) -> None:
         """Request a change, and fill `slot.replies[position]` once the map has recorded it.
@@ -51,6 +52,9 @@ class NodeRequests:
             return
         if action == "backup":
             self._backup(argument, lambda reply: deliver((slot,), (position,), (reply,)))
+            return
+        if action == "archive" and self.change_archive is not None:
+            self.change_archive(argument, lambda reply: deliver((slot,), (position,), (reply,)))
             return
         limit = NODES_MAX if action == "replication" else 65535
         number = number_in(argument)

@@ -13,6 +13,7 @@ from operator import itemgetter
 
 import msgspec
 
+from rafter_kv.backup.archive_table import ArchiveRecord
 from rafter_kv.front_end.acl.user import DEFAULT_USER
 from rafter_kv.server_commands.user_rules import with_passwords
 from rafterd.cluster_settings.files import Lines, NodeFiles, is_open
@@ -51,6 +52,8 @@ class Document(msgspec.Struct):
     """The values of CONFIG SET."""
     backup_ms: int = 0
     """The Unix time of the last complete backup; 0 if there was none."""
+    archives: dict[str, ArchiveRecord] | msgspec.UnsetType = msgspec.UNSET
+    """By name. Absent below feature level 4, where older nodes would rewrite the document."""
 
     @classmethod
     def unpack(cls, packed: bytes, nodes: list[int]) -> Document:

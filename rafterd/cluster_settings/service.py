@@ -6,6 +6,7 @@ in. Shard 0 commits them as soon as there is a quorum.
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Mapping
 from functools import lru_cache, partial
 from typing import Any, Final
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.log_event import LogEvent
+from rafter_kv.backup.archive_table import ArchiveTable
 from rafter_kv.front_end.acl.user import DEFAULT_USER, User
 from rafter_kv.front_end.acl.user_list import EditUsers, Finish
 from rafter_kv.front_end.monitoring.command_watch import USE_USERS
@@ -93,6 +95,7 @@ class ShardSettings:
         self.close = self._writer.close
         self.overrides: Mapping[str, str] = {}
         """The values of CONFIG SET."""
+        self.archives = ArchiveTable(loop.time, time.time)
         self._settings = NO_SETTINGS
         self._files = NodeFiles()
         self._file_changes = -1
@@ -182,6 +185,11 @@ class ShardSettings:
         self._use_leader_zones(values["leader-zones"])
         self._shared.set_counter(self._boot.shard, Counter.SETTINGS_VERSION, self._settings.version)
         self._shared.set_counter(self._boot.shard, Counter.LAST_BACKUP_MS, document.backup_ms)
+        self.archives.follow(document.archives or {})
+        self._shared.set_counter(
+            self._boot.shard, Counter.ARCHIVE_NEWEST_MS, self.archives.newest_ms
+        )
+        self._shared.set_counter(self._boot.shard, Counter.ARCHIVE_DUE_MS, self.archives.due_ms)
         if self._boot.shard == 0:
             self._shared.set_maxmemory(int(values["maxmemory"]))
             self._has_edits = document.pack() != self._settings.document
@@ -298,6 +306,18 @@ class ShardSettings:
             document.backup_ms = moment_ms
             return OK
 
+        self._record(change, finish)
+
+    def change_archive(self, request: str, finish: Finish) -> None:
+        """Execute RAFTER.NODE ARCHIVE."""
+
+        def change(document: Document, _local: Lines) -> Result:
+            document.archives, reply = self.archives.answer(request)
+            return reply
+
+        self._record(change, finish)
+
+    def _record(self, change: Callable[[Document, Lines], Result], finish: Finish) -> None:
         def reply(result: Result) -> None:
             finish(result)
             self._schedule()

@@ -136,6 +136,9 @@ class NodeSection(HostNode, frozen=True):
     idle_time_keys_max: Annotated[int, Meta(ge=0, le=1_000_000_000)] = 100_000
     """Under `noeviction`, groups of up to this many keys support `OBJECT IDLETIME`, at 24 bytes
     per key on the leader. The other policies always do."""
+    archive_log_bytes: Annotated[int, Meta(ge=0, le=1 << 40)] = 4 << 30
+    """Log that each shard keeps beyond its snapshots until it is archived. All shards together
+    keep at most a quarter as much as is free on the disk."""
     shard_links: Literal["auto", "ring", "socket"] = "auto"
     """Transport between shards: shared-memory rings (preferred; x86-64 only) or Unix sockets."""
     drain_seconds: Annotated[float, Meta(ge=0, le=3600)] = 10.0

@@ -98,6 +98,11 @@ class Counter(IntEnum):
     REPAIRS_TOTAL = 81
     REPAIRS_PENDING = 82
     REPAIRS_BLOCKED = 83
+    ARCHIVE_NEWEST_MS = 86
+    """The Unix time from which the age of the most recent archive counts; 0 without any."""
+    ARCHIVE_DUE_MS = 87
+    """The Unix time from which an archive is late; 0 for never."""
+    ARCHIVE_LOG_BYTES = 88
     CONDITION = 90
     IS_UNRESPONSIVE = 91
     """Written by the supervisor: 1 from when the event loop blocks until the shard serves again."""

@@ -63,6 +63,7 @@ class StatusGatherer:
         self._places = places
         self._slices = slices
         self.sharding_decisions: Callable[[], list[str]] = list
+        self.archives: Callable[[], list[dict[bytes, bytes | int]]] = list
         self._requests = RpcTracker(self._finish, WAIT_SECONDS, call_later)
         self._is_publishing = False
         # By shard: requests that wait for a link to it. The first try to answer starts to dial it.
@@ -98,6 +99,7 @@ class StatusGatherer:
         reply = yield from status_reply(
             self._config, registry, cluster_map, places, reports, self._shared
         )
+        reply[b"archives"] = self.archives()
         reply[b"sharding_decisions"] = self.sharding_decisions()
         tolerance = (yield from self._redundancy(reports)).failures_tolerated()
         if (migration := cluster_map.sharding.migration) is not None:
@@ -164,6 +166,7 @@ class StatusGatherer:
             reports,
             self._shared,
         )
+        reply[b"archives"] = self.archives()
         reply[b"sharding_decisions"] = [*map(str.encode, self.sharding_decisions())]
         reply[b"settings"] = {
             name.encode(): text.encode() for name, text in self._settings().items()

@@ -120,7 +120,7 @@ class ShardServices:
         self.expiration = ShardExpiration(self.host, self._group_metrics)
         self.repairs = self._make_repairs(environment)
         self.checker = Checker(boot, self.host, self.repairs.rebuild, environment.files, loop)
-        self.backups = ShardBackups(boot, self.host, self.checker, loop)
+        self.backups = ShardBackups(boot, self.host, self.checker, environment.files, loop)
         self.front = self._make_front(slices)
         self.front.watch.answers[BEGIN_SAVE] = self.backups.saves.begin
         self._activity = Activity(shared, self.front.clients)
@@ -133,6 +133,9 @@ class ShardServices:
         self._data_groups = self._make_data_groups()
         self._settings = self._make_settings(environment)
         self._map.node_requests.record_backup = self._settings.record_backup
+        self._map.node_requests.change_archive = self._settings.change_archive
+        self._status.archives = self._settings.archives.rows
+        self.backups.log.positions = self._settings.archives.positions
         self._former = FormerPeers(config, shared, self._map.publication, self._settings.lines)
         self._listen_at_seconds = loop.time() + client_delay_seconds(config)
         self._keeper = self._make_keeper(owned, environment, on_fatal)

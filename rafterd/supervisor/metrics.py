@@ -6,6 +6,7 @@ used, as it supports neither custom collectors nor the removal of labels.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Iterator
 
 from prometheus_client import CollectorRegistry
@@ -105,6 +106,22 @@ class NodeCollector(Collector):
             "rafter_last_backup_timestamp_seconds",
             "Unix time of the last complete backup; 0 if none is recorded.",
             value=self._shared.get(0, Counter.LAST_BACKUP_MS) / 1000,
+        )
+        now_ms, newest_ms = time.time() * 1000, self._shared.get(0, Counter.ARCHIVE_NEWEST_MS)
+        yield GaugeMetricFamily(
+            "rafter_archive_age_seconds",
+            "Time since the newest state that an archive can restore; 0 without an archive.",
+            value=max(0, now_ms - newest_ms) // 1000 if newest_ms else 0,
+        )
+        yield GaugeMetricFamily(
+            "rafter_archive_late",
+            "1 if an archive is older than the --age-max of its archiver.",
+            value=int(0 < self._shared.get(0, Counter.ARCHIVE_DUE_MS) < now_ms),
+        )
+        yield GaugeMetricFamily(
+            "rafter_archive_log_bytes",
+            "Log that this node keeps only because it is not archived yet.",
+            value=self._shared.total(Counter.ARCHIVE_LOG_BYTES),
         )
 
     def _collect_certificates(self) -> Metric:

@@ -60,6 +60,7 @@ class StatusPage:
 
 def _judge(packed: bytes) -> dict[str, Any]:
     # Importing the command line client would delay the start of every node.
+    from rafter_kv.cli.archive_status import archive_ages
     from rafter_kv.cli.health import problems_of, warnings_of
     from rafter_kv.cli.quorum import survival_text
     from rafter_kv.client.cluster_status import parse_status
@@ -81,4 +82,5 @@ def _judge(packed: bytes) -> dict[str, Any]:
         # The text of an error is not for readers without a password.
         "resharding_failed": bool(status.others.get("resharding_error")),
         "last_backup_ms": status.others.get("last_backup_ms"),
+        "archives": [*archive_ages(status)],
     }

@@ -42,7 +42,7 @@ def test_the_unit_verifies_without_warnings(tmp_path: Path) -> None:
 
 @needs_systemd_analyze
 def test_the_backup_units_verify_without_warnings(tmp_path: Path) -> None:
-    for name in ("rafter-archive.service", "rafter-backup.service", "rafter-backup.timer"):
+    for name in (path.name for path in UNIT.parent.glob("rafter-*")):
         text = (UNIT.parent / name).read_text(encoding="utf-8")
         copy = tmp_path / name
         copy.write_text(text.replace("/opt/rafter/bin/rafter-cli", sys.executable))

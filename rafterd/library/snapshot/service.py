@@ -221,6 +221,14 @@ class SnapshotService:
         """Schedule a snapshot of a group."""
         self._taker.request(group)
 
+    def compactable_index(self, group: int) -> int:
+        """Return up to where neither a retained snapshot nor a transfer needs a group's log."""
+        return self._taker.compactable_index(group)
+
+    def delay_compaction(self, is_delayed: Callable[[int, int], bool]) -> None:
+        """Ask before compacting a group's log up to an index. On True, the caller does it later."""
+        self._taker.is_delayed = is_delayed
+
     def lend(self, group: int) -> None:
         """Suspend a group's snapshots until `take_back`, while another component takes one."""
         self._taker.lend(group)

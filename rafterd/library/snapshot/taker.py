@@ -7,7 +7,8 @@ half of the time at most, since it shares the interpreter with the event loop.
 
 The order is: the snapshot is durable -> the log's metadata names it and the log is compacted,
 durably -> older snapshots are removed. The store retains some of them. The log is kept back to the
-oldest of these, and to those that are being sent: their receivers continue from there.
+oldest of these, and to those that are being sent: their receivers continue from there. The
+owner may delay compaction further.
 """
 
 import asyncio
@@ -111,6 +112,8 @@ class SnapshotTaker:
         self._now_seconds = now_seconds
         self._counters = counters
         self._buggify = buggify
+        self.is_delayed: Callable[[int, int], bool] = lambda _group, _index: False
+        """Whether the owner takes over the compaction of a group's log up to an index."""
         self._requested: set[int] = set()
         self._retry_at_seconds: dict[int, float] = {}
         self._next_full_check_seconds = 0.0
@@ -160,6 +163,12 @@ class SnapshotTaker:
     def take_back(self, group: int) -> None:
         """Resume snapshots of a group."""
         self._lent.discard(group)
+
+    def compactable_index(self, group: int) -> int:
+        """Return up to where neither a retained snapshot nor a transfer needs a group's log."""
+        index = self._store.compactable_index(group)
+        read_index = self._store.oldest_read_index(group)
+        return index if read_index is None or self._engine.is_disk_full else min(index, read_index)
 
     def close(self) -> None:
         """Stop taking snapshots, and abort the one in progress; `work` returns soon."""
@@ -288,16 +297,13 @@ class SnapshotTaker:
 
     def _cut(self, info: SnapshotInfo) -> GroupChange:
         """Return the change that records a new snapshot in the log, and compacts the log."""
-        store, group = self._store, info.group
-        compact_to = store.compactable_index(group)
-        read_index = store.oldest_read_index(group)
-        if read_index is not None and not self._engine.is_disk_full:
-            compact_to = min(compact_to, read_index)
+        group = info.group
+        compact_to = min(self.compactable_index(group), info.index)
         return GroupChange(
             group,
             membership=(info.membership_index, info.membership),
             snapshot=(info.index, info.term),
-            compact_to=min(compact_to, info.index),
+            compact_to=0 if self.is_delayed(group, compact_to) else compact_to,
         )
 
 

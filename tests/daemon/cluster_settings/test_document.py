@@ -79,3 +79,12 @@ def test_an_edit_of_the_default_line_applies_although_the_password_is_known() ->
         assert start(document, 0, files) == files.users
     document.keep_nodes([])
     assert document.imported.keys() == {b"app", b"default"}
+
+
+def test_a_document_without_archives_is_the_same_as_in_version_0_3_0() -> None:
+    """Otherwise nodes of the two versions would rewrite it in turn, forever."""
+    old = (
+        b"\x88\xa7initial\x80\xa7changed\x80\xa8original\x91\x01\xa5files\x80\xa8imported\x80"
+        b"\xa5loads\x00\xa6values\x80\xa9backup_ms\x07"
+    )
+    assert Document.unpack(old, []).pack() == old

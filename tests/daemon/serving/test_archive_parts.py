@@ -13,6 +13,7 @@ from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_transport.payload import PayloadError
 from rafterd.library.routing.requests import Request
+from rafterd.serving import archive_parts
 from rafterd.serving.archive_parts import PART_BYTES, ArchiveParts
 from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import RunningServices, make_config
@@ -37,6 +38,14 @@ class Reader:
             self.running.services.host.services[1].submit(Request(batch, number, 1, None))
             await until(lambda number=number: self.machine.key_count == number)  # type: ignore[misc]
         await until(lambda: not self.machine.is_mid_entry)  # the session records the result last
+
+    async def take_snapshot(self) -> int:
+        """Return its index, once the log names it."""
+        host = self.running.services.host
+        index = host.engine.replicas[1].applied.index
+        host.snapshots.request(1)
+        await until(lambda: host.store.metadata(1).snapshot_index >= index)
+        return host.store.metadata(1).snapshot_index
 
     def log(self, index: int, term: int, last: int = ALL) -> Any:
         answers: list[Any] = []
@@ -107,6 +116,29 @@ def test_a_snapshot_is_taken_on_request_and_the_log_continues_after_it(tmp_path:
             machine.recover_from_snapshot(chunks)
             assert await reader.replay(machine, index, term) > 0
             assert machine.hash() == reader.machine.hash()
+
+    run(main())
+
+
+def test_a_snapshot_that_is_being_read_outlives_its_successors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        config = make_config(tmp_path, groups=1, snapshot__retained=1)
+        async with RunningServices(config) as running:
+            await running.lead()
+            reader = Reader(running)
+            await reader.write(10)
+            least = await reader.take_snapshot()
+            _, index, term, count = await reader.snapshot(least, 0)
+            await reader.write(1)
+            newer = await reader.take_snapshot()
+            await until(lambda: len([*tmp_path.glob("data/snapshots/*1/*")]) == 1)
+            reader.parts.poll()
+            assert (await reader.snapshot(least, count - 1))[1:] == [index, term, count]
+            monkeypatch.setattr(archive_parts, "IDLE_SECONDS", -1)
+            reader.parts.poll()
+            assert (await reader.snapshot(least, 0))[1] == newer
 
     run(main())
 

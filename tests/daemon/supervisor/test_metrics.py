@@ -155,6 +155,7 @@ def test_every_shard_counter_is_exported() -> None:
     internal |= {Counter.FORMER_PEER, Counter.HAS_JOINED}
     information |= {Counter.SAVING, Counter.SAVE_FAILED, Counter.SAVED_SECONDS}  # of BGSAVE
     cluster = {Counter.NODES_DOWN, Counter.GROUPS_UNDERREPLICATED, Counter.LAST_BACKUP_MS}
+    cluster |= {Counter.ARCHIVE_NEWEST_MS, Counter.ARCHIVE_DUE_MS, Counter.ARCHIVE_LOG_BYTES}
     cluster |= {Counter.CONDITION, Counter.IS_UNRESPONSIVE, Counter.MEMORY_LIMIT_PERMILLE}
     internal |= {Counter.MEMORY_DATA_BYTES, Counter.MEMORY_CLAIMED_BYTES}
     internal |= {Counter.MEMORY_SAFE_BYTES, Counter.MEMORY_SHARD_SAFE_BYTES}

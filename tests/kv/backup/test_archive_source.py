@@ -99,6 +99,18 @@ def test_a_snapshot_is_taken_and_read(cluster: LoggedCluster, source: ArchiveSou
     assert source.snapshot(1, 9).position == (9, 1)
 
 
+def test_a_node_is_reminded_of_a_snapshot_until_it_is_read(
+    cluster: LoggedCluster, source: ArchiveSource, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    snapshot = source.snapshot(1, 8)
+    monkeypatch.setattr(archive_source, "KEEP_SECONDS", -1)
+    reminder = [b"RAFTER.SNAPSHOTPART", b"1", b"1", b"8", b"-1"]
+    source.now_ms()
+    assert [*snapshot.chunks]
+    source.now_ms()
+    assert [[*each] for each in cluster.commands].count(reminder) == 1
+
+
 def test_a_replaced_snapshot_is_reported(cluster: LoggedCluster, source: ArchiveSource) -> None:
     chunks = source.snapshot(1, 8).chunks
     assert next(chunks)

@@ -18,7 +18,7 @@ from rafter_kv.backup.blocks import BackupError
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Unavailable
 from rafter_kv.machine.steps import FINISH, HOLD, TOGETHER
-from tests.kv.cli.logged_cluster import LoggedCluster, digests, opened
+from tests.kv.cli.logged_cluster import CHUNK_BYTES, LoggedCluster, digests, opened
 
 HOUR_MS = 3_600_000
 COMMANDS = (
@@ -195,10 +195,10 @@ def test_interrupted_copies_are_resumed(
     cluster: LoggedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster.write(1, b"SET a 1")
-    cluster.write(2, b"SET b 1")
+    cluster.write(2, b"SET b " + b"1" * CHUNK_BYTES)
     refusal = cluster.handlers[b"RAFTER.SNAPSHOTPART"]
     cluster.handlers[b"RAFTER.SNAPSHOTPART"] = lambda words: (
-        refusal(words) if words[0] == b"1" else b"-TRYAGAIN no\r\n"
+        refusal(words) if words[0] == b"1" or words[3] != b"1" else b"-TRYAGAIN no\r\n"
     )
     with archiving(cluster, tmp_path) as archiver, pytest.raises(Unavailable):
         archiver.step()
@@ -207,6 +207,44 @@ def test_interrupted_copies_are_resumed(
     with archiving(cluster, tmp_path) as archiver:
         archiver.step()
     assert [len(groups) for groups in opened(tmp_path).copies.values()] == [2]
+    assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
+
+
+def test_a_full_copy_is_restorable_although_the_log_is_compacted_during_its_download(
+    cluster: LoggedCluster, tmp_path: Path
+) -> None:
+    read = cluster.handlers[b"RAFTER.SNAPSHOTPART"]
+
+    def read_slowly(words: list[bytes]) -> bytes:
+        if int(words[3]) > 0:
+            for number, group in cluster.groups.items():
+                cluster.write(number, b"INCR n")
+                group.cut = group.commit
+        return read(words)
+
+    cluster.handlers[b"RAFTER.SNAPSHOTPART"] = read_slowly
+    for number in cluster.groups:
+        cluster.write(number, b"SET a " + b"1" * CHUNK_BYTES)
+    with archiving(cluster, tmp_path) as archiver:
+        for count in (1, 2, 3):
+            assert archiver.step() is not None
+            assert [*map(len, opened(tmp_path).points().values())] == [1] * count
+            assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
+
+
+def test_of_an_interrupted_copy_only_groups_without_their_log_are_copied_again(
+    cluster: LoggedCluster, tmp_path: Path
+) -> None:
+    with archiving(cluster, tmp_path) as archiver:
+        archiver.step()
+    folder = opened(tmp_path)
+    (tmp_path / folder.chunks[folder.newest_chunk_ms]).unlink()
+    cluster.write(2, b"SET b 1")
+    cluster.groups[2].cut = cluster.groups[2].commit
+    with archiving(cluster, tmp_path) as archiver:
+        archiver.step()
+    assert opened(tmp_path).copies == folder.copies
+    assert [len(group.snapshots) for group in cluster.groups.values()] == [1, 2]
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
 
 

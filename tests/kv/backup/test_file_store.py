@@ -1,6 +1,7 @@
 """The `FileStore` contract, on a local folder."""
 
 import os
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -50,6 +51,22 @@ def test_a_file_appears_when_it_is_complete(store: FileStore) -> None:
     assert store.names() == []
     with pytest.raises(FileNotFoundError):
         store.read("file")
+
+
+def test_a_fenced_file_that_a_successor_has_removed_cannot_be_completed(store: FileStore) -> None:
+    with ExitStack() as successor:
+
+        def take_over() -> None:
+            (name,) = store.unfinished()
+            store.remove_unfinished(name)
+            successor.enter_context(store.write("file", lambda: None)).write(b"new")
+
+        with pytest.raises(FileNotFoundError), store.write("file", take_over) as file:
+            file.write(b"outdated")
+        assert not store.has("file")
+    with store.read("file") as read:
+        assert read.read() == b"new"
+    assert store.has("file")
 
 
 def test_unfinished_files_are_listed_separately(store: FileStore, tmp_path: Path) -> None:

@@ -51,7 +51,7 @@ def test_the_new_backup_stays_although_the_clock_was_set_back(tmp_path: Path) ->
     assert os.listdir(tmp_path) == [new]
 
 
-@pytest.mark.parametrize("denied", ["unfinished", "names", "read", "remove"])
+@pytest.mark.parametrize("denied", ["unfinished", "names", "remove"])
 def test_a_missing_permission_is_a_failure_only_if_old_backups_stay(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], denied: str
 ) -> None:
@@ -64,6 +64,36 @@ def test_a_missing_permission_is_a_failure_only_if_old_backups_stay(
     is_done = prune_backups(store, 1, new, 2 * DAY_MS, "a")
     assert is_done == (os.listdir(tmp_path) == [new]) == (denied == "unfinished")
     assert "access denied" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("denied", ["read", "remove"])
+def test_retries_after_trouble_with_one_old_backup_erase_no_history(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], denied: str
+) -> None:
+    store = LocalFolder(str(tmp_path))
+    days = [put_backup(store, dated_name(day * DAY_MS), "a") for day in range(7)]
+    allowed = getattr(store, denied)
+
+    def deny_oldest(name: str) -> object:
+        if name == days[0]:
+            raise OSError(errno.EACCES, "access denied")
+        return allowed(name)
+
+    def back_up(moment_ms: int) -> bool:
+        return prune_backups(
+            store, 7, put_backup(store, dated_name(moment_ms), "a"), moment_ms, "a"
+        )
+
+    with monkeypatch.context() as patch:
+        patch.setattr(store, denied, deny_oldest)
+        # As the unit does: up to five attempts.
+        assert any(back_up(7 * DAY_MS + 600_000 * at) for at in range(5)) == (denied == "read")
+    assert "access denied" in capsys.readouterr().err
+    assert {*days} < {*os.listdir(tmp_path)}
+    assert back_up(8 * DAY_MS)
+    assert {*days[2:]} < {*os.listdir(tmp_path)}
+    assert all(back_up(day * DAY_MS) for day in range(9, 15))
+    assert sorted(os.listdir(tmp_path)) == [dated_name(day * DAY_MS) for day in range(8, 15)]
 
 
 def test_the_archive_of_a_lost_cluster_outlives_the_retention_of_its_successor(

@@ -16,6 +16,7 @@ import pytest
 
 from rafter_kv.backup.file_store import FileStore, file_store, is_folder
 from tests.faults.proxy import Faults, Proxy
+from tests.kv.backup import test_file_store
 from tests.kv.backup.test_backup_source import ClusterServer
 from tests.kv.backup.test_file_store import (
     put,
@@ -115,6 +116,11 @@ def test_nothing_is_left_of_an_upload_that_fails(store: FileStore) -> None:
         write_in_part()
     assert store.names() == [("large", len("large"))]
     assert store.unfinished() == []
+
+
+@pytest.mark.long  # SeaweedFS takes many seconds to refuse it
+def test_a_fenced_upload_that_a_successor_has_aborted_cannot_be_completed(store: FileStore) -> None:
+    test_file_store.test_a_fenced_file_that_a_successor_has_removed_cannot_be_completed(store)
 
 
 def test_the_upload_of_a_killed_process_can_be_removed(

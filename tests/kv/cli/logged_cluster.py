@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -11,10 +12,12 @@ import msgpack
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.backup.archive_folder import ArchiveFolder
+from rafter_kv.backup.archive_table import ArchiveTable
 from rafter_kv.backup.backup_file import GroupSnapshot
 from rafter_kv.backup.file_store import file_store
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, MIGRATE, TOGETHER
+from rafter_kv.results import CommandError
 from rafter_kv.slot_table import SlotTable, initial_table
 from rafter_kv.slot_transfer.commands import COPY, EXPORT, HANDOVER, IMPORT, LAST_ATTEMPT, SWEEP
 from rafter_kv.slot_transfer.export import Export
@@ -94,7 +97,9 @@ class LoggedCluster(RespServer):
         """Commands in front of the next marks and behind them, in the same entries."""
         self._name = b""
         self.users: list[bytes] = []
+        self.archives = ArchiveTable(time.monotonic, lambda: self.now_ms / 1000)
         self.handlers |= {
+            b"RAFTER.NODE": self._change_archive,
             b"ACL": lambda _: encode(self.users, resp3=True),
             b"RAFTER.STATUS": self._status,
             b"TIME": lambda _: encode(
@@ -165,6 +170,14 @@ class LoggedCluster(RespServer):
         ]
         nodes = [{"id": 1, "incarnation": self.incarnation}]
         return encode({"nodes": nodes, "shards": [], "groups": groups}, resp3=True)
+
+    def _change_archive(self, arguments: list[bytes]) -> bytes:
+        try:
+            records, reply = self.archives.answer(arguments[1])
+        except CommandError as error:
+            return b"%b\r\n" % error.line.encode()
+        self.archives.follow(records)
+        return b":%d\r\n" % reply if isinstance(reply, int) else b"+OK\r\n"
 
     def _queue(self, arguments: list[bytes]) -> bytes:
         (self._name,) = arguments

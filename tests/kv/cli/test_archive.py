@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 from pathlib import Path
 
 from tests.kv.backup.test_archiver import names_of_marks, restored
@@ -74,6 +75,20 @@ def test_a_service_goes_on_after_faults_and_after_it_was_killed(
         process.kill()
         process.wait()
     assert restored(archive) == cluster.expected(names_of_marks(cluster)[-1])
+
+
+def test_a_service_that_is_stopped_releases_its_lease(
+    cluster: LoggedCluster, tmp_path: Path
+) -> None:
+    process = warm.start(
+        "rafter_kv.cli", "archive", str(tmp_path), environment=environment(str(cluster.endpoint))
+    )
+    try:
+        wait_for(lambda: any(row[b"restorable_ms"] for row in cluster.archives.rows()), "a step")
+    finally:
+        process.terminate()
+    assert process.wait() == -signal.SIGTERM
+    assert [record.holder for record in cluster.archives.records.values()] == [""]
 
 
 def test_an_unusable_folder_is_reported(cluster: LoggedCluster, tmp_path: Path) -> None:

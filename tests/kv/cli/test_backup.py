@@ -80,6 +80,21 @@ def test_a_directory_keeps_the_newest_backups(server: ClusterServer, tmp_path: P
         assert run(server, "backup", *arguments).returncode == 2
 
 
+def test_list_lists_a_folder_and_no_verb_becomes_a_file(
+    server: ClusterServer, tmp_path: Path
+) -> None:
+    put_backup(file_store(str(tmp_path)), "rafter-20200101T000000Z.backup", "aa")
+    for name in ("0.000Z-1.copy", "1.000Z.log", "2.500Z.log"):
+        (tmp_path / f"rafter-20210101T00000{name}").touch()
+    listed = json.loads(run(server, "backup", "list", str(tmp_path), "-o", "json").stdout)
+    assert [(row["first"], row["last"], row["content"].split(",")[0]) for row in listed] == [
+        ("2020-01-01 00:00:00 UTC", "2020-01-01 00:00:00 UTC", "rafter-20200101T000000Z.backup"),
+        ("2021-01-01 00:00:01 UTC", "2021-01-01 00:00:02 UTC", "2 restore points of a full copy"),
+    ]
+    for verb in ("list", "ls"):
+        assert (run(server, "backup", verb).returncode, server.commands) == (2, [])
+
+
 def test_a_device_or_a_pipe_keeps_its_name_and_a_link_too(
     server: ClusterServer, tmp_path: Path
 ) -> None:

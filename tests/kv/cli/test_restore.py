@@ -12,9 +12,10 @@ import pytest
 from rafter_kv.backup.backup_file import BackupWriter, Header, Totals
 from rafter_kv.state.databases import Databases
 from tests.kv.backup.test_backup_entries import image
+from tests.kv.cli.logged_cluster import LoggedCluster
 from tests.kv.cli.test_commands import run
 from tests.kv.data_commands.test_keys import run as execute
-from tests.kv.resp_server import RespServer
+from tests.kv.resp_server import RespServer, encode
 
 
 @pytest.fixture
@@ -70,6 +71,33 @@ def test_a_cluster_with_keys_is_refused_unless_told_otherwise(
     assert server.values == {b"a": b"mine", b"b": b"3"}
     assert run(server, "restore", str(file), "--replace").returncode == 0
     assert server.values == {b"a": b"1", b"b": b"3"}
+
+
+def test_the_stream_of_a_running_feed_does_not_count_as_a_key(
+    server: RespServer, file: Path
+) -> None:
+    server.values[b"changes"] = b"the entry of a FLUSHALL"
+    server.handlers[b"RAFTER.FEED"] = lambda _: encode([{"stream": b"changes"}], resp3=True)
+    server.handlers[b"EXISTS"] = lambda _: b":1\r\n"
+    assert run(server, "restore", str(file)).returncode == 0
+    assert b"database 0 has 2 keys" in run(server, "restore", str(file)).stderr
+
+
+def test_a_restore_that_loses_its_archive_says_how_to_resume(
+    cluster: LoggedCluster, server: RespServer, tmp_path: Path
+) -> None:
+    cluster.write(1, b"SET a 1")
+    run(cluster, "archive", str(tmp_path), "--once")
+
+    def lose_copies(_: object) -> bytes:
+        for path in tmp_path.glob("*.copy"):
+            path.unlink()
+        return b":0\r\n"
+
+    server.handlers[b"DBSIZE"] = lose_copies
+    done = run(server, "restore", str(tmp_path))
+    assert done.returncode == 1
+    assert b"resume with --continue --to '2023-11-14 22:13:20.002 UTC'\n" in done.stderr
 
 
 def test_a_damaged_file_is_refused_before_anything_is_written(

@@ -1,0 +1,155 @@
+"""Several archivers beside real nodes, and what the cluster reports of them."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cluster.kit import Cluster, running_cluster
+from tests.cluster.test_backup import cli
+from tests.cluster.test_upgrade import packages_of
+from tests.cluster.workload import connect
+from tests.kv.cli.logged_cluster import opened
+from tests.support import warm
+from tests.support.waiting import wait_for
+
+VERSION_0_3_0 = "b84c94de"
+
+
+@contextmanager
+def archiver(cluster: Cluster, folder: Path, *options: str) -> Iterator[warm.WarmProcess]:
+    """Run an archiver, and kill it. Its messages are in `archivers.log` beside the folder."""
+    folder.mkdir(exist_ok=True)
+    surroundings = {**os.environ, "RAFTERCLI_ENDPOINTS": cluster.endpoints}
+    with (folder.parent / "archivers.log").open("ab") as log:
+        process = warm.start(
+            "rafter_kv.cli", "archive", str(folder), *options, stderr=log, environment=surroundings
+        )
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+
+
+def active_pid(cluster: Cluster) -> int:
+    """Return the process that has the lease, or 0."""
+    rows = json.loads(cli(cluster, "status", "-o", "json").stdout or "{}").get("archives")
+    return int(rows[0]["archiver"].rpartition(":")[2] or 0) if rows else 0
+
+
+def wait_until_archived(client: Any, folder: Path) -> None:
+    now_ms = time.time() * 1000
+    client.incr("count")
+    wait_for(lambda: opened(folder).newest_chunk_ms >= now_ms, "it is archived")
+
+
+def test_a_paused_archiver_is_replaced_and_a_missing_one_is_reported(tmp_path: Path) -> None:
+    folder, options = tmp_path / "archive", ("--every", "0.1", "--lease", "1", "--age-max", "1")
+    with running_cluster(tmp_path, 1, groups=1) as cluster:
+        node, client = cluster[1], connect(cluster[1].client_port)
+        assert "rafter_archive_age_seconds 0.0\n" in node.http("/metrics")[1]
+        with (
+            closing(client),
+            archiver(cluster, folder, *options) as one,
+            archiver(cluster, folder, *options) as other,
+        ):
+            wait_until_archived(client, folder)
+            paused = {one.pid: one, other.pid: other}[
+                wait_for(lambda: active_pid(cluster), "a lease")
+            ]
+            paused.send_signal(signal.SIGSTOP)
+            wait_for(lambda: active_pid(cluster) not in (0, paused.pid), "the other takes over")
+            wait_until_archived(client, folder)
+            paused.send_signal(signal.SIGCONT)
+            wait_until_archived(client, folder)
+        wait_for(lambda: active_pid(cluster) == 0, "the lease expires")
+        assert cli(cluster, "backup", "verify", str(folder)).returncode == 0
+        assert len(opened(folder).copies) == 1
+
+        wait_for(lambda: node.metric("rafter_archive_late"), "the archive is late")
+        assert node.metric("rafter_archive_age_seconds") >= 1
+        health = cli(cluster, "health")
+        assert health.returncode == 1
+        problem = health.stdout.decode().splitlines()[0]
+        assert " is late: restorable up to " in problem
+        assert f"{folder}: late, restorable up to ".encode() in cli(cluster, "status").stdout
+        wait_for(lambda: "is late" in node.http("/status.json")[1], "the page shows it")
+        assert str(folder) not in node.http("/status.json")[1]
+        assert cli(cluster, "archive", "--forget", problem.split()[1]).returncode == 0
+        assert cli(cluster, "health").returncode == 0
+        assert node.metric("rafter_archive_late") == node.metric("rafter_archive_age_seconds") == 0
+
+
+@pytest.mark.long
+def test_a_burst_between_two_runs_needs_no_full_copy_unless_it_exceeds_the_bound(
+    tmp_path: Path,
+) -> None:
+    (folder := tmp_path / "archive").mkdir()
+    extra = {"snapshot": "log_bytes = 100000", "node": 'archive_log_bytes = "4mb"'}
+    with running_cluster(tmp_path, 1, groups=1, extra=extra) as cluster:
+        node, client = cluster[1], connect(cluster[1].client_port)
+
+        def write_until(name: str, value: float) -> None:
+            wait_for(lambda: client.set("key", "x" * 100_000) and node.metric(name) >= value, name)
+
+        with closing(client):
+            cli(cluster, "archive", "--once", str(folder))
+            write_until("rafter_snapshots_taken_total", 5)
+            wait_for(lambda: node.metric("rafter_archive_log_bytes"), "log is kept")
+            cli(cluster, "archive", "--once", str(folder))
+            assert [*map(len, opened(folder).points().values())] == [2]
+            wait_for(lambda: not node.metric("rafter_archive_log_bytes"), "it is compacted")
+            write_until("rafter_snapshots_taken_total", 50)
+            wait_for(lambda: "unarchived log dropped" in node.log(), "the bound applies")
+            assert b"new full copy" in cli(cluster, "archive", "--once", str(folder)).stderr
+            assert [*map(len, opened(folder).points().values())] == [2, 1]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_an_archive_of_version_0_3_0_is_continued_before_and_after_the_upgrade(
+    tmp_path: Path,
+) -> None:
+    (folder := tmp_path / "archive").mkdir()
+    old = packages_of(VERSION_0_3_0, tmp_path / "old")
+    cluster = Cluster(tmp_path, 1, groups=2)
+    node = cluster[1]
+    try:
+        node.start(packages=old)
+        node.wait_ready()
+        wait_for(lambda: node.metric("rafter_feature_level") == 3, "level 3")
+        with closing(connect(node.client_port)) as client:
+            client.incr("count")
+            subprocess.run(
+                [sys.executable, "-m", "rafter_kv.cli", "archive", "--once", str(folder)],
+                env={**os.environ, "PYTHONPATH": str(old), "RAFTERCLI_ENDPOINTS": node.endpoint},
+                cwd=old,
+                check=True,
+            )
+            client.incr("count")
+            done = cli(cluster, "archive", "--once", str(folder))
+            assert (done.returncode, b"without a lease" in done.stderr) == (0, True)
+        node.kill()
+        cluster.start()
+        with closing(connect(node.client_port)) as client:
+            client.incr("count")
+            done = cli(cluster, "archive", "--once", str(folder))
+            assert (done.returncode, done.stderr) == (0, b"")
+            (points,) = opened(folder).points().values()
+            for count, point_ms in enumerate(points, 1):
+                cli(cluster, "restore", str(folder), "--replace", "--to", str(point_ms))
+                assert client.get("count") == b"%d" % count
+            assert count == 3
+    finally:
+        cluster.stop()

@@ -1,0 +1,83 @@
+"""`rafter-cli backup drill` with real backups and a real temporary node."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from rafter_kv.backup.backup_file import BackupWriter, Header, Totals
+from rafter_kv.backup.retention import dated_name
+from rafter_kv.state.databases import Databases
+from tests.cluster.kit import running_cluster
+from tests.cluster.test_backup import cli, fill
+from tests.cluster.workload import connect
+from tests.kv.backup.test_backup_entries import image
+from tests.kv.backup.test_fingerprints import LINES
+from tests.kv.data_commands.test_keys import run
+from tests.support import warm
+
+
+def drill(directory: Path, *arguments: str) -> subprocess.CompletedProcess[bytes]:
+    """Run a drill, and check that it leaves nothing behind."""
+    temporary = directory / "temporary"
+    temporary.mkdir()
+    # The node must not inherit the settings of a real one.
+    surroundings = {**os.environ, "TMPDIR": str(temporary), "RAFTERD_NODE__MAXMEMORY": "1"}
+    done = warm.run(
+        "rafter_kv.cli", "backup", "drill", *arguments, "-o", "json", environment=surroundings
+    )
+    temporary.rmdir()
+    return done
+
+
+def test_the_newest_backup_is_restored_and_compared_with_what_it_records(tmp_path: Path) -> None:
+    databases = Databases()
+    for line in LINES:
+        run(databases.first, line)
+    (tmp_path / dated_name(0)).write_bytes(b"older")
+    with (tmp_path / dated_name(1000)).open("wb") as file:
+        writer = BackupWriter(file, Header(1000, 1, "0.3.0"))
+        writer.begin_group(1, 0)
+        for chunk in image(databases):
+            writer.add(chunk)
+        writer.finish(Totals(7))
+    done = drill(tmp_path, str(tmp_path))
+    assert done.returncode == 1
+    record = json.loads(done.stdout)
+    assert (record["keys"], record["differences"]) == (6, ["it has 6 keys, and records 7"])
+    assert 0 < record["restore_seconds"] < record["seconds"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_backups_and_archives_of_a_cluster_pass_and_damaged_ones_fail(tmp_path: Path) -> None:
+    backup, archive = tmp_path / "backup", tmp_path / "archive"
+    archive.mkdir()
+    with running_cluster(tmp_path, 1, groups=2) as cluster:
+        client: Any = connect(cluster[1].client_port)
+        with closing(client):
+            assert cli(cluster, "archive", "--once", str(archive)).returncode == 0
+            client.execute_command("RAFTER.FEED", "CREATE", "changes", "MATCH", "small:*")
+            fill(client)
+            client.set("brief", 1, px=1500)
+            client.hexpire("small:hash", 1, b"%0100d" % 0)
+            client.script_load("return 1")
+            client.function_load("#!lua name=lib\nredis.register_function('f', function() end)")
+            assert cli(cluster, "backup", str(backup)).returncode == 0
+            assert cli(cluster, "archive", "--once", str(archive)).returncode == 0
+            client.flushall()
+            client.xread({"changes": 0}, block=60_000)
+            restored = cli(cluster, "restore", str(archive), "--match", "small:set")
+            assert restored.returncode == 0, "the feed's report of the flush is no obstacle"
+    for path in (backup, archive):
+        done = drill(tmp_path, str(path))
+        assert done.returncode == 0, done.stderr
+        assert json.loads(done.stdout)["keys"] == 18
+    backup.write_bytes(backup.read_bytes()[:-1])
+    assert b"is truncated" in drill(tmp_path, str(backup)).stderr
