@@ -103,8 +103,7 @@ class ShardServices:
             members={group: places.members(group) for group in range(1, places.count + 1)},
             neighbours=self._neighbours(owned, surroundings.store.groups()),
         )
-        self.engine = self.host.engine
-        self.exchanger = self.host.exchanger
+        self.engine, self.exchanger = self.host.engine, self.host.exchanger
         self._load_exchange = self._make_load_exchange() if boot.shard == 0 else None
         self._map = self._make_map(environment)
         self._migrations = MigrationService(self.host, self._map.requests.report_migration)
