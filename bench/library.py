@@ -1,7 +1,8 @@
 """The library beside PySyncObj.
 
-Three nodes replicate a counter, each in a process of its own, and all in one. The program with the
-leader proposes, one command after the other, and 100 at once. What rafter acknowledges is on the
+Three nodes replicate a counter, each in a process of its own, and all in one. With rafter it is a
+state machine, and a replicated class as with PySyncObj. The program with the leader
+proposes, one command after the other, and 100 at once. What rafter acknowledges is on the
 disks of a majority; PySyncObj keeps its log in memory, as it does by default. Then it is measured
 what a thousand groups take in which nothing happens, and what a small simulation takes.
 """
@@ -19,14 +20,17 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 
-from rafterd import Group, Node, NodeConfig
+from rafterd import Node, NodeConfig
+from rafterd.objects import command, proxy, replicated
 from rafterd.testing import simulate
 from tests.daemon.testing.faulty import Store, commands
 from tests.support.ports import free_ports
 
+MACHINE, CLASS = "rafter machine", "rafter class"
 NODES = 3
 ALL = 0
 """Stands for all nodes, in one process."""
@@ -63,42 +67,56 @@ class Counter:
         self.value = int(b"".join(chunks))
 
 
-async def run_rafter(number: int, first_port: int, directory: Path, seconds: float) -> None:
+class CounterClass:
+    """The same as a replicated class."""
+
+    value: int = 0
+
+    @command
+    def add(self) -> int:
+        self.value += 1
+        return self.value
+
+
+async def run_rafter(
+    kind: str, number: int, first_port: int, directory: Path, seconds: float
+) -> None:
     """Run one node. The leader proposes commands and prints the result."""
     peers = {node: f"127.0.0.1:{first_port + node}" for node in range(1, NODES + 1)}
     async with Node(NodeConfig(node_id=number, peers=peers, data=directory)) as node:
-        group = await node.open_group(1, Counter)
+        group = await node.open_group(1, replicated(CounterClass) if kind == CLASS else Counter)
         if number > 1:
             await asyncio.to_thread(sys.stdin.read)
             return
-        await group.propose(b"1", timeout=30)
+        await group.read("version", timeout=30)
+        add = proxy(CounterClass, group).add if kind == CLASS else partial(group.propose, b"1")
         if group.leader != 1:
             await group.transfer(1)
         for at_once in (1, AT_ONCE):
-            await propose(group, at_once, WARM_UP_SECONDS)
+            await propose(add, at_once, WARM_UP_SECONDS)
             began, used = time.monotonic(), time.process_time()
-            report(at_once, await propose(group, at_once, seconds), began, used)
+            report(at_once, await propose(add, at_once, seconds), began, used)
 
 
-async def run_rafter_alone(first_port: int, directory: Path, seconds: float) -> None:
+async def run_rafter_alone(kind: str, first_port: int, directory: Path, seconds: float) -> None:
     """Be all three nodes."""
     others = [
-        asyncio.create_task(run_rafter(node, first_port, directory / str(node), seconds))
+        asyncio.create_task(run_rafter(kind, node, first_port, directory / str(node), seconds))
         for node in range(2, NODES + 1)
     ]
-    await run_rafter(1, first_port, directory / "1", seconds)
+    await run_rafter(kind, 1, first_port, directory / "1", seconds)
     assert not any(task.done() for task in others)
     os._exit(0)  # the others wait for input
 
 
-async def propose(group: Group, at_once: int, seconds: float) -> int:
+async def propose(add: Callable[[], Awaitable[object]], at_once: int, seconds: float) -> int:
     """Keep a fixed number of proposals in flight, and return how many completed."""
     end = time.monotonic() + seconds
 
     async def one_after_the_other() -> int:
         done = 0
         while time.monotonic() < end:
-            await group.propose(b"1")
+            await add()
             done += 1
         return done
 
@@ -222,17 +240,19 @@ def main() -> None:
     parser.add_argument("--port", type=int, help=argparse.SUPPRESS)
     parser.add_argument("--directory", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if options.worker == "rafter" and options.node == ALL:
-        asyncio.run(run_rafter_alone(options.port, options.directory, options.seconds))
-    if options.worker in ("rafter", "idle"):
+    if options.worker in (MACHINE, CLASS) and options.node == ALL:
+        asyncio.run(
+            run_rafter_alone(options.worker, options.port, options.directory, options.seconds)
+        )
+    if options.worker in (MACHINE, CLASS, "idle"):
         directory = options.directory / str(options.node)
-        run = idle if options.worker == "idle" else run_rafter
+        run = idle if options.worker == "idle" else partial(run_rafter, options.worker)
         asyncio.run(run(options.node, options.port, directory, options.seconds))
         return
     if options.worker:
         run_pysyncobj(options.node, options.port, options.seconds)
         return
-    kinds = ["rafter"]
+    kinds = [MACHINE, CLASS]
     if importlib.util.find_spec("pysyncobj") is None:
         print("without PySyncObj: .venv/bin/pip install pysyncobj")
     else:

@@ -1,0 +1,317 @@
+"""A replicated dict with expiry, compare-and-set and watches."""
+
+from __future__ import annotations
+
+import bisect
+import math
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass
+from typing import Final, Generic, TypeAlias, TypeVar
+
+import rafterd.objects.deadlines as deadlines
+from rafterd.library.api.group import Group
+from rafterd.objects.deadlines import Name, Seconds
+from rafterd.objects.errors import HistoryLost, InvalidArgument
+from rafterd.objects.link import Blocking, Link, finish
+from rafterd.objects.log_time import now
+from rafterd.objects.machine import replicated
+from rafterd.objects.methods import command, query, timer
+from rafterd.objects.values import Value, Values
+
+V = TypeVar("V")
+_Event: TypeAlias = tuple[str, bytes | None, bool]
+"""A key, its new value, and whether it has expired."""
+
+HISTORY_MAX: Final = 10_000
+HISTORY_BYTES_MAX: Final = 16 << 20
+"""These two are part of the replicated behavior: changing them needs a new version."""
+PAGE_MAX: Final = 2000
+PAGE_BYTES_MAX: Final = 1 << 20
+
+
+def _size(key: str, value: bytes | None) -> int:
+    return len(key) + len(value or b"")
+
+
+class DictState:
+    """The replicated class behind `Dict`. Its values are bytes."""
+
+    entries: dict[str, tuple[bytes, float]] = {}
+    keys: list[str] = []
+    expiring: list[tuple[float, str]] = []
+    last_revision: int = 0
+    history: dict[int, _Event] = {}
+    history_bytes: int = 0
+
+    @command
+    def set(self, key: Name, value: Value, ttl: Seconds | None = None) -> int:
+        """Store a value, and return the revision of the change."""
+        self._expire_key(key)
+        if key in self.entries:
+            deadlines.discard(self.expiring, (self.entries[key][1], key))
+        else:
+            bisect.insort(self.keys, key)
+        self.entries[key] = value, math.inf if ttl is None else now() + ttl
+        if ttl is not None:
+            self._expire(2)  # keeps up with any rate of writes
+            deadlines.add(self.expiring, self.entries[key][1], key)
+        self._record(key, value, is_expired=False)
+        return self.last_revision
+
+    @command
+    def delete(self, key: Name) -> bool:
+        """Remove a key, and return whether it existed."""
+        self._expire_key(key)
+        if key not in self.entries:
+            return False
+        self._remove(key, is_expired=False)
+        return True
+
+    @command
+    def swap(
+        self, key: Name, expected: Value | None, value: Value | None, ttl: Seconds | None = None
+    ) -> bytes | None:
+        """Return a key's value, and replace or remove it if that is `expected`."""
+        found = self.get(key)
+        if found == expected:
+            if value is None:
+                self.delete(key)
+            else:
+                self.set(key, value, ttl)
+        return found
+
+    @query
+    def get(self, key: Name) -> bytes | None:
+        value, deadline = self.entries.get(key, (None, 0.0))
+        return value if deadline > now() else None
+
+    @query
+    def size(self) -> int:
+        return len(self.entries) - deadlines.count_due(self.expiring)
+
+    @query
+    def revision(self) -> int:
+        return self.last_revision
+
+    @query
+    def page(self, prefix: str, start: str) -> tuple[int, dict[str, bytes], str | None]:
+        """Return the revision, some entries from `start` on, and the start of the next page."""
+        first, found, size = bisect.bisect_left(self.keys, max(prefix, start)), {}, 0
+        for count, key in enumerate(self.keys[first : first + PAGE_MAX + 1]):
+            if not key.startswith(prefix):
+                break
+            if count == PAGE_MAX or size >= PAGE_BYTES_MAX:
+                return self.last_revision, found, key
+            if (value := self.get(key)) is not None:
+                found[key] = value
+                size += _size(key, value)
+        return self.last_revision, found, None
+
+    @query(raises=HistoryLost)
+    def changes(self, prefix: str, after: int) -> tuple[int, dict[int, _Event]]:
+        """Return a later revision if there is one, and the matching changes up to it."""
+        oldest = self.last_revision - len(self.history)
+        if after < oldest:
+            raise HistoryLost(
+                f"the changes after revision {after} are gone; {oldest} is the oldest"
+            )
+        found, size, reached = {}, 0, after
+        while reached < min(self.last_revision, after + PAGE_MAX) and size < PAGE_BYTES_MAX:
+            reached += 1
+            key, value, _ = event = self.history[reached]
+            if key.startswith(prefix):
+                found[reached] = event
+                size += _size(key, value)
+        return reached, found
+
+    def digest(self) -> tuple[int, ...]:
+        """Return counters, since hashing a large dict would pause the node."""
+        return self.last_revision, len(self.entries), len(self.expiring), self.history_bytes
+
+    @timer
+    def _expire(self, count_max: int = deadlines.DUE_MAX) -> None:
+        for key in deadlines.take_due(self.expiring, count_max):
+            self._remove(key, is_expired=True)
+
+    def _expire_key(self, key: str) -> None:
+        if key in self.entries and self.entries[key][1] <= now():
+            self._remove(key, is_expired=True)
+
+    def _remove(self, key: str, *, is_expired: bool) -> None:
+        deadlines.discard(self.expiring, (self.entries.pop(key)[1], key))
+        deadlines.discard(self.keys, key)
+        self._record(key, None, is_expired=is_expired)
+
+    def _record(self, key: str, value: bytes | None, *, is_expired: bool) -> None:
+        self.last_revision += 1
+        self.history[self.last_revision] = key, value, is_expired
+        self.history_bytes += _size(key, value)
+        while len(self.history) > HISTORY_MAX or self.history_bytes > HISTORY_BYTES_MAX:
+            key, value, _ = self.history.pop(self.last_revision - len(self.history) + 1)
+            self.history_bytes -= _size(key, value)
+
+
+@dataclass(frozen=True)
+class Change(Generic[V]):
+    """One change of a dict. `value` is None if the key was deleted or has expired."""
+
+    revision: int
+    key: str
+    value: V | None
+    is_expired: bool = False
+
+
+class Listing(dict[str, V]):
+    """The entries of a dict at one `revision`, sorted by key."""
+
+    revision: int
+
+
+class _Client(Generic[V]):
+    def __init__(self, link: Link, values: type[V]) -> None:
+        self.link = link
+        self._values = Values(values)
+
+    def _pack(self, value: V | None) -> bytes | None:
+        return None if value is None else self._values.pack(value)
+
+    def _unpack(self, key: str, packed: bytes | None) -> V | None:
+        return None if packed is None else self._values.unpack(packed, key)
+
+    async def get(self, key: str) -> V | None:
+        return self._unpack(key, await self.link.call(DictState.get, key))
+
+    async def set(self, key: str, value: V, ttl: float | None) -> int:
+        if value is None:
+            raise InvalidArgument("None stands for a missing key: use delete")
+        return await self.link.call(DictState.set, key, self._values.pack(value), ttl)
+
+    async def compare_and_set(
+        self, key: str, expected: V | None, value: V | None, ttl: float | None
+    ) -> bool:
+        guess, packed = self._pack(expected), self._pack(value)
+        expected = self._unpack(key, guess)
+        while (found := await self.link.call(DictState.swap, key, guess, packed, ttl)) != guess:
+            if guess is None or self._unpack(key, found) != expected:
+                return False
+            guess = found  # an equal value in another encoding, such as a reordered dict
+        return True
+
+    async def items(self, prefix: str) -> Listing[V]:
+        """Read the pages, then the changes that were made between the first and the last."""
+        after, entries, start = await self.link.call(DictState.page, prefix, "")
+        found: dict[str, bytes | None] = {**entries}
+        revision = after
+        while start is not None:
+            revision, entries, start = await self.link.call(DictState.page, prefix, start)
+            found |= entries
+        while after < revision:
+            after, events = await self.link.call(DictState.changes, prefix, after)
+            found |= {key: value for at, (key, value, _) in events.items() if at <= revision}
+        listing: Listing[V] = Listing()
+        listing.revision = revision
+        for key in sorted(found):
+            if (packed := found[key]) is not None:
+                listing[key] = self._values.unpack(packed, key)
+        return listing
+
+    async def check_revision(self, after: int) -> None:
+        if after > (last := await self.link.call(DictState.revision)):
+            raise HistoryLost(f"the dict has revision {last}, not yet {after}: was it restored?")
+
+    async def next_changes(self, prefix: str, after: int) -> tuple[int, Iterator[Change[V]]]:
+        question = DictState.changes.encode(prefix, after)
+        answer = await self.link.wait(DictState.changes, question, lambda a: a[0] > after, math.inf)
+        reached, events = answer or (after, {})
+        return reached, (
+            Change(revision, key, self._unpack(key, value), is_expired)
+            for revision, (key, value, is_expired) in events.items()
+        )
+
+
+class Dict(Generic[V]):
+    """A dict from strings to `values`, in a group that was opened with `Dict.machine`.
+
+    All calls are linearizable, and raise the errors of `propose` and `read` after `timeout`.
+    """
+
+    machine = staticmethod(replicated(DictState))
+
+    def __init__(self, group: Group, values: type[V], *, timeout: float = 5.0) -> None:
+        self._client = _Client(Link(group, timeout, must_block=False), values)
+
+    async def get(self, key: str) -> V | None:
+        """Return a key's value, or None."""
+        return await self._client.get(key)
+
+    async def set(self, key: str, value: V, *, ttl: float | None = None) -> int:
+        """Store a value, for `ttl` seconds or without expiry. Return the change's revision."""
+        return await self._client.set(key, value, ttl)
+
+    async def delete(self, key: str) -> bool:
+        """Remove a key, and return whether it existed."""
+        return await self._client.link.call(DictState.delete, key)
+
+    async def compare_and_set(
+        self, key: str, expected: V | None, value: V | None, *, ttl: float | None = None
+    ) -> bool:
+        """Store `value` if the key has `expected`, and return whether it had. None means absent."""
+        return await self._client.compare_and_set(key, expected, value, ttl)
+
+    async def items(self, prefix: str = "") -> Listing[V]:
+        """Return the entries whose keys have a prefix, at one revision. May raise HistoryLost."""
+        return await self._client.items(prefix)
+
+    async def size(self) -> int:
+        """Count the keys."""
+        return await self._client.link.call(DictState.size)
+
+    async def revision(self) -> int:
+        """Return the revision of the last change."""
+        return await self._client.link.call(DictState.revision)
+
+    async def watch(self, prefix: str = "", *, after: int) -> AsyncIterator[Change[V]]:
+        """Yield every change after a revision, once and in order, or raise HistoryLost."""
+        await self._client.check_revision(after)
+        while True:
+            after, changes = await self._client.next_changes(prefix, after)
+            for change in changes:
+                yield change
+
+
+class SyncDict(Generic[V]):
+    """A `Dict` for the groups of `SyncNode` and `NodeClient`. Its calls block."""
+
+    machine = staticmethod(replicated(DictState))
+
+    def __init__(self, group: Blocking, values: type[V], *, timeout: float = 5.0) -> None:
+        self._client = _Client(Link(group, timeout, must_block=True), values)
+
+    def get(self, key: str) -> V | None:
+        return finish(self._client.get(key))
+
+    def set(self, key: str, value: V, *, ttl: float | None = None) -> int:
+        return finish(self._client.set(key, value, ttl))
+
+    def delete(self, key: str) -> bool:
+        return finish(self._client.link.call(DictState.delete, key))
+
+    def compare_and_set(
+        self, key: str, expected: V | None, value: V | None, *, ttl: float | None = None
+    ) -> bool:
+        return finish(self._client.compare_and_set(key, expected, value, ttl))
+
+    def items(self, prefix: str = "") -> Listing[V]:
+        return finish(self._client.items(prefix))
+
+    def size(self) -> int:
+        return finish(self._client.link.call(DictState.size))
+
+    def revision(self) -> int:
+        return finish(self._client.link.call(DictState.revision))
+
+    def watch(self, prefix: str = "", *, after: int) -> Iterator[Change[V]]:
+        finish(self._client.check_revision(after))
+        while True:
+            after, changes = finish(self._client.next_changes(prefix, after))
+            yield from changes

@@ -1,0 +1,23 @@
+"""The errors of replicated objects, besides those of groups."""
+
+from rafterd.library.api.errors import NotExecuted
+
+
+class InvalidArgument(TypeError, ValueError):
+    """An argument does not match the method's signature. Nothing was executed."""
+
+
+class Unsupported(NotExecuted):
+    """The group does not have the method, or not all of its members have it yet."""
+
+
+class HistoryLost(Exception):
+    """A dict does not have the changes after a revision. List it again, and watch from there."""
+
+
+class LeaseLost(Exception):
+    """A lease has expired or was released, so another holder may have the lock."""
+
+
+class QueueFull(Exception):
+    """A queue has reached its capacity. The value was not added."""

@@ -1,0 +1,164 @@
+"""Calls methods through a group.
+
+The client's logic is written once, as coroutines. With a blocking group they never suspend, and
+`finish` runs them without an event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import math
+import time
+from collections.abc import Callable, Coroutine
+from typing import Any, Final, ParamSpec, TypeAlias, TypeVar, cast
+
+from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
+from rafterd.library.api.socket_client import ClientGroup
+from rafterd.library.api.sync import SyncGroup
+from rafterd.objects.errors import Unsupported
+from rafterd.objects.machine import TICK
+from rafterd.objects.methods import Method
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+Blocking: TypeAlias = SyncGroup | ClientGroup
+
+RETRY_SECONDS: Final = 0.02
+RETRY_SECONDS_MAX: Final = 0.5
+WAIT_SECONDS_MAX: Final = 10.0
+
+
+def finish(coroutine: Coroutine[Any, Any, R]) -> R:
+    """Run a coroutine of a blocking link."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        return cast("R", end.value)
+    raise AssertionError("a blocking link never suspends")
+
+
+def is_transient(error: GroupError) -> bool:
+    """Tell whether a call has only lacked an answer, and the group is still open."""
+    return type(error) in (NotExecuted, OutcomeUnknown)
+
+
+class Deadline:
+    """The end of a timeout. None never ends."""
+
+    def __init__(self, timeout: float | None) -> None:
+        self._end = math.inf if timeout is None else time.monotonic() + timeout
+
+    @property
+    def left(self) -> float:
+        """The remaining seconds, at least 0."""
+        return max(0.0, self._end - time.monotonic())
+
+
+class Link:
+    """A group of any kind. Raises TypeError unless it blocks as `must_block` says."""
+
+    def __init__(
+        self, group: Any, timeout: float, *, stale: bool = False, must_block: bool | None = None
+    ) -> None:
+        if not hasattr(group, "propose"):
+            raise TypeError(f"expected a group, not {group!r}: is an `await` missing?")
+        self.is_blocking = not inspect.iscoroutinefunction(group.propose)
+        if must_block not in (None, self.is_blocking):
+            names = (
+                "SyncDict, SyncLocks or SyncQueue" if self.is_blocking else "Dict, Locks or Queue"
+            )
+            raise TypeError(f"a {type(group).__name__} needs {names}")
+        self.group = group
+        self._timeout = timeout
+        self._stale = stale
+
+    async def call(self, method: Method[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call a command or query. While the group refuses the method, retry within the timeout."""
+        request, deadline = method.encode(*args, **kwargs), Deadline(self._timeout)
+        pause = RETRY_SECONDS
+        while True:
+            if method.is_command:
+                reply = self.group.propose(request, timeout=deadline.left)
+                reply = reply if self.is_blocking else await reply
+            else:
+                reply = await self._read(request, deadline)
+            try:
+                return method.decode(reply)
+            except Unsupported:
+                if deadline.left < pause + self._timeout / 5:  # too late for another answer
+                    raise
+            await self.sleep(pause)
+            pause = min(2 * pause, RETRY_SECONDS_MAX)
+
+    async def _read(self, question: bytes, deadline: Deadline) -> Any:
+        """Read, after the timer if that seems overdue. Time passes only through the log."""
+        group = self.group
+        reply = await self._result(group.read(question, stale=self._stale, timeout=deadline.left))
+        match reply:
+            case [_, _, float(alarm)] if not self._stale and alarm <= time.time():
+                with contextlib.suppress(NotExecuted, OutcomeUnknown):
+                    await self._result(group.propose(TICK, timeout=deadline.left))
+                    return await self._result(group.read(question, timeout=deadline.left))
+        return reply
+
+    async def wait(
+        self, method: Method[..., R], question: bytes, is_met: Callable[[R], object], seconds: float
+    ) -> R | None:
+        """Return the local answer to a query once it meets a condition, or None after a while."""
+
+        def condition(reply: Any) -> object:
+            try:
+                return is_met(method.decode(reply))
+            except Unsupported:  # the local replica is behind
+                return False
+            except method.raises:
+                return True
+
+        seconds = min(seconds, WAIT_SECONDS_MAX)
+        try:
+            reply = await self._result(self.group.wait_for(question, condition, timeout=seconds))
+        except NotExecuted as error:
+            if not is_transient(error):
+                raise
+            await self.sleep(RETRY_SECONDS)
+            return None
+        return method.decode(reply)
+
+    async def retry(
+        self,
+        attempt: Callable[[], Coroutine[Any, Any, R | None]],
+        is_worthwhile: Method[..., bool],
+        question: bytes,
+        timeout: float | None,
+    ) -> R | None:
+        """Repeat an attempt until it has a result, whenever a local query says that it may.
+
+        Returns None after `timeout`, or raises if the last attempt has had no answer.
+        """
+        deadline = Deadline(timeout)
+        while True:
+            try:
+                if (result := await attempt()) is not None:
+                    return result
+            except GroupError as error:
+                if not (is_transient(error) and deadline.left):
+                    raise
+            await self.sleep(min(RETRY_SECONDS, deadline.left))
+            while deadline.left and not await self.wait(
+                is_worthwhile, question, bool, deadline.left
+            ):
+                pass
+            if not deadline.left:
+                return None
+
+    async def sleep(self, seconds: float) -> None:
+        if self.is_blocking:
+            time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop
+        else:
+            await asyncio.sleep(seconds)
+
+    async def _result(self, returned: Any) -> Any:
+        return returned if self.is_blocking else await returned

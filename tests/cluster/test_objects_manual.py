@@ -1,0 +1,56 @@
+"""The README's library example and the programs in docs/guides/objects.md run."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import rafterd.objects
+from tests.support.ports import free_ports
+
+ROOT = Path(__file__).parents[2]
+GUIDE = ROOT / "docs" / "guides" / "objects.md"
+
+
+def blocks(page):
+    return re.findall(r"^```python\n(.*?)^```$", page.read_text("utf-8"), re.DOTALL | re.MULTILINE)
+
+
+def test_the_example_of_the_readme_runs_on_three_nodes(tmp_path):
+    (program,) = [each for each in blocks(ROOT / "README.md") if "create_group" in each]
+    first = free_ports(3)
+    program, count = re.subn(r":738(\d)", lambda at: f":{first + int(at[1]) - 1}", program)
+    assert count == 3
+    (tmp_path / "program.py").write_text(program, "utf-8")
+    nodes = [
+        subprocess.Popen(
+            [sys.executable, "-u", "program.py", node], cwd=tmp_path, text=True,
+            stdout=subprocess.PIPE,
+        )
+        for node in "123"
+    ]  # fmt: skip
+    try:
+        assert sorted(node.stdout.readline() for node in nodes) == ["1\n", "2\n", "3\n"]
+    finally:
+        for node in nodes:
+            node.kill()
+            node.communicate()
+
+
+@pytest.mark.long
+def test_the_programs_of_the_guide_run(tmp_path):
+    program = "\n".join(blocks(GUIDE)).replace(":7381", f":{free_ports(1)}")
+    program += "\nfor each in main, use_dict, use_locks, use_queue:"
+    program += "\n    asyncio.run(run(each))\ntest_bank()"
+    (tmp_path / "program.py").write_text(program.replace("asyncio.run(run(main))", ""), "utf-8")
+    command = [sys.executable, "-W", "error", "program.py"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.splitlines()[:3] == ["100", "ann has only 100", "100"]
+
+
+def test_the_guide_has_every_exported_name():
+    text = GUIDE.read_text("utf-8")
+    assert [name for name in rafterd.objects.__all__ if not re.search(rf"`@?{name}\b", text)] == []
