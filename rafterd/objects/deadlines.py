@@ -24,7 +24,7 @@ def add(deadlines: list[tuple[float, K]], seconds: float, key: K) -> None:
     wake_at(seconds)
 
 
-def discard(ordered: list[Any], item: object) -> None:
+def discard(ordered: list[Any], item: Any) -> None:
     """Remove an item from a sorted list, if it is there."""
     at = bisect.bisect_left(ordered, item)
     if at < len(ordered) and ordered[at] == item:

@@ -96,7 +96,8 @@ class DictState:
     @query
     def page(self, prefix: str, start: str) -> tuple[int, dict[str, bytes], str | None]:
         """Return the revision, some entries from `start` on, and the start of the next page."""
-        first, found, size = bisect.bisect_left(self.keys, max(prefix, start)), {}, 0
+        found: dict[str, bytes] = {}
+        first, size = bisect.bisect_left(self.keys, max(prefix, start)), 0
         for count, key in enumerate(self.keys[first : first + PAGE_MAX + 1]):
             if not key.startswith(prefix):
                 break

@@ -76,19 +76,22 @@ class Link:
         self._stale = stale
 
     async def call(self, method: Method[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call a command or query. While the group refuses the method, retry within the timeout."""
+        """Call a command or query. While the group refuses the method, retry until the timeout.
+
+        Each attempt has the whole timeout, so that a late one does not end in OutcomeUnknown.
+        """
         request, deadline = method.encode(*args, **kwargs), Deadline(self._timeout)
         pause = RETRY_SECONDS
         while True:
             if method.is_command:
-                reply = self.group.propose(request, timeout=deadline.left)
+                reply = self.group.propose(request, timeout=self._timeout)
                 reply = reply if self.is_blocking else await reply
             else:
-                reply = await self._read(request, deadline)
+                reply = await self._read(request, Deadline(self._timeout))
             try:
                 return method.decode(reply)
             except Unsupported:
-                if deadline.left < pause + self._timeout / 5:  # too late for another answer
+                if deadline.left < pause:
                     raise
             await self.sleep(pause)
             pause = min(2 * pause, RETRY_SECONDS_MAX)

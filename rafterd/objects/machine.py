@@ -59,6 +59,7 @@ class _Offer(NamedTuple):
 
 
 _read_request: Final = msgspec.msgpack.Decoder(tuple[str, msgspec.Raw]).decode
+_read_agreement: Final = msgspec.msgpack.Decoder(_Agreement).decode
 _read_part: Final = msgspec.msgpack.Decoder(tuple[str, bytes]).decode
 
 
@@ -116,7 +117,7 @@ class ObjectMachine:
                 active.timer(self.state)
         try:
             key, arguments = _read_request(request)
-            agreement = msgspec.msgpack.decode(arguments, type=_Agreement) if key == _AGREE else 0
+            agreement = _read_agreement(arguments) if key == _AGREE else None
         except CODING_ERRORS:
             return _NOT_A_CALL
         if active is not None and key in self._enabled:
@@ -175,6 +176,16 @@ class ObjectMachine:
 
     def describe_program(self) -> bytes:
         return encode(self._offers)
+
+    def accepts_program(self, program: bytes) -> bool:
+        """Tell whether a program has the version in force, and its enabled commands."""
+        active = self._active
+        if active is None:
+            return False
+        offer, own = _read_offers(program).get(active.number), self._offers[active.number]
+        if offer is None or offer.layout_hash != own.layout_hash:
+            return False
+        return self._enabled <= {*offer.commands}
 
     def plan_command(self, programs: Mapping[int, bytes | None]) -> tuple[float, bytes] | None:
         """Plan an agreement if the programs allow another, and else the timer."""

@@ -173,6 +173,7 @@ class WatchedMachine:
         self.log_time = 0.0
         if hasattr(machine, "describe_program") and hasattr(machine, "plan_command"):
             self.describe_program = machine.describe_program
+            self.accepts_program = getattr(machine, "accepts_program", None)
 
     def set_log_time(self, seconds: float) -> None:
         """Keep the time for the next commands."""

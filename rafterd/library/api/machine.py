@@ -114,5 +114,11 @@ class PlanningMachine(Protocol):
         running. The command may be applied late or twice, so it must check its own conditions.
         """
 
+    def accepts_program(self, program: bytes) -> bool:
+        """Tell whether a learner with this program can apply the log, and so may become a voter.
+
+        Optional. Called on the leader's event loop, even while a threaded machine is applying.
+        """
+
 
 MakeMachine: TypeAlias = Callable[[], Machine | DurableMachine]

@@ -88,7 +88,7 @@ class Planner:
     def _planned(self, replica: Replica, answer: asyncio.Future[Any]) -> None:
         self._busy.discard(replica.group)
         if plan := answer.result():
-            self._plans[replica.group] = replica, *plan
+            self._plans[replica.group] = replica, plan[0], plan[1]
             self._propose_if_due(replica.group)
 
     def _propose_if_due(self, group: int) -> None:

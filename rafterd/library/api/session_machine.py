@@ -260,6 +260,17 @@ class SessionMachine(ServedMachine):
             logger.exception(LogEvent("command not planned", group=self.group, index=self._index))
             return None
 
+    def accepts(self, program: bytes | None) -> bool:
+        """Tell whether a learner may vote. One that would stop later could cost the quorum."""
+        accepts = getattr(self.machine, "accepts_program", None)
+        if accepts is None or self.program is None:
+            return True
+        try:
+            return program is not None and bool(accepts(program))
+        except _ERRORS:
+            logger.exception(LogEvent("program not checked", group=self.group))
+            return False
+
     def _compute_digest(self) -> None:
         machine: Any = self.machine
         try:

@@ -59,6 +59,12 @@ class Settler:
             outcome = self._submit(group, [FOUND, machine.configured_members])
             outcome.add_done_callback(lambda _: self._logging_members.discard(group))
 
+    def _may_vote(self, replica: Replica, member: int) -> bool:
+        machine, report = replica.machine, self._gossip.reports(replica.group).get(node_of(member))
+        assert isinstance(machine, SessionMachine), "a node has no others"
+        program = None if report is None else report.program
+        return has_caught_up(replica, member) and machine.accepts(program)
+
     def _change_members(self, replica: Replica, roles: dict[int, str]) -> None:
         members, running = replica.node.membership, self._running(replica.group)
         unapproved = [*filter(self._gossip.has_other_disk, running)]
@@ -69,7 +75,7 @@ class Settler:
             self.add(replica.group)
             if member == replica.node.node_id:
                 self._host.leadership.hand_over_one(replica)
-            elif kind is not ChangeKind.ADD_VOTER or has_caught_up(replica, member):
+            elif kind is not ChangeKind.ADD_VOTER or self._may_vote(replica, member):
                 if member not in members.nodes:
                     self._gossip.trust(node_of(member))
                 propose_member_change(replica, kind, member)

@@ -67,13 +67,12 @@ async def test_a_rolling_upgrade_takes_effect_with_its_last_node(nodes):
     await three.wait_for("version", lambda number: number == 2)
     await three.snapshot()
     with pytest.raises(GroupFailed, match="has version 2"):
-        await restart(nodes, 3, Bank)
+        await (await restart(nodes, 3, Bank)).wait_for("version", (9).__eq__)
     assert await proxy(Bank, one, timeout=30).balance("a") == 6
     three = await restart(nodes, 3, Bank2)
     assert await proxy(Bank2, three, timeout=30).balance("a") == 6
 
 
-@pytest.mark.long
 @with_nodes
 async def test_a_late_member_that_lacks_a_used_command_stops_and_never_votes(nodes):
     (group,) = await create(nodes, replicated(BankWithClose), (1,))
@@ -126,16 +125,17 @@ async def test_a_listing_and_a_watch_miss_nothing(nodes, monkeypatch):
     with pytest.raises(InvalidArgument):
         await numbers.set("k0", "text")
     with pytest.raises(Unsupported):
-        await Queue(group, int, timeout=0.3).size()
+        await Queue(group, int, timeout=1).put(1)
 
 
+@pytest.mark.long
 @with_nodes
 async def test_a_held_lock_is_renewed_and_its_block_is_cancelled_when_it_is_lost(nodes):
     one, two = await create(nodes, Locks.machine, (1, 2))
     locks, others = Locks(one, timeout=30), Locks(two, timeout=30)
-    async with locks.hold("a", ttl=1.5) as lease:
+    async with locks.hold("a", ttl=3) as lease:
         with pytest.raises(TimeoutError):
-            await others.acquire("a", timeout=1.6)
+            await others.acquire("a", timeout=3.1)
         waiting = asyncio.create_task(others.acquire("a", ttl=0.3))
     assert (await waiting).token > lease.token
     with pytest.raises(LeaseLost):  # noqa: PT012

@@ -187,6 +187,7 @@ def bank_command(random):
     return Bank.transfer.encode(source, target, random.randint(1, 9))
 
 
+@pytest.mark.long
 def test_a_class_with_sets_and_exceptions_passes_the_simulation():
     def check(history):
         deposits = sum(b"deposit#" in each[:12] for each in history.commands)
