@@ -1,7 +1,8 @@
 """The Python functions that sandbox.lua calls.
 
-They return a value, or a text and its kind: STATUS or ERROR. An exception stops the script: it is
-kept in `Bridge.failure`, and from then on every call raises `Unwind`.
+They return a value, or a text and its kind: STATUS or ERROR. After the kind ARRAY come the elements
+of an array. An exception stops the script: it is kept in `Bridge.failure`, and from then on every
+call raises `Unwind`.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from rafter_kv.state.string_limit import STRING_BYTES_MAX
 
 STATUS: Final = 1
 ERROR: Final = 2
+ARRAY: Final = 3
 _TOO_DEEP: Final = "-ERR The script was stopped: stack overflow"
 
 
@@ -82,6 +84,7 @@ class Bridge:
             b"null": self._codecs.null,
             b"constants": self._lua.table_from(redis_api.CONSTANTS),
             b"STATUS": STATUS,
+            b"ARRAY": ARRAY,
             b"BYTES_MAX": BYTES_MAX,
             b"JSON_BYTES_MAX": JSON_BYTES_MAX,
             b"MSGPACK_BYTES_MAX": MSGPACK_BYTES_MAX,
@@ -123,6 +126,10 @@ class Bridge:
             return False
         if isinstance(result, str):
             return result[1:].encode(), ERROR if result.startswith("-") else STATUS
+        if isinstance(result, list):
+            values = self._tables.flat_values(result, self.protocol)
+            if values is not None:
+                return (False, ARRAY, *values)
         return self._tables.result(result, self.protocol)
 
     def _spread(self, function: Callable[..., LuaValue], count: int, table: LuaValue) -> LuaValue:

@@ -30,6 +30,8 @@ _MODULES: Final = (
     "common", "math", "redis", "functions", "cjson", "cmsgpack", "struct", "bit",
     "patterns", "string", "table", "codecs",
 )  # fmt: skip
+_PASSED_VALUES_MAX: Final = 200
+"""Lua builds the tables of up to this many keys and arguments itself, which is much faster."""
 _LOADED_MAX: Final = 500
 _LOADED_BYTES_MAX: Final = 1 << 20
 
@@ -105,7 +107,12 @@ class Interpreter:
                 self._loaded.add(program.bytecode, code, len(program.bytecode))
                 meter.begin(calls)  # so that ticks do not depend on this cache
             name = program.name if program.is_function else None
-            returned = entry(code, tables.array(keys), tables.array(arguments), name)
+            if len(keys) + len(arguments) <= _PASSED_VALUES_MAX:
+                values = keys + arguments
+                tables.admit_all(values)
+                returned = entry(code, name, len(keys), *values)
+            else:
+                returned = entry(code, name, None, tables.array(keys), tables.array(arguments))
             if type(returned) is tuple:
                 result = _error_line(program, *returned)
             else:

@@ -7,6 +7,7 @@ from typing import Final
 from rafter_kv.lua_runtime.conversion import LuaValue, TableBuilder
 from rafter_kv.lua_runtime.meter import SMALL_BYTES, Meter
 from rafter_kv.lua_runtime.similar_strings import SAMPLED_BYTES_MIN, SimilarStrings
+from rafter_kv.results import MAP, PAIRS, SET, Result
 
 VALUE_BYTES: Final = 64
 """The approximate size of a Lua value, excluding string contents."""
@@ -37,6 +38,30 @@ class Tables(TableBuilder):
                 self._similar.prepare(value)
         return size
 
+    def admit_all(self, values: list[LuaValue]) -> None:
+        """Account for values that are about to pass to Lua together."""
+        size = 0
+        for value in values:
+            size += self.admit(value)
+        if size > SMALL_BYTES:
+            self._meter.make_room(size)
+
+    def flat_values(self, result: list[Result], protocol: int) -> list[LuaValue] | None:
+        """Return the admitted elements of a result, if it is a short array without tables."""
+        if len(result) > _SHORT_VALUES_MAX:
+            return None
+        values: list[LuaValue] = []
+        for at in range(len(result)):
+            value: object = result[at]
+            if type(value) is bytes or type(value) is int:
+                values.append(value)
+            elif protocol == 2 and value is None:
+                values.append(False)
+            elif not (protocol == 2 and at == 0 and value in (MAP, SET, PAIRS)):
+                return None
+        self.admit_all(values)
+        return values
+
     def end(self) -> None:
         """Finish a script."""
         self._sampled_strings = 0
@@ -44,11 +69,7 @@ class Tables(TableBuilder):
 
     def array(self, values: list[LuaValue]) -> LuaValue:
         if len(values) <= _SHORT_VALUES_MAX:
-            size = 0
-            for value in values:
-                size += self.admit(value)
-            if size > SMALL_BYTES:
-                self._meter.make_room(size)
+            self.admit_all(values)
             if len(values) > _ASSIGNED_VALUES_MAX:
                 return self._table_from(values)
             table = self._table_from()

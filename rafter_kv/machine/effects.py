@@ -49,7 +49,8 @@ MESSAGES: Final = frozenset((b"PUBLISH", b"SPUBLISH"))
 
 _FIRST_CHUNK: Final = 4
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
-_decode_chunk: Final[Callable[[bytes], list[Arguments]]] = msgspec.msgpack.Decoder().decode
+_decode: Final[Callable[[bytes], Any]] = msgspec.msgpack.Decoder().decode
+_ANY_KEY: Final = _encode(None)
 _OPERATIONS: Final = OPERATIONS
 """Compiled code would look up the imported name at each use."""
 
@@ -58,7 +59,7 @@ def pack_effects(
     now_ms: int, keys: Iterable[bytes] | None, reply: Result, chunks: Sequence[bytes]
 ) -> list[bytes]:
     """Return the command for the log. `reply` must be whole, without `LongResult`."""
-    packed_keys = _encode(None if keys is None else [*keys])
+    packed_keys = _ANY_KEY if keys is None else _encode([*keys])
     return [EFFECTS, b"%d" % now_ms, packed_keys, _encode(reply), *chunks]
 
 
@@ -80,7 +81,7 @@ def replay(
 
     `on_command` is called after each write, and with each message to publish.
     """
-    now_ms, cost = time_of(effects), 0
+    now_ms = time_of(effects)
     # The leader that evaluated them has applied its own limit.
     entry_bytes_max = databases.string_bytes_max
     databases.string_bytes_max = existing_limit(databases.first)
@@ -88,35 +89,46 @@ def replay(
     if sink is not None:
         entry_ms, sink.now_ms = sink.now_ms, now_ms
     for at in range(_FIRST_CHUNK, len(effects)):
-        for marked in _decode_chunk(effects[at]):
-            database, command = split_database(marked)
-            if command[0] in STORE_CHANGES:
-                change_store(databases.scripts, command)
-            elif command[0] in MESSAGES:
-                on_command(command)
-            else:
-                keyspace = databases.open(database)
-                command = unseeded(keyspace, command)
-                keyspace.note_command(command, now_ms)
-                result = begin_command(keyspace, command, now_ms)
-                if isinstance(result, LongResult):
-                    yield from discard_result(result)
-                keyspace.seed = None
-                on_command(command)
-            cost += len(command)
-            if cost >= STEPS_PER_TURN:
-                yield cost
-                cost = 0
+        yield from apply_writes(databases, _decode(effects[at]), now_ms, on_command)
     if sink is not None:
         sink.now_ms = entry_ms
     databases.string_bytes_max = entry_bytes_max
     reply: Any = effects[3]
     if len(reply) <= WINDOW_BYTES // 2:
-        whole: Result = msgpack.unpackb(reply)
+        whole: Result = _decode(reply)
         return whole
     reply = yield from unpacking([reply], use_list=True)
     parted: Result = yield from in_parts(reply)
     return parted
+
+
+def apply_writes(
+    databases: Databases,
+    writes: list[Arguments],
+    now_ms: int,
+    on_command: Callable[[Arguments], None],
+) -> Incremental[None]:
+    """Apply the commands of one chunk of effects: see `replay`."""
+    cost = 0
+    for marked in writes:
+        database, command = split_database(marked)
+        if command[0] in STORE_CHANGES:
+            change_store(databases.scripts, command)
+        elif command[0] in MESSAGES:
+            on_command(command)
+        else:
+            keyspace = databases.open(database)
+            command = unseeded(keyspace, command)
+            keyspace.note_command(command, now_ms)
+            result = begin_command(keyspace, command, now_ms)
+            if isinstance(result, LongResult):
+                yield from discard_result(result)
+            keyspace.seed = None
+            on_command(command)
+        cost += len(command)
+        if cost >= STEPS_PER_TURN:
+            yield cost
+            cost = 0
 
 
 def begin_command(keyspace: KeySpace, command: Arguments, now_ms: int) -> Result:

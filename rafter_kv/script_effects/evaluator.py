@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from rafter_core.sessions.session import kept_bytes
+from rafter_core.sessions.session import item_bytes
 from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data_commands.newer_payloads import RESTORING, permitted
 from rafter_kv.data_commands.scripts import LOW_MEMORY, RUNNING_SCRIPTS, SOURCE
@@ -35,7 +35,16 @@ from rafter_kv.machine.growth_bound import (
 from rafter_kv.machine.steps import NOT_STARTED, ONLY_KEY, TOGETHER
 from rafter_kv.machine.wall_times import in_group_time, with_wall_times
 from rafter_kv.rdb.inflation import Inflation
-from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments, CommandError, Result
+from rafter_kv.results import (
+    OK,
+    OUT_OF_MEMORY,
+    Arguments,
+    CommandError,
+    LongResult,
+    Result,
+    word_at,
+)
+from rafter_kv.script_effects.adoption import REPLY_BYTES_MAX, has_same_result
 from rafter_kv.script_effects.overlay import Overlay
 from rafter_kv.script_effects.script_run import (
     WRITE_COPIES,
@@ -101,6 +110,8 @@ class Evaluator(ScriptData):
         self._savepoint = 0
         self.position = 0
         """Which command of its batch `rewrite` is evaluating."""
+        self.results: list[Result] = []
+        """Those of the writes that `rewrite` has last seen, while the overlay has `adoption`."""
         self.reply_bytes = 0
         """The size of the results that `rewrite` has seen."""
         self.on_keys: Callable[[list[bytes] | None], None] | None = None
@@ -118,7 +129,7 @@ class Evaluator(ScriptData):
         coordinator, the whole transaction is refused with CROSS_GROUP. Outside a transaction, no
         script starts once the batch `is_late`. Commands that do not fit into memory are refused.
         """
-        overlay, rewritten = self.overlay, [*commands]
+        overlay, rewritten, self.results = self.overlay, [*commands], []
         first, earlier_bytes = overlay.savepoint(), self.reply_bytes
         logged = [*range(len(commands))] if positions is None else positions
         chain_end = skipped_end = 0
@@ -127,13 +138,17 @@ class Evaluator(ScriptData):
                 continue
             self.position = at
             database, command = split_database(commands[at])
-            name = LOW_MEMORY.get(command[0], command[0])
-            spec = DATA_COMMANDS.get(name)
-            if spec is not None and spec.group == "scripting":  # sent just before level 2 began
-                command, name = [RUN, b"", name, *command[1:]], RUN
-            elif spec is None and name != RUN:
-                chain_end = max(chain_end, at + 1 + chain_length(command))
-                continue
+            name = word_at(command, 0)
+            if not has_same_result(command):
+                overlay.forgo_adoption()
+            if name != RUN:
+                name = LOW_MEMORY.get(name, name)
+                spec = DATA_COMMANDS.get(name)
+                if spec is None:
+                    chain_end = max(chain_end, at + 1 + chain_length(command))
+                    continue
+                if spec.group == "scripting":  # sent just before level 2 began
+                    command, name = [RUN, b"", name, *command[1:]], RUN
             # The clock matters only after a pause.
             if (
                 name == RUN
@@ -142,21 +157,22 @@ class Evaluator(ScriptData):
                 and is_late()
             ):
                 rewritten[at] = (REFUSED, NOT_STARTED.encode())
+                self.results.append(NOT_STARTED)
                 continue
             is_replaced = name in (RUN, b"SPOP")
             savepoint = overlay.savepoint() if is_replaced else 0
             try:
-                result = overlay.whole(self.execute(database, command))
-                self.reply_bytes += kept_bytes([result])
+                result = self._take_result(self.execute(database, command))
                 if name in MAY_REPLY_MUCH:
                     self._check_replies()
                 if name in MAY_EXPAND or (name != RUN and commands[0][0] == TOGETHER):
                     self._check_memory(0)
             except ScriptStopped:
+                overlay.forgo_adoption()
                 overlay.roll_back(first)
                 self.reply_bytes, rest = earlier_bytes, logged[logged.index(at) :]
                 return self.rewrite(without_expansion(commands, rest), positions, is_late)
-            if result == CROSS_GROUP and commands[0][0] == TOGETHER:
+            if isinstance(result, str) and result == CROSS_GROUP and commands[0][0] == TOGETHER:
                 overlay.roll_back(first)
                 return [(REFUSED, CROSS_GROUP.encode())] * len(commands)
             if at < chain_end and must_block(command, result):
@@ -166,9 +182,21 @@ class Evaluator(ScriptData):
                 rewritten[at] = pack_effects(overlay.now_ms, None, result, chunks)
         return rewritten
 
+    def _take_result(self, begun: Result) -> Result:
+        """Return the whole result of a write, and account for it."""
+        overlay = self.overlay
+        result = overlay.whole(begun)
+        size_bytes = item_bytes(result)
+        self.reply_bytes += size_bytes
+        if isinstance(begun, LongResult) or size_bytes > REPLY_BYTES_MAX:
+            overlay.forgo_adoption()
+        elif overlay.adoption is not None:
+            self.results.append(result)
+        return result
+
     def execute(self, database: int, command: Arguments) -> Result:
         """Execute a RUN, a message, or a data command whose keys the caller has claimed."""
-        name = command[0]
+        name = word_at(command, 0)
         if name in MESSAGES:
             return self.overlay.write(0, command)
         if name == PEEK:
@@ -178,9 +206,9 @@ class Evaluator(ScriptData):
         self._savepoint = self.overlay.savepoint()
         try:
             self.check_size()
-            if command[2] not in RUNNING_SCRIPTS:
+            if word_at(command, 2) not in RUNNING_SCRIPTS:
                 return self._manage(command[2:])
-            run = ScriptRun(self._environment, self, self.overlay.fiber, command[1])
+            run = ScriptRun(self._environment, self, self.overlay.fiber, word_at(command, 1))
             return run.execute(database, command[2:])
         except (ScriptStopped, CommandError) as error:
             line = error.line
@@ -251,7 +279,11 @@ class Evaluator(ScriptData):
     def check_feeds(self, database: int, command: Arguments) -> None:
         """Raise ScriptStopped for a write that matches a feed with a full outbox."""
         feeds = self.overlay.base.feeds
-        if feeds is not None and (error := full_feed_error(feeds, database, command)):
+        if (
+            feeds is not None
+            and feeds.feeds
+            and (error := full_feed_error(feeds, database, command))
+        ):
             raise ScriptStopped(error)
 
     def _execute(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
@@ -341,9 +373,9 @@ class Evaluator(ScriptData):
         )
 
     def _check_keys(
-        self, spec: CommandSpec, command: Arguments, owns_slot: Callable[[int], bool]
+        self, spec: CommandSpec, command: list[bytes], owns_slot: Callable[[int], bool]
     ) -> None:
-        position = ONLY_KEY.get(command[0])
+        position = ONLY_KEY.get(spec.name)
         slots = [slot_of(command[position])] if position else slots_of(spec, command)
         if slots is None or not all(owns_slot(slot) for slot in slots):
             raise _NeedsCoordinator

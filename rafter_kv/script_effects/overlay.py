@@ -32,6 +32,7 @@ from rafter_kv.machine.effects import (
     change_store,
     unseeded,
 )
+from rafter_kv.machine.evaluated_entry import EvaluatedEntry
 from rafter_kv.results import (
     OK,
     STRING_TOO_LONG,
@@ -40,7 +41,9 @@ from rafter_kv.results import (
     LongResult,
     Result,
     finish,
+    word_at,
 )
+from rafter_kv.script_effects.adoption import Adoption
 from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.state.databases import DATABASE_PREFIXES, DATABASES, Databases, split_database
 from rafter_kv.state.event_sink import EventSink
@@ -49,8 +52,11 @@ from rafter_kv.state.keyspace import KeySpace, type_name
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.seeded_random import SeededRandom
 from rafter_kv.state.string_limit import BAD_BIT_OFFSET, STRING_BYTES_DEFAULT
+from rafter_kv.state.table.scratch_table import SCRATCH_KEYS_MAX, ScratchTable
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.hash_value import HashValue
+from rafter_kv.values.kinds import EXPIRING_HASH
+from rafter_kv.values.packed_collection import PackedCollection
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import UNSORTED_MAX, SortedSet
 
@@ -61,6 +67,8 @@ _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
 _CLONE_COST: Final = 32
 _CHUNK_BYTES: Final = 64 << 10
 _BYTES_PER_STEP: Final = 512
+_LARGE_BYTES: Final = 1 << 20
+"""An overlay that has written or added more is freed incrementally, and is not adopted."""
 _PICKS_MAX: Final = 16
 _DEFERRED_MAX: Final = 256
 """Deferred writes of an overlay; they are freed in one step."""
@@ -115,6 +123,12 @@ class AppliedState(Base):
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
         keyspace = self._databases.find(database)
+        value, deadline_ms = keyspace.table.get(key), keyspace.table.found_ms
+        if not 0 < deadline_ms <= now_ms:
+            if value is None or isinstance(value, bytes):
+                return value, deadline_ms or None
+            if isinstance(value, PackedCollection) and value.number != EXPIRING_HASH:
+                return value.unpack(), deadline_ms or None
         value = keyspace.look_at(key, now_ms)
         if not isinstance(value, Collection):
             return value, keyspace.deadline_ms(key)
@@ -187,6 +201,8 @@ class Overlay:
         """Receives the keyspace events of the writes; set it before the first command."""
         self.string_bytes_max = STRING_BYTES_DEFAULT
         """See `rafter_kv.state.string_limit`; set it before the first command."""
+        self.adoption: Adoption | None = None
+        """Set it before the first command to use `hand_over`. None once that is impossible."""
         self.written_bytes = 0
         """The size of the recorded writes."""
         self.grown_bytes = 0
@@ -211,15 +227,17 @@ class Overlay:
                 return self.write(database, [SEEDED, seed, *command])
             size_bytes = self._spend_on(command)
             if spec.name in _DELETIONS and self.events is None and not self.notes_changes:
-                return self._delete(database, command)
-            result = self._write_data(self._layer(database), spec, command)
+                return self._delete(database, spec, command)
+            keys = spec.keys(command)
+            result = self._write_data(self._layer(database), spec, command, keys)
             is_nothing = result is None or (isinstance(result, int) and result == 0)
             if is_nothing and spec.name in _REMOVALS and size_bytes <= self._omittable_bytes:
                 self._omittable_bytes -= size_bytes
             elif isinstance(result, str) and result in (STRING_TOO_LONG, BAD_BIT_OFFSET):
-                pass  # it has changed nothing, but might under the limit of the entry
+                self.forgo_adoption()  # it has changed nothing, but might under the entry's limit
             else:
                 self._record(database, command, size_bytes)
+                self._note_write(database, spec, keys)
             return result
         self.fiber.spend(COMMAND_COST + len(command))
         if spec.is_keyless:
@@ -255,6 +273,8 @@ class Overlay:
         """Record and run any command that `rafter_kv.machine.effects` can replay."""
         self._record(database, command, self._spend_on(command))
         name = command[0]
+        if self.adoption is not None and (name in MESSAGES or name in STORE_CHANGES):
+            self.adoption.rest.append(command)
         if name in MESSAGES:
             return 0
         if name in STORE_CHANGES:
@@ -263,9 +283,38 @@ class Overlay:
             return OK
         layer = self._layer(database)
         command = unseeded(layer.keyspace, command)
-        result = self._write_data(layer, DATA_COMMANDS[command[0]], command)
+        spec = DATA_COMMANDS[command[0]]
+        keys = spec.keys(command)
+        result = self._write_data(layer, spec, command, keys)
         layer.keyspace.seed = None
+        self._note_write(database, spec, keys)
         return result
+
+    def _note_write(self, database: int, spec: CommandSpec, keys: list[bytes]) -> None:
+        adoption = self.adoption
+        if adoption is not None and not adoption.note_write(database, spec.name, keys):
+            self.forgo_adoption()
+
+    def forgo_adoption(self) -> None:
+        """Have the leader execute the recorded writes, as its followers do."""
+        if self.adoption is not None:
+            self.adoption = None
+            for keyspace in () if self._databases is None else self._databases.used():
+                keyspace.changes = None
+
+    def hand_over(self, entry: EvaluatedEntry) -> bool:
+        """Give an entry the outcome of all writes, before `close`; return whether it is valid."""
+        adoption = self.adoption
+        if adoption is None or self._is_large():
+            return False
+        for number, layer in self._layers.items():
+            if not adoption.take_values(entry, number, layer.keyspace, layer.deferred):
+                return False
+        entry.rest += adoption.rest
+        return all(adoption.may_read_later(batch) for batch in entry.batches)
+
+    def _is_large(self) -> bool:
+        return self.grown_bytes > _LARGE_BYTES or self.written_bytes > _LARGE_BYTES
 
     def _spend_on(self, command: Arguments) -> int:
         """Account for the work of a write, and return its size."""
@@ -278,17 +327,21 @@ class Overlay:
         self.written_bytes += size_bytes
         if self.written_bytes - self._packed_bytes > _CHUNK_BYTES:
             self.savepoint()
+            if self._is_large():
+                self.forgo_adoption()
 
-    def _write_data(self, layer: _Layer, spec: CommandSpec, command: Arguments) -> Result:
+    def _write_data(
+        self, layer: _Layer, spec: CommandSpec, command: Arguments, keys: list[bytes]
+    ) -> Result:
         if spec.name in _WITHOUT_DATA:
             return OK
-        if spec.is_keyless:
+        if not keys and spec.is_keyless:
             return self._write_all_keys(layer, command)
         if spec.name in _ADDITIONS and self._defer(layer, command):
             return 1
-        return self._run(layer, spec.keys(command), command)
+        return self._run(layer, keys, command)
 
-    def _delete(self, database: int, command: Arguments) -> int:
+    def _delete(self, database: int, spec: CommandSpec, command: Arguments) -> int:
         """Run DEL or UNLINK without cloning values, and record it for the keys that existed."""
         layer, base, name = self._layer(database), self.base, command[0]
         recorded = [name]
@@ -305,6 +358,7 @@ class Overlay:
             self.fiber.spend(1)
         if len(recorded) > 1:
             self._record(database, recorded, size_of(recorded))
+            self._note_write(database, spec, recorded[1:])
         return len(recorded) - 1
 
     def _defer(self, layer: _Layer, command: Arguments) -> bool:
@@ -343,6 +397,7 @@ class Overlay:
         if self.savepoint() == savepoint:
             return
         kept, self._chunks = self._chunks[:savepoint], []
+        self.forgo_adoption()
         self.close()
         self.written_bytes = self.grown_bytes = self._packed_bytes = 0
         self.scripts, self._has_base_scripts = ScriptStore(), True
@@ -368,8 +423,7 @@ class Overlay:
             return
         for keyspace in databases.used():
             keyspace.on_miss = None
-        is_large = self.grown_bytes > 1 << 20 or self.written_bytes > 1 << 20 or self.notes_changes
-        if is_large and self.lazy_free is not None:
+        if (self._is_large() or self.notes_changes) and self.lazy_free is not None:
             databases.free_with(self.lazy_free)
             databases.clear()
             self.lazy_free([layer.shadowed for layer in layers.values()])
@@ -381,11 +435,12 @@ class Overlay:
         if layer is None:
             databases = self._databases
             if databases is None:
-                databases = self._databases = Databases()
+                databases = self._databases = Databases(KeySpace(ScratchTable()))
                 databases.string_bytes_max = self.string_bytes_max
                 databases.first.on_miss = self._shadow_missed
                 databases.first.begin_entry(self.random.below(1 << 32))
-                databases.first.changes = [] if self.notes_changes else None
+                has_changes = self.notes_changes or self.adoption is not None
+                databases.first.changes = [] if has_changes else None
                 databases.first.events = self.events
             layer = self._layers[database] = _Layer(databases.open(database), database)
         return layer
@@ -395,7 +450,7 @@ class Overlay:
             if key not in layer.shadowed:
                 self._shadow(layer, key)
         keyspace = layer.keyspace
-        is_across = command[0] in _ACROSS_DATABASES
+        is_across = word_at(command, 0) in _ACROSS_DATABASES
         before_bytes = self._used_bytes() if is_across else keyspace.used_bytes
         result = self._finished(begin_command(keyspace, command, self.now_ms))
         self.grown_bytes += (
@@ -413,6 +468,8 @@ class Overlay:
     def _shadow(self, layer: _Layer, key: bytes) -> bool:
         """Clone a key into a layer; return whether the base has it."""
         layer.shadowed[key] = False
+        if len(layer.shadowed) > SCRATCH_KEYS_MAX:
+            self._spread(layer)
         if layer.below is None:
             return False
         value, deadline_ms = self.base.clone(layer.below, key, self.now_ms)
@@ -422,17 +479,24 @@ class Overlay:
             return False
         layer.shadowed[key] = True
         keyspace = layer.keyspace
-        changes, keyspace.changes = keyspace.changes, None
-        keyspace.put(key, value)
-        if deadline_ms is not None:
-            keyspace.set_deadline(key, deadline_ms, b"")
-        keyspace.changes = changes
+        keyspace.adopt(key, value, 0 if deadline_ms is None else max(1, deadline_ms), False, 0)
+        if self.adoption is not None and not isinstance(value, bytes):
+            self.adoption.note_clone(key, value)
+            if 0 < value.first_deadline_ms() <= self.now_ms:
+                self.forgo_adoption()  # the entry first removes these fields from the base
         self.fiber.spend(1 if isinstance(value, bytes) else _CLONE_COST)
         if key in layer.deferred:
             for command in layer.deferred.pop(key).values():
                 self._finished(begin_command(keyspace, command, self.now_ms))
                 self.fiber.spend(COMMAND_COST)
         return True
+
+    def _spread(self, layer: _Layer) -> None:
+        """Give a layer a table that can be walked, and can grow without long pauses."""
+        table = layer.keyspace.table
+        if isinstance(table, ScratchTable):
+            layer.keyspace.table = table.spread()
+            self.fiber.spend(table.key_count)
 
     def _shadow_missed(self, keyspace: KeySpace, key: bytes) -> bool:
         """Clone a key that a command reaches without naming it, as SORT and MOVE do."""
@@ -520,6 +584,7 @@ class Overlay:
             yield page[1]
 
     def _random_key(self, layer: _Layer, count: int) -> bytes | None:
+        self._spread(layer)
         for _ in range(_PICKS_MAX if count else 0):
             is_own = self.random.below(count) < layer.keyspace.key_count
             picked: Any = (

@@ -72,12 +72,12 @@ class Databases(LimitedStrings):
         "set_writer",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, first: KeySpace | None = None) -> None:
         super().__init__()
         self._others: dict[int, KeySpace] = {}
         # What reads find in databases that have no key space.
         self._empty: KeySpace | None = None
-        self.first = KeySpace()
+        self.first = KeySpace() if first is None else first
         self.first.databases = self
         self.lazy_free = self.first.lazy_free
         self.scripts = ScriptStore()

@@ -167,8 +167,8 @@ class KeySpace:
         "watched",
     )
 
-    def __init__(self) -> None:
-        self.table = KeyTable()
+    def __init__(self, table: KeyTable | None = None) -> None:
+        self.table = KeyTable() if table is None else table
         self.views: list[FrozenKeys | None] = [None, None]
         """By purpose. Another thread may close a view at any time."""
         self.copy_cost = 0
@@ -433,6 +433,8 @@ class KeySpace:
 
     def _use(self, key: bytes) -> None:
         """Record that a collection is unpacked, and pack others if there are too many."""
+        if self.on_miss is not None and self.table.used_bytes < LARGE_BYTES:
+            return  # an overlay ends soon
         for other in self._unpacked.add(key, self.table, self.live_bytes_max):
             self._pack(other)
 
@@ -628,6 +630,18 @@ class KeySpace:
     def renew(self, key: bytes, value: Value) -> None:
         """Replace a value with an equal one, without recording a change. The deadline stays."""
         self._store(key, value, KEEP)
+
+    def adopt(self, key: bytes, value: Value, deadline_ms: int, is_fork: bool, uses: int) -> None:
+        """Store a value from another keyspace, where it had some `uses`, and record no change.
+
+        With `is_fork` it descends from the present value, and shares memory with it.
+        """
+        if is_fork and not isinstance(value, bytes) and value.counted_bytes > _SMALL_BYTES:
+            self._dropped_bytes -= min(value.counted_bytes, self.table.bytes_of(key))
+        self._store(key, value, deadline_ms)
+        if self.usage is not None and self.usage.rules.is_by_frequency:
+            for _ in range(1, uses):
+                self.usage.touch(self.table.bucket_of(key), key)
 
     def remove(self, key: bytes, event: bytes = b"del") -> bool:
         """Remove a key and its deadline; return whether it existed, even if expired."""

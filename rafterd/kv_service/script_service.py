@@ -10,22 +10,25 @@ from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from typing import Final
 
-from rafter_core.features import EFFECTS_LEVEL
-from rafter_core.sessions.batch import Batch
+from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
+from rafter_core.sessions.batch import Batch, blob_of
 from rafter_core.slices import Slices
 from rafter_kv.data_commands.feeds import CREATE
 from rafter_kv.machine.admission import measured_positions
 from rafter_kv.machine.batch_rules import REFUSED
+from rafter_kv.machine.evaluated_entry import EvaluatedEntry
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import NOT_STARTED, TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times
 from rafter_kv.results import Arguments, LongCommand, Result, in_parts
+from rafter_kv.script_effects.adoption import Adoption
 from rafter_kv.script_effects.evaluator import Claim, Evaluator
 from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.script_effects.overlay import AppliedState, Overlay
 from rafter_kv.script_effects.script_run import ScriptEnvironment
 from rafter_kv.script_requests import EXECUTE, KILL, LOST, has_scripts
 from rafter_kv.state.string_limit import limit_at
+from rafter_transport.payload import pack_item
 from rafterd.kv_service.feed_pauses import UNLOCKED
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lock_admission import refuse
@@ -146,6 +149,7 @@ class ScriptService(ScriptHooks):
         if self._machine.databases.feeds.feeds:
             evaluator.on_keys = partial(self._service.feed_pauses.add, UNLOCKED)
         overlay, sessions = evaluator.overlay, self._machine.sessions
+        entry = self._expect_entry(evaluator)
         last_sequences: dict[int, int] = {}
         is_certain = True
         try:
@@ -160,18 +164,33 @@ class ScriptService(ScriptHooks):
                     continue
                 last = last_sequences.get(batch.session) or sessions.last_sequence(batch.session)
                 is_certain = sessions.has_space(batch.session, batch.acknowledged_below, now_ms)
+                if not is_certain:
+                    overlay.forgo_adoption()
                 if batch.sequence == last + 1 or not is_certain:
                     last_sequences[batch.session] = batch.sequence
                     self._evaluating = request, evaluator
                     self._service.claims.reserve(request, 0)
                     request.replace(_evaluated(evaluator, batch, is_late))
+                    entry.results.append(evaluator.results)
                 else:  # a duplicate, or there is a gap before it
                     request.replace(_without_writes(batch))
+                    entry.results.append(None)
+                entry.batches.append(request.batch)
+            if evaluator.reply_bytes <= ENTRY_BYTES_MAX and overlay.hand_over(entry):
+                self._machine.evaluated = entry
             self._service.claims.reserve(requests[0], overlay.grown_bytes + evaluator.reply_bytes)
         finally:
             overlay.close()
             self.is_evaluating, self._fiber, self._evaluating = False, None, None
         self._scheduler.mark(self._replica)
+
+    def _expect_entry(self, evaluator: Evaluator) -> EvaluatedEntry:
+        """Have an overlay prepare for adoption, unless that is known to fail."""
+        databases, overlay = self._machine.databases, evaluator.overlay
+        is_observed = bool(databases.feeds.feeds) or databases.migration.moving is not None
+        if not (is_observed or evaluator.ahead_ms or self.feature_level() < FEATURE_LEVEL):
+            overlay.adoption = Adoption()
+        return EvaluatedEntry(databases, overlay.now_ms, overlay.string_bytes_max)
 
     def _run_read_only(self, database: int, command: Arguments, now_ms: int) -> Result:
         """Run a script as a read, at its place between the entries."""
@@ -282,7 +301,18 @@ def _may_follow(request: Request) -> bool:
 def _evaluated(evaluator: Evaluator, batch: Batch, is_late: Callable[[], bool]) -> Batch:
     if evaluator.ahead_ms:
         batch = with_group_times(batch, evaluator.ahead_ms)
-    return batch.with_commands(evaluator.rewrite(batch.commands, batch.write_positions, is_late))
+    positions = batch.write_positions
+    commands = evaluator.rewrite(batch.commands, positions, is_late)
+    blob = blob_of(commands if positions is None else [commands[at] for at in positions], pack_item)
+    return Batch(
+        batch.group,
+        batch.session,
+        batch.sequence,
+        batch.acknowledged_below,
+        commands,
+        positions,
+        blob,
+    )
 
 
 def _without_writes(batch: Batch) -> Batch:

@@ -9,7 +9,7 @@ local error, type, next, pairs, select, unpack, tostring = error, type, next, pa
 local xpcall, rawget, rawset, setmetatable, getmetatable = xpcall, rawget, rawset, setmetatable, getmetatable
 local loadstring, setfenv, match, sub = loadstring, setfenv, string.match, string.sub
 local create, resume, concat = coroutine.create, coroutine.resume, table.concat
-local null, STATUS, KB_MAX = host.null, host.STATUS, host.BYTES_MAX / 1024
+local null, STATUS, ARRAY, KB_MAX = host.null, host.STATUS, host.ARRAY, host.BYTES_MAX / 1024
 local READ_ONLY = 'Attempt to modify a readonly table'
 local OUT_OF_MEMORY = 'not enough memory'
 local LEVELS_MAX = 2500
@@ -264,21 +264,22 @@ local function are_short(count, ...)
 end
 
 local function command_function(raises)
-    return function(...)
-        local count = select('#', ...)
-        local value, kind
-        -- Python copies each argument, and each can be as large as the heap.
-        if count <= DIRECT_ARGUMENTS_MAX
-            and ((count + 1) * gcinfo() < KB_MAX or gcinfo() < KB_MAX and are_short(count, ...)) then
-            value, kind = call(...)
-        else
-            value, kind = call_with(count, { ... })
-        end
+    local function take(value, kind, ...)
         if not kind then return value end
+        if kind == ARRAY then return { ... } end
         if kind == STATUS then return { ok = value } end
         value = { err = value, ignore_error_stats_update = true }
         if raises then error(value) end
         return value
+    end
+    return function(...)
+        local count = select('#', ...)
+        -- Python copies each argument, and each can be as large as the heap.
+        if count <= DIRECT_ARGUMENTS_MAX
+            and ((count + 1) * gcinfo() < KB_MAX or gcinfo() < KB_MAX and are_short(count, ...)) then
+            return take(call(...))
+        end
+        return take(call_with(count, { ... }))
     end
 end
 
@@ -355,8 +356,14 @@ function entry.load(bytecode)
 end
 
 -- Run a script, or the function `name` of a library. The code of the library runs first each time, so
--- that no call sees what another has left.
-function entry.run(code, keys, arguments, name)
+-- that no call sees what another has left. `...` are `count` keys and the arguments; without a count,
+-- a table of each.
+function entry.run(code, name, count, ...)
+    local keys, arguments = ...
+    if count then
+        keys = count == 1 and { keys } or count == 0 and {} or { unpack({ ... }, 1, count) }
+        arguments = { select(count + 1, ...) }
+    end
     reset_random()
     reset_cjson()
     if not name then
@@ -370,8 +377,8 @@ function entry.run(code, keys, arguments, name)
 end
 
 -- Run the code of a library, and return the list of its functions. Any argument hides `server`.
-function entry.register(code, _, arguments)
-    local ok, failure, functions = register_all(code, #arguments > 0)
+function entry.register(code, _, _, argument)
+    local ok, failure, functions = register_all(code, argument ~= nil)
     if type(failure) == 'table' and not ok then failure.source = nil end
     return finish(ok, ok and functions or failure)
 end

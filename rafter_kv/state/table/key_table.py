@@ -67,10 +67,10 @@ class KeyTable:
         "pages",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, bucket_count: int = BUCKET_COUNT) -> None:
         self.pages = PageTable()
-        self.objects: list[dict[bytes, Value]] = [NO_KEYS] * BUCKET_COUNT
-        self.object_deadlines = Deadlines(BUCKET_COUNT)
+        self.objects: list[dict[bytes, Value]] = [NO_KEYS] * bucket_count
+        self.object_deadlines = Deadlines(bucket_count)
         self.found_ms = 0
         """The deadline of the key that `get` has last looked up."""
         self.is_retired = False

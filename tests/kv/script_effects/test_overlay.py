@@ -9,6 +9,7 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import Arguments
 from rafter_kv.script_effects.overlay import Overlay
+from rafter_kv.state.table.scratch_table import SCRATCH_KEYS_MAX
 from tests.differential import large
 from tests.differential.everything import Command
 from tests.differential.replies import are_alike
@@ -121,6 +122,15 @@ def test_a_scan_finds_each_key_once_while_the_found_ones_are_deleted() -> None:
         run(overlay, [b"DEL", b"none", *keys])
     assert sorted(map(int, found)) == [*range(1, 301)]
     assert (run(overlay, [b"DBSIZE"]), run(overlay, [b"RANDOMKEY"])) == (0, [])
+
+
+def test_values_and_deadlines_stay_when_an_overlay_outgrows_its_first_table() -> None:
+    overlay = State(b"SET first 1 PX 500", b"RPUSH list a").overlay()
+    for line in (b"INCR first", b"RPUSH list b"):
+        run(overlay, line.split())
+    run(overlay, [b"MSET", *[b"%d" % (at // 2) for at in range(2 * SCRATCH_KEYS_MAX)]])
+    lines = b"GET first", b"PTTL first", b"LLEN list", b"DBSIZE"
+    assert [run(overlay, line.split()) for line in lines] == [b"2", 500, 2, SCRATCH_KEYS_MAX + 2]
 
 
 def test_a_key_that_has_expired_in_the_base_is_absent_and_can_be_made_again() -> None:
