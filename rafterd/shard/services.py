@@ -131,10 +131,6 @@ class ShardServices:
         self.drain = ShardDrain(boot, self.host, self.front, self._listeners)
         self._data_groups = self._make_data_groups()
         self._settings = self._make_settings(environment)
-        self._map.node_requests.record_backup = self._settings.record_backup
-        self._map.node_requests.change_archive = self._settings.change_archive
-        self._status.archives = self._settings.archives.rows
-        self.backups.log.positions = self._settings.archives.positions
         self._former = FormerPeers(config, shared, self._map.publication, self._settings.lines)
         self._listen_at_seconds = loop.time() + client_delay_seconds(config)
         self._keeper = self._make_keeper(owned, environment, on_fatal)
@@ -318,7 +314,7 @@ class ShardServices:
 
     def _make_settings(self, environment: Environment) -> ShardSettings:
         marks = ReplicaMarks(Path(self._config.node.data_dir), environment.files)
-        return ShardSettings(
+        settings = ShardSettings(
             was_rebuilt=lambda: marks.find(SYSTEM_GROUP) is not None,
             boot=self._boot,
             front=self.front,
@@ -331,6 +327,11 @@ class ShardServices:
             random_bits=environment.random_bits,
             loop=self._loop,
         )
+        self._map.node_requests.record_backup = settings.record_backup
+        self._map.node_requests.change_archive = settings.change_archive
+        self._status.archives = settings.archives.rows
+        self.backups.log.positions = settings.archives.positions
+        return settings
 
     def _use_leader_zones(self, text: str) -> None:
         if zones_in(text) != self.places.leader_zones:
