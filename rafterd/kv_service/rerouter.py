@@ -236,6 +236,7 @@ class Rerouter:
             waiting.extendleft(reversed(ready))
             return self._start_transaction(backlog, deadline_seconds)
         is_awaited = bool(waiting) or any(each.has_moved for each in ready)
+        first_write = next((each for each in ready if each.is_write), None)
         for each in ready:
             slot, positions = each.slot, each.positions
             if is_awaited:
@@ -248,7 +249,7 @@ class Rerouter:
             else:
                 for command, position in zip(each.commands, positions, strict=True):
                     self._router.submit(each.group, command, each.is_write, slot, position)
-            if each is ready[0] and each.is_write and deadline_seconds > shared_seconds:
+            if each is first_write and deadline_seconds > shared_seconds:
                 self._router.keep_deadline(each.group, slot.source, deadline_seconds)
         return len(ready)
 

@@ -136,3 +136,22 @@ def test_a_script_that_waited_for_a_handover_takes_no_locks(tmp_path: Path) -> N
         assert (slot.replies, {*kept}, transaction.is_interactive) == ([1], {deadline}, False)
 
     on_shard(tmp_path, test)
+
+
+def test_a_write_behind_a_read_keeps_its_deadline_through_a_handover() -> None:
+    bench, table = leading(), initial_table(1).with_moved(1, UPPER, 2)
+    bench.shared.set_route(2, 3, 1)
+    rerouter, connection = Rerouter(bench.router, initial_table(1)), FakeConnection()
+    bench.submit("GET a", connection=connection)
+    slot = bench.submit("SET a 1", connection=connection)
+    ticket = only(bench.round()).request.ticket
+    bench.now_seconds += 1
+    bench.router.receive_reply(
+        Reply(ticket, 1, ReplyStatus.DONE, 0, [MOVED] * 2, True, 2, 5, table.pack())
+    )
+    rerouter.advance()
+    assert len(only(bench.round()).commands) == 2
+    bench.tick(TIMEOUT_SECONDS - 0.9)
+    rerouter.advance()
+    assert not slot.waiting
+    assert slot.replies[0].split()[0] == "-TIMEOUT"
