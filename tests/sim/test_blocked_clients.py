@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import re
 from collections.abc import Iterator
 from itertools import count, product
@@ -18,6 +19,7 @@ from tests.sim.idle import leaders, running
 from tests.sim.plans import CLIENT_PORT
 from tests.sim.simulation import Cluster
 from tests.support.raw_client import request
+from tests.support.scale import scaled
 
 
 class Client(asyncio.Protocol):
@@ -311,3 +313,47 @@ def test_an_idle_worker_causes_at_most_one_log_entry(cluster: Cluster) -> None:
     before = last_index(cluster, key)
     assert worker.ask(*[f"BLPOP {key} 0.02"] * 5) is None
     assert last_index(cluster, key) - before == 1
+
+
+def test_commands_behind_a_blocking_one_obey_permissions_and_client_reply(cluster: Cluster) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    pop, count = f"BLPOP {key} 0", f"INCR {{{key}}}count"
+    client = Client(cluster, 2, f"RPUSH {key} 1 2 3 4 5", "ACL SETUSER u on >p ~* +@all -incr", pop)
+    let_pass(cluster, 1)
+    client.replies.clear()
+    client.send("CLIENT REPLY SKIP", pop, count, "CLIENT REPLY OFF", pop, count, "CLIENT REPLY ON")
+    let_pass(cluster, 0.2)
+    assert client.replies == [1, b"OK"]
+    assert "NOPERM" in str(client.ask("AUTH u p", pop, count))
+    assert "NOPERM" in str(client.ask(pop, count))
+    assert client.ask(f"GET {{{key}}}count") == b"2"
+
+
+PIPELINED = (
+    "RPUSH @l a b; RPUSH @l c; RPUSH @m d; BLPOP @l @m 0.01; BRPOP @m 0.01; LLEN @l; DEL @l @m; "
+    "BLMOVE @l @m LEFT RIGHT 0.01; BLMPOP 0.01 2 @m @l LEFT COUNT 2; BLPOP @n 0.01; BLPOP @l x; "
+    "ZADD @z 1 a 2 b; BZPOPMIN @z 0.01; INCR @n; GET @n; SADD @t a; SPOP @t; SELECT 0; SELECT 1; "
+    "XADD @s 1-* f v; XGROUP CREATE @s g 0 MKSTREAM; XREADGROUP GROUP g c BLOCK 10 STREAMS @s >; "
+    "XREAD COUNT 1 BLOCK 10 STREAMS @s 0; XREAD BLOCK 10 STREAMS @s $; XREAD STREAMS @s 9; "
+    "EVAL return(redis.call('LLEN',KEYS[1])) 1 @l; BLMPOP 0.01 9 @l LEFT; LPOP; EXISTS @l @z"
+)
+
+
+def test_a_pipeline_with_blocking_commands_gets_the_replies_of_single_commands(
+    cluster: Cluster,
+) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    lines = random.Random(1).choices(
+        PIPELINED.replace("@", f"{{{key}}}").split("; "), k=scaled(150, 1500)
+    )
+    found = []
+    for size in (1, 30):
+        client = Client(cluster, 2)
+        client.ask("FLUSHALL")
+        client.replies.clear()
+        for at in range(0, len(lines), size):
+            client.send(*lines[at : at + size])
+            while len(client.replies) < at + size:
+                let_pass(cluster, 0.005)
+        found.append([*zip(lines, map(repr, client.replies), strict=True)])
+    assert found[0] == found[1]
