@@ -13,6 +13,7 @@ from pathlib import Path
 from rafterd import Node, NodeConfig
 
 PEERS = {1: "127.0.0.1:22852", 2: "127.0.0.1:22862", 3: "127.0.0.1:22872"}
+REPLY_SECONDS = 1.0  # a grant that takes longer is requested again
 
 
 class Locks:
@@ -55,17 +56,21 @@ class Locks:
 
 
 class Lock:
-    """`async with Lock(group, "backup", "host-1", seconds=10) as token: …`"""
+    """`async with Lock(group, "backup", "host-1", seconds=10) as token: …`
+
+    The lock is held for `seconds` from the start of the block. Its lease begins when the command is
+    made, which may be long before a quorum answers. So the lease is longer by REPLY_SECONDS.
+    """
 
     def __init__(self, group, name, owner, seconds):
         self.group, self.name, self.owner, self.seconds = group, name, owner, seconds
 
     async def __aenter__(self):
-        command = ["acquire", 0, self.name, self.owner, self.seconds]
         while True:
-            command[1] = time.time()
+            asked = time.time()
+            command = ["acquire", asked, self.name, self.owner, self.seconds + REPLY_SECONDS]
             self.token = await self.group.propose(json.dumps(command).encode(), timeout=30)
-            if self.token is not None:
+            if self.token is not None and time.time() < asked + REPLY_SECONDS:
                 return self.token
             await asyncio.sleep(0.1)
 

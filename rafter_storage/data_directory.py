@@ -2,9 +2,9 @@
 
 It has `lock`, `identity`, `snapshots/` and the logs: `shards-<layout>/<shard>/wal/<sequence>.log`;
 `replicas/`, if groups have moved (`replica_marks`); and `recovery`, a report, if the node was made
-the only one of its cluster; `damaged/`, after a repair (`quarantine`). A *layout* is the tree of
-logs for one number of shards. The identity names the valid layout. `shard_count` makes the next
-one, and removes all others.
+the only one of its cluster; `damaged/`, after a repair (`quarantine`); and `runs`, its last starts.
+A *layout* is the tree of logs for one number of shards. The identity names the valid layout.
+`shard_count` makes the next one, and removes all others.
 
 All of these belong to the user that runs the node, and no other user may read or write them
 (`privacy`). Other files in the directory are left alone.
@@ -32,6 +32,8 @@ LOCK_NAME = "lock"
 LOST_NAME = "lost+found"
 RECOVERY_NAME = "recovery"
 RECOVERY_TEMPORARY_NAME = "recovery.tmp"
+RUNS_NAME = "runs"
+RUNS_TEMPORARY_NAME = "runs.tmp"
 SNAPSHOTS_NAME = "snapshots"
 REPLICAS_NAME = "replicas"
 WAL_NAME = "wal"
@@ -238,7 +240,7 @@ def _own_roots(files: FileSystem, path: Path) -> list[Path]:
     """Return the files and directories of the node in its data directory, and no others."""
     names = (
         LOCK_NAME, IDENTITY_NAME, IDENTITY_TEMPORARY_NAME, SNAPSHOTS_NAME, REPLICAS_NAME,
-        RECOVERY_NAME, RECOVERY_TEMPORARY_NAME,
+        RECOVERY_NAME, RECOVERY_TEMPORARY_NAME, RUNS_NAME, RUNS_TEMPORARY_NAME,
     )  # fmt: skip
     roots = [path / name for name in names if files.status(path / name) is not None]
     return roots + [layout_directory(path, layout) for layout in _layouts(files, path)]

@@ -37,7 +37,7 @@ from rafter_transport.outbox import NodeOutboxes, Outbox
 from rafter_transport.payload import Channel, PayloadError, pack_item, unpack_payload
 from rafter_transport.peer_counters import PeerCounters, PeerState
 from rafter_transport.peer_log import PeerLog
-from rafter_transport.registry import GIVEN_UP, NodeInfo, Registry
+from rafter_transport.registry import GIVEN_UP, OLD_COPY, NodeInfo, Registry
 from rafter_transport.remote_links import RemoteLinks
 from rafter_transport.ring_pair import ShardEnd
 from rafter_transport.tls import PeerTls
@@ -288,6 +288,10 @@ class Exchanger:
     def nodes_giving_us_up(self) -> set[int]:
         """Return the nodes whose last answer was that this incarnation has been replaced."""
         return self._remote_links.nodes_refusing_us(GIVEN_UP)
+
+    def nodes_calling_us_old(self) -> set[int]:
+        """Return the nodes whose last answer was that this data directory is an old copy."""
+        return self._remote_links.nodes_refusing_us(OLD_COPY)
 
     def disowning(self) -> set[int]:
         """Return the same as `nodes_rejecting_us`: its older name."""

@@ -3,7 +3,7 @@
 The dialling side sends a hello and waits. The accepting side answers with its own hello, or it
 answers with a refusal and closes the connection. Each is one frame of at most HANDSHAKE_BYTES_MAX:
 
-    hello     ["rafter", 1, version_min, version_max, cluster_id, …, peer_port, feature_level]
+    hello     ["rafter", 1, version_min, version_max, cluster_id, …, feature_level, runs]
     accepted  ["rafter", 2, version_min, version_max, cluster_id, …]
     refused   ["rafter", 3, code, text]
 
@@ -24,12 +24,14 @@ import msgspec
 from rafter_transport.payload import PayloadError, unpack
 
 VERSION_MIN = 3
-VERSION_MAX = 6
+VERSION_MAX = 7
 """The versions of the peer protocol that this code speaks, both included."""
 LEVEL_VERSION = 5
 """The first version whose hello has a feature level."""
 CHUNKS_VERSION = 6
 """The first version that accepts long byte strings in chunks."""
+RUNS_VERSION = 7
+"""The first version whose hello has the last starts of the node."""
 
 NODE_ID_MAX = (1 << 16) - 1
 SHARDS_MAX = 1024
@@ -37,6 +39,7 @@ U64_MAX = (1 << 64) - 1
 PORT_MAX = 65535
 TEXT_CHARACTERS_MAX = 512
 LANE_MAX = 255
+RUNS_BYTES_MAX = 2048
 
 _MAGIC = "rafter"
 _HELLO, _ACCEPTED, _REFUSED = 1, 2, 3
@@ -60,6 +63,7 @@ class Hello(NamedTuple):
     to this version; in an answer it is 0. `peer_host` and `peer_port` are the address of the node's
     shard 0; shard i listens on `peer_port` + i. They are "" and 0 if the node announces none.
     `feature_level` is the highest feature level of a cluster in which the node can take part.
+    `runs` are the last starts of its data directory, for `Registry.check_runs`.
     """
 
     version_min: int
@@ -75,6 +79,7 @@ class Hello(NamedTuple):
     peer_host: str = ""
     peer_port: int = 0
     feature_level: int = 0
+    runs: bytes = b""
 
     @property
     def node_facts(self) -> tuple[int, int, str, int, str, int, int]:
@@ -190,7 +195,7 @@ def common_version(local: Hello, remote: Hello) -> int:
 
 def validate_hello(hello: Hello) -> None:
     """Raise HandshakeError if a field has a wrong type or is out of range."""
-    *numbers, client_host, client_port, lane, peer_host, peer_port, feature_level = hello
+    *numbers, client_host, client_port, lane, peer_host, peer_port, feature_level, runs = hello
     numbers += [client_port, peer_port, feature_level]
     if any(type(number) is not int for number in numbers) or type(lane) not in (int, Lane):
         raise HandshakeError("a hello's number is not a number")
@@ -213,6 +218,8 @@ def validate_hello(hello: Hello) -> None:
     for name, host in (("client_host", client_host), ("peer_host", peer_host)):
         if type(host) is not str or _HOST.fullmatch(host) is None:
             raise HandshakeError(f"{name} = {host!r}: not a host name or address")
+    if type(runs) is not bytes or len(runs) > RUNS_BYTES_MAX:
+        raise HandshakeError(f"runs = {runs!r:.50}: must be at most {RUNS_BYTES_MAX} bytes")
     if bool(peer_host) != bool(peer_port):
         raise HandshakeError(f"peer address {peer_host!r}, {peer_port}: a host and a port, or none")
 
@@ -237,8 +244,8 @@ def _decode(payload: bytes) -> tuple[int, list[Any]]:
 
 def _field_count(version_max: object) -> int:
     """Return how many fields the hello of an end with this highest version has."""
-    has_level = type(version_max) is int and version_max >= LEVEL_VERSION
-    return len(Hello._fields) if has_level else len(Hello._fields) - 1
+    version = version_max if type(version_max) is int else 0
+    return len(Hello._fields) - (version < LEVEL_VERSION) - (version < RUNS_VERSION)
 
 
 def _hello_from_fields(fields: list[Any]) -> Hello:

@@ -6,13 +6,15 @@ wins. Older addresses are kept in case the newest does not answer. All look-ups 
 names are not resolved here, but for each connection.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from rafter_transport.handshake import NODE_ID_MAX, PORT_MAX, SHARDS_MAX, Hello, Refusal
 
 GIVEN_UP = "given-up"
 """The refusal code for a node whose incarnation has been replaced."""
+OLD_COPY = "old-copy"
+"""The refusal code for a node whose data directory was replaced by an older copy."""
 
 
 class UnknownNodeError(LookupError):
@@ -78,10 +80,11 @@ class _NodeRecord:
 class Registry:
     """The nodes of the cluster as one shard knows them. Used on that shard's loop only.
 
-    `feature_level` is that of the cluster: nodes that do not know it are refused.
+    `feature_level` is that of the cluster: nodes that do not know it are refused. `check_runs`
+    has the last word on a hello.
     """
 
-    __slots__ = ("_nodes", "feature_level", "local_node")
+    __slots__ = ("_nodes", "check_runs", "feature_level", "local_node")
 
     def __init__(self, local_node: int, static: Mapping[int, tuple[str, int]]) -> None:
         """Start with the address of shard 0 of each initial node, including this one.
@@ -99,6 +102,7 @@ class Registry:
                 raise ValueError(f"node {node}: peer port {base_port} must be from 1 to {PORT_MAX}")
         self.local_node = local_node
         self.feature_level = 0
+        self.check_runs: Callable[[Hello], Refusal | None] = lambda _: None
         self._nodes = {
             node: _NodeRecord(NodeInfo(node, host, base_port), (host, base_port))
             for node, (host, base_port) in sorted(static.items())
@@ -203,7 +207,7 @@ class Registry:
                 f"level {hello.feature_level}, and the cluster has level {self.feature_level}; "
                 f"install the version that node {self.local_node} runs",
             )
-        return None
+        return self.check_runs(hello)
 
     def learn(self, hello: Hello) -> bool:
         """Store a node's hello; return whether the node's address has changed.

@@ -34,6 +34,7 @@ from rafterd.library.api.offline import recover_groups as recover_groups
 from rafterd.library.api.socket_client import ClientGroup as ClientGroup
 from rafterd.library.api.socket_client import NodeClient as NodeClient
 from rafterd.library.api.status import GroupStatus as GroupStatus
+from rafterd.library.api.status import StoredGroup as StoredGroup
 from rafterd.library.api.sync import SyncGroup as SyncGroup
 from rafterd.library.api.sync import SyncNode as SyncNode
 from rafterd.library.host.events import GroupStopped as GroupStopped

@@ -85,6 +85,51 @@ def status(socket: Path, as_json: bool) -> None:
     sys.exit(int(any(each.warning or not each.leader for each in groups)))
 
 
+@library.command("groups")
+@_SOCKET
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+def stored_groups(socket: Path, as_json: bool) -> None:
+    """List the replicas in a running node's data directory, open or not."""
+    with _node(socket) as node:
+        groups = node.stored_groups()
+    if as_json:
+        click.echo(json.dumps([each._asdict() for each in groups]))
+        return
+    _row("group", "stage", "open", "voters", "learners")
+    for group, stage, is_open, voters, learners in groups:
+        _row(group, stage, "yes" if is_open else "no", _listed(voters), _listed(learners))
+
+
+@library.command()
+@_GROUP
+@_SOCKET
+@click.option(
+    "--from", "source", type=_NUMBER, required=True, help="The node that has the replica."
+)
+@click.option("--to", "target", type=_NUMBER, required=True, help="A node that opened the group.")
+@click.option("--address", default="", metavar="HOST:PORT", help="Its peer address, if it is new.")
+@_TIMEOUT
+def move(group: int, socket: Path, source: int, target: int, address: str, timeout: float) -> None:
+    """Move a replica to another node."""
+    with _node(socket) as node:
+        node.find_group(group, timeout=timeout).move(source, target, address, timeout=timeout)
+    click.echo(f"The replica of group {group} is on node {target}.")
+
+
+@library.command()
+@_GROUP
+@_SOCKET
+@_YES
+@_TIMEOUT
+def drop(group: int, socket: Path, yes: bool, timeout: float) -> None:
+    """Remove this node's replica of a group. The group continues on the other nodes."""
+    if not yes:
+        click.confirm(f"Delete the data of group {group} on this node?", abort=True)
+    with _node(socket) as node:
+        node.drop_replica(group, timeout=timeout)
+    click.echo(f"This node has no replica of group {group}.")
+
+
 @library.command()
 @_GROUP
 @_SOCKET
@@ -155,7 +200,7 @@ def reload_certificates(socket: Path) -> None:
 @_SOCKET
 @_TIMEOUT
 def export(group: int, directory: Path, socket: Path, timeout: float) -> None:
-    """Back up this node's replica to a new directory."""
+    """Back up a group to a new directory."""
     with _node(socket) as node:
         info = node.group(group).export(directory, timeout=timeout)
     click.echo(f"Group {group} is exported at index {info.index}.")
@@ -195,16 +240,33 @@ def import_(
 @library.command()
 @_DATA
 @click.option("--group", "groups", type=_NUMBER, multiple=True, help="Only this group. Repeatable.")
+@click.option(
+    "--lost",
+    type=_NUMBER,
+    multiple=True,
+    help="A lost node: only groups without a quorum are recovered. Repeatable.",
+)
 @click.option("--dry-run", is_flag=True, help="Only print what this node has.")
-@click.option("--force", is_flag=True, help="Also recover groups that are damaged or empty here.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Also recover replicas that are damaged or empty, or named and removed.",
+)
 @_YES
-def recover(data_dir: Path, groups: tuple[int, ...], dry_run: bool, force: bool, yes: bool) -> None:
+def recover(
+    data_dir: Path,
+    groups: tuple[int, ...],
+    lost: tuple[int, ...],
+    dry_run: bool,
+    force: bool,
+    yes: bool,
+) -> None:
     """Make a stopped node the only member of its groups, after permanent quorum loss."""
     from rafterd.library.api.offline import recover_groups
 
     with _reporting():
         data = path_as_owner(data_dir.resolve())
-        found = recover_groups(data, groups or None, dry_run=True)
+        found = recover_groups(data, groups or None, lost=lost, dry_run=True)
     _row("group", "last term", "last index", "committed", "abandoned")
     for each in found:
         _row(*each[:4], _listed(each.abandoned))
@@ -216,5 +278,7 @@ def recover(data_dir: Path, groups: tuple[int, ...], dry_run: bool, force: bool,
     if not yes:
         click.confirm("Make this node the only member?", abort=True)
     with _reporting():
-        recover_groups(data, groups or None, force=force)
-    click.echo("Recovered. Start this node, then the others with empty directories.")
+        recover_groups(data, groups or None, lost=lost, force=force)
+    click.echo(
+        "Recovered. Start this node, then the others, and rebuild the replicas that stop there."
+    )

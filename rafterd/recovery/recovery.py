@@ -28,6 +28,7 @@ from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem, replace_fil
 from rafter_storage.identity import Identity, check_identity
 from rafter_storage.layout_writer import GroupCopy, LayoutWriter
 from rafter_storage.replica_marks import ReplicaMark, ReplicaMarks
+from rafter_storage.runs import begin_run
 from rafter_storage.salvage import Salvaged, absent, salvage
 from rafter_storage.segment import draw_seed
 from rafter_storage.shard_count import remove_other_layouts
@@ -163,6 +164,7 @@ class Recovery:
             marks = ReplicaMarks(self._directory.path, self._directory.files)
             for group, own_id in replicas.items():
                 marks.store(group, ReplicaMark(own_id, is_gone=False))
+        begin_run(self._directory.files, self._directory.path, is_recovered=True)
 
     def _write_report(self) -> None:
         groups: list[dict[str, int | str]] = []

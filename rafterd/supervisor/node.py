@@ -24,6 +24,7 @@ from rafter_kv.terminal.printing import announce
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import LockedError, StorageError
 from rafter_storage.identity import Identity, OtherIdentityError
+from rafter_storage.runs import begin_run
 from rafter_transport.tls import TlsError
 from rafterd import __version__, logs
 from rafterd.boot import EXIT_FAILURE, ShardBoot
@@ -134,6 +135,7 @@ def _serve(
         tls = NodeTls(config)
         complete_config = _complete(config)
         files = read_files(complete_config)
+        begin_run(directory.files, directory.path)
         http_listener = open_listener(ports[-1])
     except OtherIdentityError as error:
         return _refuse(describe_mismatch(config, error))

@@ -6,7 +6,7 @@ The application is a `Node` with one group, and clients on the same event loop.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -60,61 +60,24 @@ class _Config(NodeConfig):
         )
 
 
-class Host:
-    """The host of one node. `start` runs its program until a fault ends it."""
+class BareHost:
+    """The host of one node. `start` runs the program of a subclass until a fault ends it."""
 
-    def __init__(
-        self,
-        world: World,
-        network: Network,
-        ledger: Ledger,
-        node: int,
-        nodes: int,
-        make: MachineFactory,
-        client: Client,
-        story: Callable[[str], None],
-    ) -> None:
+    def __init__(self, world: World, network: Network, node: int, nodes: int) -> None:
         self.name = f"node {node}"
         self.node = node
         self.address = host_of(node)
         self.clock = Clock(world)
         self.disk = Disk(world, SYNC_SECONDS)
-        self.tell = story
-        self.machine: WatchedMachine | None = None
         self.program: Node
-        self.group: Group | None = None
-        """Open from when the program has caught up with its own log until it ends."""
         self.loop: SimLoop | None = None
         """The program's event loop; None while it is down."""
+        peers = {peer: f"{host_of(peer)}:{PORT}" for peer in range(1, nodes + 1)}
+        self.config = _Config(node_id=node, peers=peers, data=DATA, insecure=True)
         self._world = world
         self._network = network
-        self._ledger = ledger
-        self._peers: Mapping[int, str] = {
-            peer: f"{host_of(peer)}:{PORT}" for peer in range(1, nodes + 1)
-        }
-        self._make = make
-        self._client = client
         self._files: ProcessFiles
         self._has_power = True
-        self._machines: list[WatchedMachine] = []
-        self.calls = 0
-        """How many clients of the program wait for results."""
-
-    @contextlib.contextmanager
-    def clocks(self) -> Iterator[None]:
-        """Let the code within read the clocks of this host."""
-        before, self._world.clocks = self._world.clocks, self.clock
-        try:
-            yield
-        finally:
-            self._world.clocks = before
-
-    def voters(self) -> tuple[int, ...]:
-        """Return the voters that this node knows, or nothing unless it votes itself."""
-        status = None if self.group is None else self.group.status()
-        return status.voters if status and status.role in ("leader", "follower") else ()
-
-    # The program ------------------------------------------------------------------------------
 
     def start(self) -> None:
         """Start the program, unless it runs or there is no power."""
@@ -128,22 +91,15 @@ class Host:
 
     async def _run(self, loop: SimLoop) -> None:
         try:
-            node = self.program = Node(self._config(), environment=self._environment(loop))
+            node = self.program = Node(self.config, environment=self._environment(loop))
             await node.start()
-            events = node.events()
-            self.group = await node.open_group(GROUP, self._make_machine)
-            loop.create_task(self._client(self, self.group))
-            async for event in events:
-                if isinstance(event, LeaderChanged) and event.leader == self.node:
-                    self.tell(f"{self.name} leads")
-                if isinstance(event, GroupStopped):
-                    self._ledger.found(Finding(f"{self.name} has stopped: {event.reason}"))
+            await self._serve(node, loop)
             raise NodeClosed("the node has stopped")
         except Exception as error:  # noqa: BLE001 - there is nobody else who would see it
             self._world.violated_by(f"{self.name} has failed", error)
 
-    def _config(self) -> NodeConfig:
-        return _Config(node_id=self.node, peers=self._peers, data=DATA, insecure=True)
+    async def _serve(self, node: Node, loop: SimLoop) -> None:
+        raise NotImplementedError
 
     def _environment(self, loop: SimLoop) -> Environment:
         disk = self.disk
@@ -160,11 +116,6 @@ class Host:
             make_flusher=make_flusher,
         )
 
-    def _make_machine(self) -> WatchedMachine:
-        self.machine = watched(self, self._make, self._ledger)
-        self._machines.append(self.machine)
-        return self.machine
-
     def _loop_error(self, context: dict[str, Any]) -> None:
         error = context.get("exception")
         if isinstance(error, BaseException) and not isinstance(error, OSError):
@@ -180,8 +131,7 @@ class Host:
         self._network.process_ended(self.loop)
         self.loop.kill()
         self._files.end()
-        self.loop = self.group = self.machine = None
-        self.calls = 0
+        self.loop = None
 
     def lose_power(self) -> None:
         """Stop the host without notifying peers. Unsynced writes may be lost."""
@@ -200,6 +150,68 @@ class Host:
         self._has_power = True
         self._network.host_up(self.address)
         self.start()
+
+
+class Host(BareHost):
+    """A host whose program has one group, with the user's machine."""
+
+    def __init__(
+        self,
+        world: World,
+        network: Network,
+        ledger: Ledger,
+        node: int,
+        nodes: int,
+        make: MachineFactory,
+        client: Client,
+        story: Callable[[str], None],
+    ) -> None:
+        super().__init__(world, network, node, nodes)
+        self.tell = story
+        self.machine: WatchedMachine | None = None
+        self.group: Group | None = None
+        """Open from when the program has caught up with its own log until it ends."""
+        self._ledger = ledger
+        self._make = make
+        self._client = client
+        self._machines: list[WatchedMachine] = []
+        self.calls = 0
+        """How many clients of the program wait for results."""
+
+    @contextlib.contextmanager
+    def clocks(self) -> Iterator[None]:
+        """Let the code within read the clocks of this host."""
+        before, self._world.clocks = self._world.clocks, self.clock
+        try:
+            yield
+        finally:
+            self._world.clocks = before
+
+    def voters(self) -> tuple[int, ...]:
+        """Return the voters that this node knows, or nothing unless it votes itself."""
+        status = None if self.group is None else self.group.status()
+        return status.voters if status and status.role in ("leader", "follower") else ()
+
+    async def _serve(self, node: Node, loop: SimLoop) -> None:
+        events = node.events()
+        self.group = await node.open_group(GROUP, self._make_machine)
+        loop.create_task(self._client(self, self.group))
+        async for event in events:
+            if isinstance(event, LeaderChanged) and event.leader == self.node:
+                self.tell(f"{self.name} leads")
+            if isinstance(event, GroupStopped):
+                self._ledger.found(Finding(f"{self.name} has stopped: {event.reason}"))
+
+    def _make_machine(self) -> WatchedMachine:
+        self.machine = watched(self, self._make, self._ledger)
+        self._machines.append(self.machine)
+        return self.machine
+
+    def kill(self) -> None:
+        """Kill the program, with its group and clients."""
+        super().kill()
+        self.group = self.machine = None
+        self.calls = 0
 
     def close_machines(self) -> None:
         """Let all machines that there were here close their files."""

@@ -83,7 +83,7 @@ class Run:
         self._ledger = Ledger(self._found, self._differ)
 
     def run(self) -> RunResult:
-        with determined_by(self._world), _outside_of_loops():
+        with determined_by(self._world), outside_of_loops():
             state = random.getstate()
             random.seed(self.seed)
             hosts: list[Host] = []
@@ -244,7 +244,7 @@ class Run:
 
 
 @contextlib.contextmanager
-def _outside_of_loops() -> Iterator[None]:
+def outside_of_loops() -> Iterator[None]:
     """Set aside the caller's running event loop, and restore it afterwards."""
     running = events._get_running_loop()
     events._set_running_loop(None)

@@ -165,6 +165,7 @@ def test_a_node_whose_disk_forgot_synced_writes_has_that_group_rebuilt(tmp_path:
         _write_to_group(client, 1, 20)
         wait_for(lambda: _has_caught_up(cluster, node), "the node has all entries")
         node.kill()
+        shutil.copy(node.data_directory / "runs", tmp_path / "older")  # only the log has forgotten
         shutil.rmtree(node.data_directory)
         (tmp_path / "older").rename(node.data_directory)
         node.start()

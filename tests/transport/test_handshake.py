@@ -110,6 +110,7 @@ def test_any_fields_behind_the_magic_give_a_hello_or_a_handshake_error(fields: l
         ("peer_port", "1"), ("peer_port", None), ("peer_host", ""), ("peer_host", b"host"),
         ("peer_host", "a b"), ("peer_host", "x" * 256), ("peer_host", None),
         ("feature_level", -1), ("feature_level", "1"), ("feature_level", None),
+        ("runs", ""), ("runs", None), ("runs", bytes(2049)),
     ],
 )  # fmt: skip
 def test_a_field_out_of_range_is_refused_in_both_directions(name: str, value: Any) -> None:
@@ -132,7 +133,7 @@ def test_an_announced_port_leaves_room_for_every_shard() -> None:
 def test_fields_may_be_appended_by_later_versions_only() -> None:
     later = make_hello(version_max=VERSION_MAX + 1)
     assert decode_hello(msgpack.packb(["rafter", 1, *later, "new field"])) == later
-    for version, count in ((3, 12), (4, 12), (5, 13)):
+    for version, count in ((3, 12), (4, 12), (5, 13), (6, 13), (7, 14)):
         fields = [*make_hello(version_max=version)][:count]
         assert decode_hello(msgpack.packb(["rafter", 1, *fields])).version_max == version
         with pytest.raises(
@@ -146,7 +147,7 @@ def test_fields_may_be_appended_by_later_versions_only() -> None:
 
 def test_a_hello_of_an_older_version_has_no_feature_level() -> None:
     older = make_hello(version_max=LEVEL_VERSION - 1)
-    assert msgpack.unpackb(encode_hello(older)) == ["rafter", 1, *older[:-1]]
+    assert msgpack.unpackb(encode_hello(older)) == ["rafter", 1, *older[:12]]
     assert decode_hello(encode_hello(older)).feature_level == 0
     with pytest.raises(HandshakeError, match="feature_level = 1: must be from 0 to 0"):
         encode_hello(older._replace(feature_level=1))

@@ -1,4 +1,4 @@
-"""Decides whose Raft messages a replica accepts, and when it has to give way or be deleted."""
+"""Takes each replica through its life cycle, and decides whose Raft messages it accepts."""
 
 from __future__ import annotations
 
@@ -11,17 +11,16 @@ from msgspec.structs import replace
 
 from rafter_core.log_event import LogEvent
 from rafterd.library.api.replicas import Replicas
-from rafterd.library.catalog.conflicts import prevailing
+from rafterd.library.api.targets import DELETED
+from rafterd.library.catalog.conflicts import deletion_for, informed, is_revived, prevailing
 from rafterd.library.catalog.gossip import Gossip
-from rafterd.library.catalog.records import GroupRecord
+from rafterd.library.catalog.records import GroupRecord, Stage, View
 from rafterd.library.engine.replica import Replica
 from rafterd.library.host.events import GroupStopped
 from rafterd.library.host.group_host import GroupHost
 from rafterd.library.placement import node_of
 
 logger = logging.getLogger(f"rafter.{__name__}")
-
-DELETED = "it was deleted; create_group and join_group can use its number again"
 
 
 def listed(nodes: Iterable[int]) -> str:
@@ -47,6 +46,7 @@ class Admission:
         replicas: Replicas,
         peers: Collection[int],
         tell: Callable[[GroupStopped], None],
+        on_changed: Callable[[list[int]], None],
     ) -> None:
         self.waiting: dict[int, str] = {}
         """By group: why its new replica takes no part yet."""
@@ -56,6 +56,7 @@ class Admission:
         self._replicas = replicas
         self._peers = peers
         self._tell = tell
+        self._on_changed = on_changed
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._is_closed = False
 
@@ -71,25 +72,56 @@ class Admission:
             task.cancel()
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
+    def is_undecided(self, group: int) -> bool:
+        """Tell whether a replica is about to change, or has yet to hear from other nodes."""
+        return group in self.waiting or group in self._tasks
+
+    def inform(self, group: int) -> GroupRecord | None:
+        """Bring a group's record up to date with the peers and the local replica, and return it."""
+        gossip, others = self._gossip, self._gossip.records(group).values()
+        record = gossip.catalog.groups.get(group) or deletion_for(self._node, others)
+        if record is None:
+            return None
+        replica = self._host.engine.replicas.get(group)
+        if replica is not None and group in gossip.open_groups and replica.node.last_index:
+            if not replica.is_installing:
+                members, index = replica.node.membership, replica.applied.membership_index
+                record = record.with_view(View(index, members.all_voters, members.learners))
+            is_abandoned = record.is_abandoned and not replica.leader
+            record = replace(record, is_started=True, is_abandoned=is_abandoned)
+        gossip.put(group, informed(record, others))
+        return gossip.catalog.groups[group]
+
     def review(self, group: int) -> None:
         """Act on new information about a group."""
         self.waiting.pop(group, None)
-        gossip, replica = self._gossip, self._host.engine.replicas.get(group)
-        record = gossip.catalog.groups.get(group)
-        if record is None or group in self._tasks or self._is_closed:
+        if group in self._tasks or self._is_closed or (record := self.inform(group)) is None:
             return
-        others = {node: report.record for node, report in gossip.reports(group).items()}
-        same = {node: each for node, each in others.items() if each.identity == record.identity}
-        if record.is_deleted or any(each.is_deleted for each in same.values()):
+        gossip, replica = self._gossip, self._host.engine.replicas.get(group)
+        self._replicas.lives.follow(group, record)
+        if record.identity.is_ended_by(record.deletions):
             if record.is_discarding or not record.is_deleted:
                 self._change(group, partial(self.delete, group))
-        elif replica is not None and group in gossip.open_groups:
-            record = record.with_retired(*(node for each in same.values() for node in each.retired))
-            if replica.node.last_index:
-                record = replace(record, is_started=True)
-            gossip.put(group, record)
-            if not self._gives_way(replica, record, others):
-                self._admit(replica, record, same)
+            return
+        others = gossip.records(group)
+        same = {node: each for node, each in others.items() if each.identity == record.identity}
+        released = (each.released for each in (record, *same.values()))
+        is_moved = record.is_removed and any(record.replica in each for each in released)
+        if is_moved or (record.is_absent and record.is_discarding):
+            self._change(group, partial(self.drop, group))
+        elif replica is None or group not in gossip.open_groups:
+            self._review_closed(group, record, prevailing(record, others, self._node))
+        elif not self._gives_way(group, record, prevailing(record, others, self._node)):
+            self._admit(replica, record, same)
+
+    def _review_closed(self, group: int, record: GroupRecord, better: GroupRecord | None) -> None:
+        replicas = self._replicas
+        if better is not None and record.is_started:
+            self._gossip.put(group, replace(record, is_abandoned=True))
+        elif better is not None and record.is_absent:
+            self._change(group, partial(self.know, group, better))
+        if group in replicas.targets.identities and not replicas.is_changing(group):
+            replicas.targets.ask_others(group, record)
 
     def running_replicas(self, group: int) -> dict[int, int]:
         """Return the ID in Raft of the admitted replica on each connected node."""
@@ -98,12 +130,9 @@ class Admission:
         found = {node_of(each): each for each in sorted(admitted)}
         return {n: each for n, each in found.items() if self._gossip.is_up(n) and n not in closed}
 
-    def _gives_way(
-        self, replica: Replica, record: GroupRecord, others: dict[int, GroupRecord]
-    ) -> bool:
+    def _gives_way(self, group: int, record: GroupRecord, better: GroupRecord | None) -> bool:
         """Replace an empty replica that must not vote, or stop one that has data."""
-        group, node = replica.group, self._node
-        better = prevailing(record, others, {*record.identity.members, *replica.members}, node)
+        node = self._node
         is_retired = node in record.retired or self._gossip.has_other_disk(node)
         if better is None and not (is_retired and record.replica == node):
             return False
@@ -119,7 +148,11 @@ class Admission:
             return True
         else:
             cause = "have given up this replica"
-            if better is not None:
+            if better is not None and is_revived(record, better):
+                cause = (
+                    "have continued this group since they removed the replica that was recovered"
+                )
+            elif better is not None:
                 cause = "have another group with this number, which is older or was recovered"
             reason = f"other nodes {cause}; rebuild_group({group}) replaces its data with theirs"
         self._change(group, partial(self._stop, group, reason))
@@ -128,28 +161,37 @@ class Admission:
     def _admit(self, replica: Replica, record: GroupRecord, same: dict[int, GroupRecord]) -> None:
         gossip, group = self._gossip, replica.group
         before = replica.admitted or set()
-        if not (before or record.is_started) and (reason := self._obstacle(group, record, same)):
+        if not before and (reason := self._obstacle(group, record, same)):
             self.waiting[group] = reason
             return
-        found = {node: each.replica for node, each in same.items()}
+        found = {node: each.replica for node, each in same.items() if not each.is_absent}
         if not record.identity.token:
             found |= {node: node for node in gossip.older_nodes()}
-        replica.admitted = {record.replica} | {
+        replica.admitted = {
             each
             for node, each in found.items()
             if each != node or (gossip.is_trusted(node) and node not in record.retired)
         }
+        if not record.is_removed or replica.leader:  # or else it would campaign for ever
+            replica.admitted.add(record.replica)
         if replica.is_leader:
             for each in sorted((replica.admitted - before) & {*replica.node.membership.nodes}):
                 replica.node.report_return(each)
                 self._host.engine.mark(replica)
-        if record.replica not in replica.node.membership.nodes:
-            # It hears of no elections, so the router has to ask the others.
-            nodes = {*replica.members, *same} - {self._node}
-            self._host.router.set_members(group, tuple(sorted(nodes)))
+        if record.is_removed:
+            self._replicas.targets.ask_others(group, record)
+            self._host.router.forget_leader(group)
+        elif record.replica in replica.node.membership.nodes:
+            self._host.router.set_members(group, replica.members)
+            self._host.groups.publish_leader(replica)
+        else:
+            self._replicas.targets.ask_others(group, record)
 
     def _obstacle(self, group: int, record: GroupRecord, same: Collection[int]) -> str:
-        """Return why an empty replica must not bootstrap its group yet, or an empty string."""
+        """Return why a replica must not begin its group yet, or an empty string."""
+        if record.is_started:
+            is_alone = record.source is not None and record.members.voters == (record.replica,)
+            return self._waiting_for(self._gossip.is_unheard, self._peers) if is_alone else ""
         others = {*record.identity.members} - {self._node}
         if record.replica == record.identity.founder:
             if missing := others - {*same}:
@@ -159,17 +201,54 @@ class Admission:
         strangers = others & self._host.exchanger.nodes_forgetting_us()
         if strangers and self._replicas.openings[group].members is None:
             return f"nodes {listed(strangers)} do not know this node: call Group.add there"
-        awaited = [*filter(self._gossip.is_awaited, {*others, *self._peers})]
+        return self._waiting_for(self._gossip.is_awaited, {*others, *self._peers})
+
+    def _waiting_for(self, is_awaited: Callable[[int], bool], nodes: Iterable[int]) -> str:
+        awaited = [*filter(is_awaited, nodes)]
         return f"waiting to hear from nodes {listed(awaited)}" if awaited else ""
 
+    # Within `Replicas.changing` ---------------------------------------------------------------
+
     async def delete(self, group: int) -> None:
-        """Delete the local replica, within `Replicas.changing`. Peers follow."""
-        if group in self._replicas.openings:
+        """Delete the local replica. Peers follow."""
+        replicas, groups = self._replicas, self._gossip.catalog.groups
+        self._gossip.put(group, replace(groups[group], is_deleted=True, is_discarding=True))
+        replicas.lives.follow(group, groups[group])
+        if group in replicas.openings:
             await self._stop(group, DELETED)
-            del self._replicas.openings[group]
-        record = replace(self._gossip.catalog.groups[group], is_deleted=True, is_discarding=True)
-        await self._replicas.discard(group, record)
-        self._gossip.put(group, replace(record, is_discarding=False))
+            del replicas.openings[group]
+        replicas.targets.forget(group)
+        await replicas.discard(group, groups[group])
+        self._gossip.put(group, replace(groups[group], is_discarding=False))
+
+    async def drop(self, group: int) -> None:
+        """Remove the local replica and its files. Its handles keep working, through the members."""
+        replicas, groups = self._replicas, self._gossip.catalog.groups
+        replicas.withdraw(group)
+        replicas.openings.pop(group, None)
+        await replicas.stop(group)
+        replicas.failures.pop(group, None)
+        record = replace(replicas.successor(groups[group]), is_absent=True, is_discarding=True)
+        await replicas.discard(group, record)
+        self._gossip.put(group, replace(groups[group], is_discarding=False))
+
+    async def know(self, group: int, other: GroupRecord) -> None:
+        """Record the group of a peer without a replica here, and send requests to it."""
+        replicas = self._replicas
+        record = replace(replicas.successor(other), is_absent=True)
+        self._gossip.put(group, record)
+        replicas.failures.pop(group, None)
+        replicas.aim(group, record)
+        await self._gossip.save()
+
+    def is_current(self, replica: Replica) -> bool:
+        """Tell whether a replica has, or once had, the state of its group and still follows it."""
+        record = self._gossip.catalog.groups.get(replica.group)
+        if record is None or record.stage is Stage.REMOVED:
+            return False
+        if not replica.node.last_index and (record.has_run or self.is_undecided(replica.group)):
+            return False
+        return replica.node.node_id in replica.node.membership.nodes
 
     async def _stop(self, group: int, reason: str) -> None:
         self._tell(GroupStopped(group, reason))
@@ -194,6 +273,6 @@ class Admission:
                 return
             finally:
                 del self._tasks[group]
-            self.review(group)
+            self._on_changed([group])
 
         self._tasks[group] = asyncio.get_running_loop().create_task(run())

@@ -11,7 +11,7 @@ from rafter_core import Membership
 from rafterd.library.api.group import SnapshotInfo, check_command
 from rafterd.library.api.integrity import Comparison
 from rafterd.library.api.machine import Result
-from rafterd.library.api.status import GroupStatus
+from rafterd.library.api.status import GroupStatus, StoredGroup
 
 T = TypeVar("T")
 
@@ -28,11 +28,17 @@ class BlockingNode(_Caller):
     def status(self) -> list[GroupStatus]:
         return self._call(list[GroupStatus], "status")
 
+    def stored_groups(self) -> list[StoredGroup]:
+        return self._call(list[StoredGroup], "stored_groups")
+
     def metrics(self) -> Mapping[str, float]:
         return self._call(dict[str, Any], "metrics")
 
     def delete_group(self, number: int, *, timeout: float = 60.0) -> None:
         self._call(object, "delete_group", number=number, timeout=timeout)
+
+    def drop_replica(self, number: int, *, timeout: float = 60.0) -> None:
+        self._call(object, "drop_replica", number=number, timeout=timeout)
 
     def replace_node(
         self, node: int, *, by: int | None = None, address: str = "", timeout: float = 60.0
@@ -85,6 +91,9 @@ class BlockingGroup(_Caller):
 
     def remove(self, node: int, *, timeout: float = 60.0) -> None:
         self._call(object, "remove", node=node, timeout=timeout)
+
+    def move(self, source: int, target: int, address: str = "", *, timeout: float = 60.0) -> None:
+        self._call(object, "move", source=source, target=target, address=address, timeout=timeout)
 
     def transfer(self, to: int | None = None, *, timeout: float = 10.0) -> int:
         return self._call(int, "transfer", to=to, timeout=timeout)

@@ -54,7 +54,8 @@ class NodeConfig:
 
     Nodes detect a failed leader after 12 to 24 `tick_seconds`. A group takes a snapshot and
     compacts its log after `snapshot_after_bytes` of commands. Pending commands use at most
-    `pending_bytes`; further calls wait for space.
+    `pending_bytes`; further calls wait for space. All groups together keep about `cache_bytes` of
+    recent log entries in memory.
 
     `socket` is where the node listens for `NodeClient` and `rafterd library`. Replicas of machines
     with a `digest` method are compared every `check_seconds`, or never if that is 0.
@@ -72,6 +73,7 @@ class NodeConfig:
     pending_bytes: int = 64 << 20
     socket: Path | None = None
     check_seconds: float = 60.0
+    cache_bytes: int = 64 << 20
 
     def __post_init__(self) -> None:
         """Raise ValueError for an invalid setting."""
@@ -90,6 +92,8 @@ class NodeConfig:
             )
         if not 0.005 <= self.tick_seconds <= 10:
             raise ValueError(f"tick_seconds = {self.tick_seconds}: must be from 0.005 to 10")
+        if self.cache_bytes < 0:
+            raise ValueError(f"cache_bytes = {self.cache_bytes}: must be 0 or more")
         if not self.check_seconds >= 0:
             raise ValueError(f"check_seconds = {self.check_seconds}: must be 0 or more")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from rafter_storage.file_system import REAL_FILE_SYSTEM
+from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
 from rafter_storage.snapshot_files import read_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
 from rafterd.library.api.session_machine import split_header
@@ -18,7 +18,11 @@ def read_export(path: Path) -> Iterator[bytes]:
     Every chunk is verified. Raises `rafter_storage.errors.StorageError` if it is not a valid
     export.
     """
-    files = REAL_FILE_SYSTEM
+    return exported_state(REAL_FILE_SYSTEM, path)
+
+
+def exported_state(files: FileSystem, path: Path) -> Iterator[bytes]:
+    """Like `read_export`, on any file system."""
     with SnapshotReader(files, SnapshotInfo(path, read_manifest(files, path))) as reader:
         _, state = split_header(reader.chunks(IMAGE_NAME))
         yield from state

@@ -4,32 +4,38 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from rafter_core import Membership
+from rafter_core import Membership, ReadDropped
+from rafter_core.log_event import LogEvent
 from rafter_core.sessions.outcome import Status, status_of
+from rafterd.library.address import Address
 from rafterd.library.api.calls import PATIENCE_SECONDS_MAX, ByteBudget, Call, in_time, value_of
 from rafterd.library.api.config import NodeConfig, check_node_id, parse_address
-from rafterd.library.api.errors import GroupError, NodeClosed, NotExecuted, OutcomeUnknown
+from rafterd.library.api.errors import (
+    GroupError,
+    GroupFailed,
+    NodeClosed,
+    NotExecuted,
+    OutcomeUnknown,
+)
 from rafterd.library.api.integrity import Comparison
 from rafterd.library.api.machine import Result
 from rafterd.library.api.machine_thread import ThreadedMachine
-from rafterd.library.api.members import (
-    LEARNER,
-    NOTHING,
-    VOTER,
-    by_node,
-    is_as_wanted,
-    unpack_members,
-)
+from rafterd.library.api.members import LEARNER, NOTHING, VOTER, by_node
+from rafterd.library.api.operations import Operations
 from rafterd.library.api.runtime import Runtime
-from rafterd.library.api.session_machine import CHECK, COMMAND, QUERY, WANT, WANTED, SessionMachine
+from rafterd.library.api.session_machine import CHECK, COMMAND, QUERY, WANTED, SessionMachine
 from rafterd.library.api.status import GroupStatus
+from rafterd.library.api.targets import Lives
 from rafterd.library.api.values import pack_value
 from rafterd.library.engine.replica import Replica
 from rafterd.library.routing.router import UNKNOWN_OUTCOME
+
+logger = logging.getLogger(f"rafter.{__name__}")
 
 T = TypeVar("T")
 
@@ -52,6 +58,7 @@ class GroupNode(Protocol):
 
     config: NodeConfig
     room: ByteBudget
+    lives: Lives
 
     @property
     def runtime(self) -> Runtime:
@@ -65,9 +72,6 @@ class GroupNode(Protocol):
 
     def replica_of(self, number: int) -> Replica:
         """Return this node's replica of a group. Raises GroupFailed."""
-
-    def machine_of(self, number: int) -> SessionMachine:
-        """Return the machine of this node's replica of a group. Raises GroupFailed."""
 
     def leader_of(self, number: int) -> int | None:
         """Return the node that leads a group, None while that is not known."""
@@ -86,13 +90,14 @@ class GroupNode(Protocol):
 
 
 class Group:
-    """A group that is open on this node. All methods are called on the node's loop.
+    """The handle of one group, and never of a later one with its number. Use it on the node's loop.
 
     Every call that awaits may be cancelled. A command that was cancelled may still be executed.
     """
 
     def __init__(self, node: GroupNode, number: int) -> None:
         self._node = node
+        self._life = node.lives.of(number)
         self.number = number
 
     def __repr__(self) -> str:
@@ -101,16 +106,37 @@ class Group:
     @property
     def leader(self) -> int | None:
         """The node that leads the group, as far as this one knows."""
-        return self._node.leader_of(self.number)
+        return None if self._life.end else self._node.leader_of(self.number)
 
     @property
     def members(self) -> Membership:
-        """The members, according to this node's applied log. Raises GroupFailed."""
-        return by_node(self._node.runtime.members_of(self._node.replica_of(self.number)))
+        """The members, according to this node's applied log or its peers. Raises GroupFailed."""
+        self._replica_if_any()
+        return by_node(self._node.runtime.members_of(self.number))
 
     def status(self) -> GroupStatus:
         """Return this node's view of the group, also after its replica has failed."""
-        return self._node.runtime.status(self.number)
+        runtime = self._node.runtime
+        if self._life.end:
+            return GroupStatus(self.number, "stopped", {}, failure=self._life.end)
+        return runtime.status(self.number)
+
+    def _check_life(self) -> None:
+        if self._life.end:
+            raise GroupFailed(f"group {self.number}: {self._life.end}")
+
+    def _replica(self) -> Replica:
+        self._check_life()
+        return self._node.replica_of(self.number)
+
+    def _replica_if_any(self) -> Replica | None:
+        self._check_life()
+        return None if self._node.runtime.has_no_replica(self.number) else self._replica()
+
+    def _machine(self) -> SessionMachine:
+        machine = self._replica().machine
+        assert isinstance(machine, SessionMachine), "a node has no others"
+        return machine
 
     async def propose(self, command: bytes, *, timeout: float = 5.0) -> Result:
         """Have all replicas execute a command, once, and return the result of the machine.
@@ -127,7 +153,7 @@ class Group:
 
         The answer reflects all commands whose `propose` had returned when this was called, on any
         node. With `stale`, the local replica answers at once, or as soon as it has finished
-        restoring a snapshot.
+        restoring a snapshot. If it is new or removed, or there is none, the leader answers.
 
         `question` is a value like a `Result`; ValueError says what is wrong with others. Raises
         NotExecuted when no answer comes in time, and GroupError when the machine raises.
@@ -139,16 +165,30 @@ class Group:
         result: Result = await self._call([QUERY, packed], timeout, is_write=False)
         return result
 
-    def _is_restoring(self) -> bool:
-        replica = self._node.replica_of(self.number)
-        return replica.is_installing or replica.is_condemned
+    def _obstacle_to_reading(self) -> str:
+        """Return why a stale read has to wait, or an empty string."""
+        replica, admission = self._replica_if_any(), self._node.runtime.admission
+        if replica is None:
+            return ""
+        if replica.is_installing or replica.is_condemned:
+            return "the replica is restoring a snapshot"
+        if admission.is_undecided(self.number) and not replica.node.last_index:
+            return "the replica is empty, and has yet to hear from the other nodes"
+        return ""
 
     async def _read_here(self, packed: bytes, timeout: float) -> Result:
-        if self._is_restoring():
-            async with in_time(timeout, NotExecuted("the replica is restoring a snapshot")):
-                while self._is_restoring():
+        runtime = self._node.runtime
+        if obstacle := self._obstacle_to_reading():
+            end_seconds = runtime.loop.time() + timeout
+            async with in_time(timeout, NotExecuted(obstacle)):
+                while self._obstacle_to_reading():
                     await self._node.next_look()
-        machine = self._node.machine_of(self.number)
+            timeout = end_seconds - runtime.loop.time()
+        replica = self._replica_if_any()
+        if replica is None or not runtime.admission.is_current(replica):
+            forwarded: Result = await self._call([QUERY, packed], timeout, is_write=False)
+            return forwarded
+        machine = self._machine()
         if isinstance(machine, ThreadedMachine):
             async with in_time(timeout, NotExecuted("the machine has not answered in time")):
                 (answer,) = await machine.lookup_later(([[QUERY, packed]], 0))
@@ -163,7 +203,8 @@ class Group:
         """Wait until this replica's answer to `question` meets `condition`, and return the answer.
 
         The machine is asked at once, then every two ticks if it has applied commands, so
-        intermediate states can be missed. Raises NotExecuted after `timeout` seconds.
+        intermediate states can be missed. Without a replica that is a member, the leader is asked
+        every two ticks. Raises NotExecuted after `timeout` seconds.
         """
         self._node.check_loop()
         seen = -1
@@ -178,9 +219,13 @@ class Group:
         async with in_time(timeout, NotExecuted("the condition was not met in time")):
             if seen >= 0:
                 await self._node.next_look()
-            while (applied := self._node.replica_of(self.number).node.applied) == seen:
+            runtime = self._node.runtime
+            while (replica := self._replica_if_any()) and not runtime.is_removed(self.number):
+                applied = replica.node.applied
+                if applied != seen and runtime.admission.is_current(replica):
+                    return applied, await self.read(question, stale=True, timeout=timeout)
                 await self._node.next_look()
-            return applied, await self.read(question, stale=True, timeout=timeout)
+            return 0, await self.read(question, timeout=timeout)
 
     async def while_leading(self, task: Callable[[int], Awaitable[T]]) -> T:
         """Run `task(term)` whenever this node leads the group, and cancel it when that ends.
@@ -222,6 +267,26 @@ class Group:
         """Take a node out of the group, even this one. Raises NotExecuted for the last voter."""
         await self._want(node, "", NOTHING, timeout)
 
+    async def move(
+        self, source: int, target: int, address: str = "", *, timeout: float = 60.0
+    ) -> None:
+        """Move the replica of node `source` to node `target`, which must have opened the group.
+
+        `target` gets the role of `source`, which is then removed and drops its replica; if it is
+        down, on its return. `address` is needed if this node does not know `target`. After
+        OutcomeUnknown, call it again to finish.
+        """
+        steps, registry = self._operations(), self._node.runtime.host.registry
+        check_node_id(source)
+        check_node_id(target)
+        if source == target:
+            raise ValueError(f"node {source} is both the source and the target")
+        if not address and target in registry.nodes():
+            address = str(Address(*registry.node_info(target).address))
+        parse_address(address, "address")
+        async with in_time(timeout, OutcomeUnknown(f"the replica is not on node {target} yet")):
+            await steps.move(source, target, address)
+
     async def transfer(self, to: int | None = None, *, timeout: float = 10.0) -> int:
         """Have another node lead the group, and return which one does.
 
@@ -238,6 +303,7 @@ class Group:
         async with in_time(timeout, NotExecuted("no other node has become the leader")):
             while True:
                 for candidate in candidates:
+                    self._check_life()
                     node.ask_to_lead(candidate, self.number)
                     if await self._comes_soon(lambda: self.leader == candidate):  # noqa: B023
                         return candidate
@@ -250,14 +316,11 @@ class Group:
         """
         self._node.check_loop()
         node = self._node
-        applied = node.replica_of(self.number).node.applied
-        machine = node.machine_of(self.number)
+        applied, machine = self._replica().node.applied, self._machine()
         machine.snapshot_failure = ""
 
         def is_settled() -> bool:
-            return node.replica_of(self.number).snapshot_index >= applied or bool(
-                machine.snapshot_failure
-            )
+            return self._replica().snapshot_index >= applied or bool(machine.snapshot_failure)
 
         async with in_time(timeout, NotExecuted("no snapshot was taken in time")):
             while not is_settled():
@@ -265,28 +328,61 @@ class Group:
                 await self._comes_soon(is_settled)
         if machine.snapshot_failure:
             raise GroupError(f"no snapshot: the machine raised {machine.snapshot_failure}")
-        return SnapshotInfo(self.number, node.replica_of(self.number).snapshot_index)
+        return SnapshotInfo(self.number, self._replica().snapshot_index)
 
     async def export(self, path: Path, *, timeout: float = 60.0) -> SnapshotInfo:
-        """Save the state of this node's replica in the directory `path`, which must not exist.
+        """Save the group's state in the directory `path`, which must not exist.
 
-        `import_group` begins another group with it, and `read_export` reads it.
+        It has all commands whose `propose` had returned, on any node. If no quorum is connected, it
+        is the state of the local replica, and a warning is logged. Raises NotExecuted if that was
+        removed. `import_group` begins another group with it, and `read_export` reads it.
         """
+        self._node.check_loop()
+        async with in_time(timeout, NotExecuted("the replica has not caught up in time")):
+            await self._catch_up()
         taken = await self.snapshot(timeout=timeout)
         async with in_time(timeout, NotExecuted("the state was not exported in time")):
             await self._node.export(self.number, Path(path))
         return taken
 
+    async def _catch_up(self) -> None:
+        """Wait until the local replica has applied all that is committed now, if that is known."""
+        runtime = self._node.runtime
+        await Operations(runtime, self.number).hear_peers()
+        context = runtime.environment.random_bits(128).to_bytes(16, "little")
+        while True:
+            replica = self._replica()
+            if runtime.is_removed(self.number):
+                raise NotExecuted(
+                    f"this replica of group {self.number} was removed, and its state is old: "
+                    "export the group on a member"
+                )
+            voters, running = replica.voters, runtime.admission.running_replicas(self.number)
+            has_quorum = 2 * len(running.keys() & {*voters}) > len(voters)
+            is_decided = not runtime.admission.is_undecided(self.number)
+            if not has_quorum and is_decided and runtime.admission.is_current(replica):
+                logger.warning(LogEvent("export may lack writes", group=self.number))
+                return
+            replica.own_reads[context] = False
+            try:
+                with contextlib.suppress(ReadDropped):
+                    replica.node.read_index(context)
+                runtime.host.engine.mark(replica)
+                if await self._comes_soon(lambda: replica.own_reads[context]):  # noqa: B023
+                    return
+            finally:
+                del replica.own_reads[context]
+
     async def check(self, *, timeout: float = 60.0) -> Comparison:
         """Compare the `digest()` of all replicas at one log index; wait for connected members."""
         node = self._node
-        if not node.machine_of(self.number).has_digest:
+        if not self._machine().has_digest:
             raise NotExecuted(f"the machine of group {self.number} has no method `digest`")
         end_seconds = asyncio.get_running_loop().time() + timeout
-        before = node.runtime.integrity.compare(node.replica_of(self.number)).index
+        before = node.runtime.integrity.compare(self._replica()).index
         await self._call([*CHECK], timeout, is_write=True)
         while True:
-            found = node.runtime.integrity.compare(node.replica_of(self.number))
+            found = node.runtime.integrity.compare(self._replica())
             is_late = asyncio.get_running_loop().time() >= end_seconds
             is_complete = not any(map(node.runtime.gossip.is_up, found.missing))
             if found.index > before and (is_complete or is_late):
@@ -297,7 +393,7 @@ class Group:
 
     def _leading_term(self) -> int:
         """Return the current term if this node leads, else 0."""
-        replica = self._node.replica_of(self.number)
+        replica = self._replica()
         return replica.node.term if replica.is_leader and not replica.is_condemned else 0
 
     async def _wait_elected(self) -> int:
@@ -324,27 +420,18 @@ class Group:
             await self._node.next_look()
         return False
 
+    def _operations(self) -> Operations:
+        self._node.check_loop()
+        self._check_life()
+        runtime = self._node.runtime
+        runtime.replicas.check_usable(self.number)
+        return Operations(runtime, self.number, self._life)
+
     async def _want(self, node: int, address: str, role: str, timeout: float) -> None:
         check_node_id(node)
-        command = [WANT, b"%d" % node, address.encode(), role.encode()]
+        steps = self._operations()
         async with in_time(timeout, OutcomeUnknown(f"node {node} does not have its new role yet")):
-            if role != VOTER and by_node(await self._ask_members(timeout)).voters == (node,):
-                raise NotExecuted(f"node {node} is the last voter of group {self.number}")
-            await self._call(command, timeout, is_write=True)
-            while not is_as_wanted(
-                by_node(members := await self._ask_members(timeout)), node, role
-            ):
-                await self._node.next_look()
-            while True:
-                replica = self._node.replica_of(self.number)
-                if replica.node.node_id not in members.nodes:
-                    self._node.runtime.left(replica, members)
-                if is_as_wanted(self.members, node, role):
-                    return
-                await self._node.next_look()  # this replica is about to hear of it
-
-    async def _ask_members(self, timeout: float) -> Membership:
-        return unpack_members(await self._call([WANTED], timeout, is_write=False))
+            await steps.want(node, address, role)
 
     async def _call(
         self,
@@ -365,6 +452,8 @@ class Group:
                     until_seconds = loop.time() + PATIENCE_SECONDS_MAX
                     call = Call(loop.create_future(), size_bytes, room, until_seconds)
                     try:
+                        if self._life.end:
+                            self._check_life()
                         self._node.submit(self.number, command, is_write, call)
                     except NotExecuted:
                         room.give_back(size_bytes)
@@ -387,7 +476,7 @@ class Group:
         warning = ""
         with contextlib.suppress(NodeClosed):
             warning = self.status().warning
-            if is_write and call.waiting:
+            if is_write and call.waiting and not self._life.end:
                 self._node.runtime.host.router.refuse_unsent(self.number)
         answer = UNKNOWN_OUTCOME if call.waiting else call.replies[0]
         if status_of(answer) in (Status.DONE, Status.REFUSED):

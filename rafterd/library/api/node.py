@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Collection, Coroutine, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -24,8 +25,9 @@ from rafterd.library.api.replicas import Opening
 from rafterd.library.api.runtime import Runtime
 from rafterd.library.api.session_machine import SessionMachine
 from rafterd.library.api.socket_server import SocketServer
-from rafterd.library.api.status import GroupStatus
+from rafterd.library.api.status import GroupStatus, StoredGroup
 from rafterd.library.api.storage import open_storage
+from rafterd.library.api.targets import Lives
 from rafterd.library.catalog.records import GroupRecord
 from rafterd.library.engine.environment import Environment
 from rafterd.library.engine.replica import Replica
@@ -43,6 +45,7 @@ class Node:
         """Nothing is opened before `start`."""
         self.config = config
         self.room = ByteBudget(config.pending_bytes)
+        self.lives = Lives()
         self._environment = environment or Environment()
         self._notices = Notices(self.check_loop)
         self._runtime: Runtime | None = None
@@ -85,7 +88,9 @@ class Node:
         resources.push_async_callback(close_storage)
         storage = await asyncio.shield(opening)
         tls = await loop.run_in_executor(None, peer_tls, config)
-        self._runtime = Runtime(self.config, storage, tls, self._environment, self._notices)
+        self._runtime = Runtime(
+            self.config, storage, tls, self._environment, self._notices, self.lives
+        )
         resources.push_async_callback(self._server.close)
         resources.push_async_callback(self._runtime.close)
         if self._environment.files is REAL_FILE_SYSTEM:
@@ -155,6 +160,7 @@ class Node:
         steps, given = self._operations(number), initial_members(number, members)
         if given is not None and self.config.node_id not in given:
             raise ValueError(f"node {self.config.node_id} is not a member: use join_group")
+        await self._learn_fate(steps, timeout)
         if await steps.open(Opening(make, given, threaded), steps.create):
             late = OutcomeUnknown(f"group {number}: not all members have opened it in time")
             try:
@@ -179,7 +185,25 @@ class Node:
             async with in_time(timeout, late):
                 return await steps.join(deleted)
 
+        await self._learn_fate(steps, timeout)
         await steps.open(Opening(make, None, threaded), join)
+        return Group(self, number)
+
+    async def _learn_fate(self, steps: Operations, timeout: float) -> None:
+        """Let the peers tell whether a stored group was deleted while this node was down."""
+        if steps.record is not None:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(timeout):
+                    await steps.hear_peers()
+
+    async def find_group(self, number: int, *, timeout: float = 60.0) -> Group:
+        """Return a handle of a running group, and open no replica. Its calls go to the members.
+
+        Raises NotExecuted if no node has the group in time.
+        """
+        steps = self._operations(number)
+        async with in_time(timeout, NotExecuted(f"no reachable node has group {number}")):
+            await steps.find()
         return Group(self, number)
 
     async def close_group(self, number: int) -> None:
@@ -196,9 +220,21 @@ class Node:
                 await replicas.stop(number)
 
     async def delete_group(self, number: int, *, timeout: float = 60.0) -> None:
-        """Delete the logs and snapshots of a group on all nodes. Absent ones follow on return."""
+        """Delete the logs and snapshots of a group on all nodes. Absent ones follow on return.
+
+        Returns once the connected nodes have deleted it, and the others cannot form a quorum.
+        Raises NotExecuted if the number belongs to another group there than on this node.
+        """
         async with in_time(timeout, OutcomeUnknown(f"group {number} is not deleted everywhere")):
             await self._operations(number).delete()
+
+    async def drop_replica(self, number: int, *, timeout: float = 60.0) -> None:
+        """Remove this node's replica of a group, with its log and snapshots. The group continues.
+
+        A member first leaves the group, which needs a quorum. The last voter gets NotExecuted.
+        """
+        async with in_time(timeout, OutcomeUnknown(f"group {number} has not let this node go yet")):
+            await self._operations(number).drop()
 
     async def rebuild_group(self, number: int, *, timeout: float = 60.0) -> Group:
         """Replace this node's replica with a copy from the leader, and wait until it has its role.
@@ -284,8 +320,7 @@ class Node:
 
     def submit(self, number: int, command: list[bytes], is_write: bool, call: Call) -> None:
         runtime = self.runtime
-        if number in runtime.replicas.failures:
-            raise GroupFailed(f"group {number}: {runtime.replicas.failures[number]}")
+        runtime.replicas.check_usable(number)
         runtime.submit(number, command, is_write, call)
 
     def replica_of(self, number: int) -> Replica:
@@ -297,7 +332,7 @@ class Node:
         return machine
 
     def leader_of(self, number: int) -> int | None:
-        return (self._runtime or self.runtime).shared.route(number)[0] or None
+        return (self._runtime or self.runtime).leader_of(number)
 
     def ask_to_lead(self, node: int, number: int) -> bool:
         return self.runtime.host.leadership.request_takeover(node, number)
@@ -311,7 +346,8 @@ class Node:
         if info is None:
             raise NotExecuted(f"group {number} has no state on this node yet")
         with store.read(info):  # so that it is not removed meanwhile
-            await self.runtime.loop.run_in_executor(None, export_snapshot, info, path)
+            copy = partial(export_snapshot, info, path, files=self._environment.files)
+            await self.runtime.loop.run_in_executor(None, copy)
 
     async def next_look(self) -> None:
         await self.runtime.next_look()
@@ -325,6 +361,10 @@ class Node:
     def status(self) -> list[GroupStatus]:
         """Return the status of each group that was opened, also if it has failed."""
         return [*map(self.runtime.status, sorted(self.runtime.replicas.openings))]
+
+    def stored_groups(self) -> list[StoredGroup]:
+        """Return the replicas in the data directory, open or not."""
+        return self.runtime.stored_groups()
 
     def metrics(self) -> Mapping[str, float]:
         """Return this node's metrics. Names that end in `_total` are counters."""

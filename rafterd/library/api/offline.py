@@ -10,19 +10,21 @@ from __future__ import annotations
 import contextlib
 import secrets
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from rafter_core import Membership
 from rafter_storage.data_directory import IDENTITY_NAME, DataDirectory
 from rafter_storage.errors import DataDirectoryError
-from rafter_storage.file_system import REAL_FILE_SYSTEM
+from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
 from rafter_storage.identity import read_identity
 from rafter_storage.layout_writer import GroupCopy, LayoutWriter, group_copy
-from rafter_storage.salvage import salvage
+from rafter_storage.runs import begin_run
+from rafter_storage.salvage import Salvaged, salvage
 from rafter_storage.segment import draw_seed
 from rafter_storage.segment_manager import SEGMENT_BYTES
 from rafter_storage.shard_count import remove_other_layouts
@@ -32,7 +34,7 @@ from rafterd.library.api.config import NodeConfig, check_group, initial_members
 from rafterd.library.api.export import read_export
 from rafterd.library.api.session_machine import first_header
 from rafterd.library.api.storage import library_cluster_id, load_catalog, open_storage
-from rafterd.library.catalog.records import founded_record
+from rafterd.library.catalog.records import GroupRecord, Source, View, founded_record
 from rafterd.library.placement import nodes_of
 from rafterd.library.repair.sole_member import (
     install_layout,
@@ -54,11 +56,16 @@ class RecoveredGroup(NamedTuple):
     damage: str
 
 
-class _StoppedNode:
-    def __init__(self, path: Path, stack: contextlib.ExitStack) -> None:
-        if not (path / IDENTITY_NAME).exists():
+class StoppedNode:
+    """The locked data directory of a node. It can be rewritten once."""
+
+    def __init__(
+        self, path: Path, stack: contextlib.ExitStack, files: FileSystem, segment_bytes: int
+    ) -> None:
+        if files.status(path / IDENTITY_NAME) is None:
             raise DataDirectoryError(f"{path} contains no node data")
-        self.directory = DataDirectory.acquire(path.resolve() if path.is_symlink() else path)
+        real = path.resolve() if path.is_symlink() else path
+        self.directory = DataDirectory.acquire(real, files=files)
         stack.callback(self.directory.release)
         self.identity = identity = read_identity(self.directory)
         if identity.cluster_id != library_cluster_id(identity.cluster_name):
@@ -66,17 +73,21 @@ class _StoppedNode:
         remove_other_layouts(self.directory, identity.layout)
         self._target = identity._replace(layout=identity.layout + 1)
         self._writer = LayoutWriter(
-            self.directory, self._target, SEGMENT_BYTES, lambda _: None, draw_seed
+            self.directory, self._target, segment_bytes, lambda _: None, draw_seed
         )
         self.log = self._writer.open_log(identity.layout, 0, stack)
-        self.snapshots = SnapshotStore(self.directory.snapshots_directory)
+        self.snapshots = SnapshotStore(self.directory.snapshots_directory, files=files)
         self.snapshots.open()
         self.catalog = load_catalog(self.directory, identity.node_id, self.log)
 
     def groups(self) -> list[int]:
         """Return the groups that have a replica here."""
         records = self.catalog.groups.items()
-        return sorted(n for n, each in records if not (each.is_deleted or each.is_discarding))
+        return sorted(
+            n
+            for n, each in records
+            if not (each.is_deleted or each.is_discarding or each.is_absent)
+        )
 
     def rewrite(self, changed: dict[int, GroupCopy]) -> None:
         """Store the catalog, and replace the logs of some groups."""
@@ -89,45 +100,124 @@ class _StoppedNode:
             self._writer.write([[*copies.values()]], self.log.statistics().live_bytes)
             self.catalog.store(self.directory)
 
+    def recover(
+        self, groups: Collection[int] | None, lost: Collection[int], *, dry_run: bool, force: bool
+    ) -> list[RecoveredGroup]:
+        """See `recover_groups`."""
+        found, changed, present = [], {}, self.groups()
+        for group in present if groups is None else sorted({*groups}):
+            if group not in present or not self.catalog.groups[group].identity.members:
+                raise DataDirectoryError(
+                    f"{self.directory.path} has no record of group {group}: open it once with this "
+                    "version, which needs no quorum, or name the groups to recover"
+                )
+            record, kept = self.catalog.groups[group], salvage(self.log, self.snapshots, group)
+            members = membership_at_end(kept, record.identity.first_membership)
+            is_outside = record.replica not in members.nodes and not kept.damages
+            is_outdated = is_outside or record.is_removed or record.is_abandoned
+            if (is_outdated and groups is None) or (lost and _has_quorum(members, lost)):
+                continue
+            damage = str(kept.damages[0]) if kept.damages else "it has no data here" * kept.is_empty
+            if is_outdated and not kept.is_empty:
+                damage = "it has continued without this replica, whose data is old"
+            if damage and not (force or dry_run):
+                raise DataDirectoryError(f"group {group} can only be recovered by force: {damage}")
+            others = tuple(n for n in nodes_of(members.nodes) if n != self.identity.node_id)
+            indexes = kept.log.last_index(), kept.hard_state.commit
+            found.append(RecoveredGroup(group, kept.last_term, *indexes, others, damage))
+            proposals = without_others(members, record.replica)
+            changed[group] = rewritten(kept, record.replica, proposals)
+            source = None if is_outdated else _source(record, kept, is_alone=not others)
+            self.catalog.groups[group] = _recovered(record, source, indexes[0] + len(proposals))
+        if changed and not dry_run:
+            self.rewrite(changed)
+            begin_run(self.directory.files, self.directory.path, is_recovered=True)
+        return found
+
+    def begin_group(
+        self, number: int, nodes: tuple[int, ...], index: int, term: int, state: Iterable[bytes]
+    ) -> None:
+        """Begin a new group with the chunks of a state at a log position."""
+        former = self.catalog.groups.get(number)
+        if number in self.log.groups() or (former and former.is_absent and not former.is_deleted):
+            raise DataDirectoryError(
+                f"{self.directory.path} has group {number}: delete it first, or use another number"
+            )
+        known = () if former is None else (*former.earlier, former.identity)
+        node, now_ms = self.identity.node_id, int(1000 * time.time())
+        record = founded_record(node, nodes, known, now_ms, secrets.randbits)
+        record = record.with_deletions(() if former is None else former.deletions)
+        self.snapshots.remove_group(number).run()
+        writer = self.snapshots.begin(number, index, term, record.identity.first_membership, index)
+        try:
+            for chunk in chain([first_header(index, nodes)], state):
+                writer.write(IMAGE_NAME, chunk)
+            writer.finish()
+        except BaseException:
+            writer.abort()
+            raise
+        self.snapshots.admit(writer)
+        # Until the log exists, the group counts as deleted.
+        self.catalog.groups[number] = replace(record, is_deleted=True, is_discarding=True)
+        self.rewrite({number: rewritten(salvage(self.log, self.snapshots, number), 0, ())})
+        view = View(index, (record.replica,))
+        self.catalog.groups[number] = replace(record, is_started=True, view=view)
+        self.catalog.store(self.directory)
+
+
+def _has_quorum(members: Membership, lost: Collection[int]) -> bool:
+    return all(2 * len({*nodes_of(half)} - {*lost}) > len(half) for half in members.halves)
+
+
+def _source(record: GroupRecord, kept: Salvaged, *, is_alone: bool) -> Source:
+    """Return what lets the members void a recovery, if they had removed this replica."""
+    if record.source is not None and is_alone:  # a repeated recovery
+        return record.source
+    view = record.view
+    index = view.index if view and view.has(record.replica) else kept.log.last_index()
+    return Source(record.replica, record.identity.epoch, index)
+
+
+def _recovered(record: GroupRecord, source: Source | None, last_index: int) -> GroupRecord:
+    token, epoch = secrets.randbits(63) or 1, record.identity.epoch + 1
+    return replace(
+        record,
+        identity=replace(record.identity, token=token, epoch=epoch),
+        created_ms=int(1000 * time.time()),  # the first of two recoveries prevails
+        view=View(last_index, (record.replica,)),
+        source=source,
+        is_started=True,
+        is_removed=False,
+        is_abandoned=False,
+    )
+
 
 @contextlib.contextmanager
-def _stopped(path: Path) -> Iterator[_StoppedNode]:
+def stopped_node(
+    path: Path, files: FileSystem = REAL_FILE_SYSTEM, segment_bytes: int = SEGMENT_BYTES
+) -> Iterator[StoppedNode]:
+    """Lock and read a data directory. Raises StorageError."""
     with contextlib.ExitStack() as stack:
-        yield _StoppedNode(Path(path), stack)
+        yield StoppedNode(Path(path), stack, files, segment_bytes)
 
 
 def recover_groups(
-    data: Path, groups: Collection[int] | None = None, *, dry_run: bool = False, force: bool = False
+    data: Path,
+    groups: Collection[int] | None = None,
+    *,
+    lost: Collection[int] = (),
+    dry_run: bool = False,
+    force: bool = False,
 ) -> list[RecoveredGroup]:
-    """Make a stopped node the only member of `groups`, by default of all, after quorum loss.
+    """Make a stopped node the only member of `groups`, after quorum loss.
 
-    Its whole log becomes committed; writes that only other nodes had are lost. A group that is
-    damaged or empty here needs `force`. Raises `rafter_storage.errors.StorageError`.
+    By default these are all groups in which it is a member. If the `lost` nodes are given, groups
+    that have a quorum without them are left alone. The node's whole log becomes committed; writes
+    that only other nodes had are lost. A replica that is damaged, empty, or named although it was
+    removed needs `force`. Raises `rafter_storage.errors.StorageError`.
     """
-    found, changed = [], {}
-    with _stopped(data) as node:
-        present = node.groups()
-        for group in present if groups is None else sorted({*groups}):
-            if group not in present or not node.catalog.groups[group].identity.members:
-                raise DataDirectoryError(
-                    f"{data} has no record of group {group}: open it once with this version, which "
-                    "needs no quorum, or name the groups to recover"
-                )
-            record, kept = node.catalog.groups[group], salvage(node.log, node.snapshots, group)
-            members = membership_at_end(kept, record.identity.first_membership)
-            damage = str(kept.damages[0]) if kept.damages else "it has no data here" * kept.is_empty
-            if damage and not (force or dry_run):
-                raise DataDirectoryError(f"group {group} can only be recovered by force: {damage}")
-            others = tuple(n for n in nodes_of(members.nodes) if n != node.identity.node_id)
-            indexes = kept.log.last_index(), kept.hard_state.commit
-            found.append(RecoveredGroup(group, kept.last_term, *indexes, others, damage))
-            own_id, epoch = record.replica, record.identity.epoch + 1
-            changed[group] = rewritten(kept, own_id, without_others(members, own_id))
-            identity = replace(record.identity, token=secrets.randbits(63) or 1, epoch=epoch)
-            node.catalog.groups[group] = replace(record, identity=identity, is_started=True)
-        if changed and not dry_run:
-            node.rewrite(changed)
-    return found
+    with stopped_node(data) as node:
+        return node.recover(groups, lost, dry_run=dry_run, force=force)
 
 
 def import_group(
@@ -144,27 +234,5 @@ def import_group(
         raise ValueError(f"node {config.node_id} is not among the members {[*nodes]}")
     manifest = read_manifest(REAL_FILE_SYSTEM, Path(path))
     open_storage(config.host_config(), REAL_FILE_SYSTEM).close()
-    with _stopped(config.data) as node:
-        former = node.catalog.groups.get(number)
-        if number in node.log.groups():
-            raise DataDirectoryError(
-                f"{config.data} has group {number}: delete it first, or use another number"
-            )
-        now_ms = int(1000 * time.time())
-        record = founded_record(config.node_id, nodes, former, now_ms, secrets.randbits)
-        node.snapshots.remove_group(number).run()
-        index, first = manifest.index, record.identity.first_membership
-        writer = node.snapshots.begin(number, index, manifest.term, first, index)
-        try:
-            for chunk in chain([first_header(index, nodes)], read_export(Path(path))):
-                writer.write(IMAGE_NAME, chunk)
-            writer.finish()
-        except BaseException:
-            writer.abort()
-            raise
-        node.snapshots.admit(writer)
-        # Until the log exists, the group counts as deleted.
-        node.catalog.groups[number] = replace(record, is_deleted=True, is_discarding=True)
-        node.rewrite({number: rewritten(salvage(node.log, node.snapshots, number), 0, ())})
-        node.catalog.groups[number] = replace(record, is_started=True)
-        node.catalog.store(node.directory)
+    with stopped_node(config.data) as node:
+        node.begin_group(number, nodes, manifest.index, manifest.term, read_export(Path(path)))

@@ -1,58 +1,90 @@
-"""The steps of opening, repairing and deleting groups. `Node` sets their timeouts."""
+"""The steps of opening, changing, repairing and deleting groups. Callers set their timeouts."""
 
 from __future__ import annotations
 
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable
+from typing import Any
 
 from msgspec.structs import replace
 
 from rafter_core import Membership
+from rafter_core.features import STAMPS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_storage.errors import SnapshotRefused
 from rafter_storage.quarantine import PastRepair, Quarantine
 from rafter_storage.snapshot_directory import group_directory
-from rafterd.library.api.admission import DELETED, listed, other_members
-from rafterd.library.api.calls import ByteBudget, Call, value_of
+from rafterd.library.api.admission import listed, other_members
+from rafterd.library.api.calls import PATIENCE_SECONDS_MAX, ByteBudget, Call, value_of
 from rafterd.library.api.errors import GroupFailed, NotExecuted, OutcomeUnknown
-from rafterd.library.api.members import NOTHING, by_node, is_as_wanted, unpack_members
-from rafterd.library.api.replicas import Opening
+from rafterd.library.api.members import NOTHING, VOTER, by_node, is_as_wanted, unpack_members
+from rafterd.library.api.replicas import NOT_OPEN, Opening
 from rafterd.library.api.runtime import Runtime
-from rafterd.library.api.session_machine import ROLE
-from rafterd.library.catalog.conflicts import best_to_join
-from rafterd.library.catalog.records import GroupIdentity, GroupRecord, founded_record
+from rafterd.library.api.session_machine import ROLE, WANT, WANTED
+from rafterd.library.api.targets import DELETED, Life
+from rafterd.library.catalog.conflicts import best_to_join, deletions_in, prevailing, rivals
+from rafterd.library.catalog.records import GroupIdentity, GroupRecord, Stage, View, founded_record
+from rafterd.library.placement import nodes_of, replica_on
 
 logger = logging.getLogger(f"rafter.{__name__}")
+
+ASK_SECONDS = 1.0
+"""How long a creation waits without news before it asks the leader. It doubles each time."""
+ASK_SECONDS_MAX = 8.0
 
 Begin = Callable[[GroupRecord | None], Awaitable[GroupRecord]]
 """Returns the record of a group that is new here. It gets that of a deleted one, if any."""
 
 
 class Operations:
-    """The operations on one group. Use it on the node's loop."""
+    """The operations on one group. Use it on the node's loop. They end with `life`, if given."""
 
-    def __init__(self, runtime: Runtime, group: int) -> None:
+    def __init__(self, runtime: Runtime, group: int, life: Life | None = None) -> None:
         self._runtime = runtime
         self._group = group
+        self._life = life
         self._node = runtime.config.node_id
         self._gossip = runtime.gossip
         self._replicas = runtime.replicas
+
+    @property
+    def record(self) -> GroupRecord | None:
+        """The group's record on this node."""
+        return self._gossip.catalog.groups.get(self._group)
+
+    def _require_record(self) -> GroupRecord:
+        record = self.record
+        if self._life is not None and self._life.end:
+            raise GroupFailed(f"group {self._group}: {self._life.end}")
+        if record is None or record.is_deleted:
+            raise GroupFailed(f"group {self._group}: {DELETED if record else NOT_OPEN}")
+        return record
+
+    async def hear_peers(self) -> None:
+        """Wait until the reachable nodes have reported their groups, as they do after a start."""
+        while any(map(self._gossip.is_unheard, self._runtime.host.registry.nodes())):
+            await self._runtime.next_look()
 
     # Opening ----------------------------------------------------------------------------------
 
     async def open(self, opening: Opening, begin: Begin) -> bool:
         """Open the stored replica, or else a new one; return whether the group is new here."""
         group, runtime, replicas = self._group, self._runtime, self._replicas
-        if group in runtime.host.engine.replicas or (
-            replicas.is_changing(group) and group in replicas.openings
-        ):
-            raise ValueError(f"group {group} is open already, or about to be")
+        is_open = ValueError(f"group {group} is open already, or about to be")
+        if replicas.is_changing(group) and group in replicas.openings and not self._is_ended():
+            raise is_open
         async with replicas.changing(group):
+            runtime.admission.inform(group)
+            if self._is_ended() and not (self.record and self.record.is_deleted):
+                await runtime.admission.delete(group)
+            if group in runtime.host.engine.replicas:
+                raise is_open
             replicas.openings[group] = opening
-            known = self._gossip.catalog.groups.get(group)
-            if known is None or known.is_deleted:
-                record = replace(await begin(known), is_discarding=known is not None)
+            known = self.record
+            if known is None or known.is_deleted or (known.is_absent and not known.has_run):
+                deleted = known if known and known.is_deleted else None
+                record = replace(await begin(deleted), is_discarding=known is not None)
             else:
                 record = self._stored(known, opening.members)
             try:
@@ -60,15 +92,19 @@ class Operations:
             finally:
                 runtime.check_open()
         runtime.review([group])
-        return known is None or known.is_deleted or not known.is_started
+        return not record.is_started
+
+    def _is_ended(self) -> bool:
+        record = self.record
+        return record is not None and record.identity.is_ended_by(record.deletions)
 
     def _stored(self, record: GroupRecord, given: tuple[int, ...] | None) -> GroupRecord:
         found = record.identity.members
-        if not found or (record.replica == self._node and not record.is_started):
+        if not found or (record.replica == self._node and not record.has_run):
             return replace(record, identity=GroupIdentity(self._members()))
         if given not in (None, found):
             raise GroupFailed(f"group {self._group}: {other_members(found, given or ())}")
-        return record
+        return replace(record, is_absent=False, is_discarding=True) if record.is_absent else record
 
     def _members(self) -> tuple[int, ...]:
         given = self._replicas.openings[self._group].members
@@ -77,39 +113,168 @@ class Operations:
     def _now_ms(self) -> int:
         return int(1000 * self._runtime.environment.wall_seconds())
 
+    def _deletions(self, deleted: GroupRecord | None) -> set[GroupIdentity]:
+        others = self._gossip.records(self._group).values()
+        return deletions_in(others if deleted is None else [*others, deleted])
+
     async def bootstrap(self, deleted: GroupRecord | None) -> GroupRecord:
-        """Begin a group on all initial members alike."""
-        if deleted is not None:
+        """Begin a group on all initial members alike. After a deletion, only join a new one."""
+        identity = GroupIdentity(self._members())
+        if deleted is None and not identity.is_ended_by(self._deletions(None)):
+            return GroupRecord(identity, self._node, self._now_ms(), is_new=True)
+        await self.hear_peers()
+        best = best_to_join(self._gossip.records(self._group).values(), deleted)
+        if best is None or self._node not in best.nodes:
             del self._replicas.openings[self._group]
             raise GroupFailed(f"group {self._group}: {DELETED}")
-        return GroupRecord(GroupIdentity(self._members()), self._node, self._now_ms(), is_new=True)
+        return self._replicas.successor(best)
 
     async def create(self, deleted: GroupRecord | None) -> GroupRecord:
         """Begin a group on this node."""
-        random_bits = self._runtime.environment.random_bits
-        return founded_record(self._node, self._members(), deleted, self._now_ms(), random_bits)
+        random_bits, former = self._runtime.environment.random_bits, self._deletions(deleted)
+        return founded_record(self._node, self._members(), former, self._now_ms(), random_bits)
 
-    async def join(self, deleted: GroupRecord | None) -> GroupRecord:
-        """Wait until a peer has the group."""
+    async def join(self, own: GroupRecord | None) -> GroupRecord:
+        """Wait until a peer has the group. It must not be separate from that of a living `own`."""
         while True:
-            records = [each.record for each in self._gossip.reports(self._group).values()]
-            if best := best_to_join(records if deleted is None else [*records, deleted]):
+            others = self._gossip.records(self._group)
+            is_any = own is None or own.is_deleted or not own.identity.members
+            records = [*others.values()] if is_any or not own else rivals(own, others, self._node)
+            if best := best_to_join(records, own):
                 return self._replicas.successor(best)
-            await self._runtime.next_look()
+            await self._runtime.next_news(self._group, ASK_SECONDS_MAX)
+
+    async def find(self) -> None:
+        """Wait until the group is known to run, and send requests to it."""
+        group, runtime, replicas = self._group, self._runtime, self._replicas
+        await self.hear_peers()
+        while group not in self._gossip.open_groups:
+            if not (replicas.is_changing(group) or runtime.admission.is_undecided(group)):
+                record = self.record
+                if record and record.has_run and record.identity.members and not self._is_ended():
+                    replicas.aim(group, record)
+                    break
+                best = best_to_join(self._gossip.records(group).values(), record)
+                if best is not None and best.is_started and (not record or record.identity.members):
+                    async with replicas.changing(group):
+                        await runtime.admission.know(group, best)
+                    break
+            await runtime.next_look()
+        runtime.review([group])
 
     async def wait_created(self) -> None:
         """Wait until the initial members vote. A node that has lost its disk needs an operator.
 
-        A group of a later epoch may have been recovered without its other members, so there this
+        A group of another epoch may have been recovered without its other members, so there this
         node waits only for its own vote.
         """
-        catalog = self._gossip.catalog
-        epoch = catalog.groups[self._group].identity.epoch
-        for node in self._members():
-            await self._role_of(node)
-            is_awaited = node == self._node or catalog.groups[self._group].identity.epoch == epoch
-            if is_awaited and not self._gossip.has_other_disk(self._node):
-                await self.wait_for_role(node, is_replica_checked=False)
+        group, runtime = self._group, self._runtime
+        epoch, members = self._require_record().identity.epoch, {*self._members()}
+        seconds, has_news = ASK_SECONDS, True
+        while True:
+            self._refuse_older_nodes()
+            record = self._require_record()
+            if group in self._replicas.failures:
+                raise GroupFailed(f"group {group}: {self._replicas.failures[group]}")
+            is_open = group in self._gossip.open_groups and not self._replicas.is_changing(group)
+            if record.has_run and is_open:
+                awaited = members if record.identity.epoch == epoch else members & {self._node}
+                awaited = awaited - {*nodes_of(runtime.members_of(group).voters)}
+                if not awaited or self._gossip.has_other_disk(self._node):
+                    return
+                if not has_news:
+                    seconds = min(2 * seconds, ASK_SECONDS_MAX)
+                    members -= {node for node in awaited if await self.role_of(node) != VOTER}
+                    has_news = True
+                    continue
+            has_news = await runtime.next_news(group, seconds)
+
+    # Members ----------------------------------------------------------------------------------
+
+    async def want(self, node: int, address: str, role: str) -> None:
+        """Request a role for a node, and wait until it has it, also as seen from this node."""
+        group, runtime = self._group, self._runtime
+        if role != VOTER and by_node(await self._ask_members()).voters == (node,):
+            raise NotExecuted(f"node {node} is the last voter of group {group}")
+        await self._ask([WANT, b"%d" % node, address.encode(), role.encode()], is_write=True)
+        while True:
+            known = self._require_record().view
+            members = await self._ask_members()
+            if is_as_wanted(by_node(members), node, role):
+                break
+            await runtime.next_look()
+        record = self._require_record()
+        if record.replica not in members.nodes and members != record.members:
+            # No leader sends this change here, and older versions report no views.
+            view = View(known.index + 1 if known else 0, members.voters, members.learners)
+            self._gossip.put(group, record.with_view(view))
+            runtime.review([group])
+        while not is_as_wanted(by_node(runtime.members_of(group)), node, role):
+            await runtime.next_look()  # this replica is about to hear of it
+            self._require_record()
+        if node == self._node:
+            await self._gossip.save()
+
+    async def move(self, source: int, target: int, address: str) -> None:
+        """Give `target` the role of `source`, then remove `source` and have its replica dropped."""
+        group, gossip = self._group, self._gossip
+        role, members = await self._role_of(source)
+        if role != NOTHING:
+            await self.want(target, address, role)
+        elif await self.role_of(target) == NOTHING:  # or else an earlier call has come this far
+            raise NotExecuted(f"node {source} is not a member of group {group}")
+        if replica := replica_on(members.nodes, source):
+            gossip.put(group, self._require_record().with_released(replica))
+            await gossip.save()
+        await self.want(source, "", NOTHING)
+        while replica and gossip.is_up(source):
+            record = self.record if source == self._node else gossip.record_of(source, group)
+            is_able = (self._runtime.host.registry.feature_level_of(source) or 0) >= STAMPS_LEVEL
+            if not (is_able and record and (record.replica == replica or record.is_discarding)):
+                return
+            await self._runtime.next_look()
+
+    async def drop(self) -> None:
+        """Leave the group if this replica is a member, then remove its files."""
+        group, runtime, replicas = self._group, self._runtime, self._replicas
+        await self.hear_peers()
+        record = self.record
+        if record is None or record.stage in (Stage.NONE, Stage.DELETED):
+            return
+        if not record.identity.members:
+            raise NotExecuted(f"group {group} is of an older version: open it first")
+        is_member = record.has_run and record.replica in record.members.nodes
+        if record.stage is Stage.MEMBER or (record.stage is Stage.EMPTY and is_member):
+            replicas.aim(group, record)
+            self._life = replicas.lives.of(group)
+            runtime.review([group])
+            await self.want(self._node, "", NOTHING)
+        async with replicas.changing(group):
+            present = self.record
+            if present and present.replica == record.replica and not present.is_deleted:
+                await runtime.admission.drop(group)
+        runtime.review([group])
+
+    async def _ask_members(self) -> Membership:
+        return unpack_members(await self._ask([WANTED]))
+
+    async def _ask(self, command: list[bytes], *, is_write: bool = False) -> Any:  # noqa: ANN401
+        """Send a command to the leader, whatever the state of the local replica."""
+        runtime = self._runtime
+        while True:
+            runtime.check_open()
+            if self._life is not None or self._group not in self._replicas.targets.identities:
+                self._require_record()
+            until_seconds = runtime.loop.time() + PATIENCE_SECONDS_MAX
+            call = Call(runtime.loop.create_future(), 0, ByteBudget(0), until_seconds)
+            runtime.submit(self._group, command, is_write, call)
+            with contextlib.suppress(NotExecuted, *([] if is_write else [OutcomeUnknown])):
+                return value_of(await call.future)
+            await runtime.next_look()
+
+    def _refuse_older_nodes(self) -> None:
+        if older := [*filter(self._gossip.is_up, self._gossip.older_nodes())]:
+            raise NotExecuted(f"nodes {listed(older)} run an older version: upgrade them first")
 
     # Repairs ----------------------------------------------------------------------------------
 
@@ -121,20 +286,21 @@ class Operations:
                 f"the log of all groups is damaged ({damage}): move the data directory away, "
                 f"start the node and call replace_node({self._node})"
             )
-        successor = replace(await self.join(None), is_discarding=True)
-        was_open = group in self._gossip.open_groups
+        successor = replace(await self.join(self.record), is_discarding=True)
+        replicas, was_open = self._replicas, group in self._gossip.open_groups
         try:
-            await self._replicas.stop(group)
-            reports = self._gossip.reports(group).items()
-            peers = tuple(n for n, each in reports if each.record.identity == successor.identity)
-            host.router.add_group(group, peers)
-            host.router.set_members(group, peers)
+            await replicas.stop(group)
+            if self.record and self.record.identity != successor.identity:
+                replicas.failures.setdefault(group, "it is being rebuilt")
+            replicas.targets.aim(group, successor)
+            replicas.targets.ask_others(group, successor)
             host.router.forget_leader(group)
             await self._role_of(self._node)
         except BaseException:
-            if was_open and not self._runtime.is_closed:
-                await self._replicas.start(group, self._gossip.catalog.groups[group])
-                host.router.set_members(group, self._replicas.find(group).members)
+            if self.record is not None and not self._runtime.is_closed:
+                replicas.targets.aim(group, self.record)
+                if was_open:
+                    await replicas.start(group, self.record)
                 self._runtime.review([group])
             raise
         return successor
@@ -161,17 +327,12 @@ class Operations:
         await self._replicas.start(group, successor)
         runtime.review([group])
 
-    async def wait_for_role(self, node: int, *, is_replica_checked: bool = True) -> None:
-        """Wait until a node has its role. If asked, that must be the replica that it runs now."""
+    async def wait_for_role(self, node: int) -> None:
+        """Wait until the replica that a node runs now has the node's role."""
         while True:
-            if is_replica_checked:
-                self._gossip.trust(node)
+            self._gossip.trust(node)
             role, members = await self._role_of(node)
-            if is_replica_checked:
-                is_done = is_as_wanted(members, self._running_on(node), role)
-            else:
-                is_done = is_as_wanted(by_node(members), node, role)
-            if is_done or role == NOTHING:
+            if role == NOTHING or is_as_wanted(members, self._running_on(node), role):
                 return
             await self._runtime.next_look()
 
@@ -186,30 +347,48 @@ class Operations:
         return (await self._role_of(node))[0]
 
     async def _role_of(self, node: int) -> tuple[str, Membership]:
-        """Ask the leader, whatever the state of the local replica."""
-        runtime = self._runtime
-        while True:
-            if older := [*filter(self._gossip.is_up, self._gossip.older_nodes())]:
-                raise NotExecuted(f"nodes {listed(older)} run an older version: upgrade them first")
-            call = Call(runtime.loop.create_future(), 0, ByteBudget(0))
-            runtime.check_open()
-            runtime.submit(self._group, [ROLE, b"%d" % node], False, call)
-            with contextlib.suppress(NotExecuted, OutcomeUnknown):
-                role, members = value_of(await call.future)
-                return role, unpack_members(members)
-            await runtime.next_look()
+        self._refuse_older_nodes()
+        role, members = await self._ask([ROLE, b"%d" % node])
+        return role, unpack_members(members)
+
+    # Deleting ---------------------------------------------------------------------------------
 
     async def delete(self) -> None:
-        """Delete the group here, and wait until the connected nodes have recorded that."""
-        group, gossip = self._group, self._gossip
+        """Delete the group here, and wait until too few of its replicas are left for a quorum."""
+        group, gossip, admission = self._group, self._gossip, self._runtime.admission
+        await self.hear_peers()
         async with self._replicas.changing(group):
-            record = gossip.catalog.groups.get(group)
+            record, others = admission.inform(group), gossip.records(group)
             if record is None or not record.identity.members:
-                raise NotExecuted(f"group {group} is not known on this node: open it first")
-            await self._runtime.admission.delete(group)
-        while any(
-            gossip.is_up(node) and each.record.identity == record.identity
-            for node, each in gossip.reports(group).items()
-            if each.record.is_discarding or not each.record.is_deleted
-        ):
+                raise NotExecuted(
+                    f"group {group} is not known on this node: call find_group, or open it first"
+                )
+            if self._is_ended():
+                other = best_to_join(others.values(), record)
+            else:
+                other = prevailing(record, others, self._node)
+            if other is not None and other.is_started:
+                nodes = listed(n for n, each in others.items() if each.identity == other.identity)
+                raise NotExecuted(
+                    f"nodes {nodes} have another group {group} than this node: delete it there"
+                )
+            await admission.delete(group)
+        while True:
+            if self.record and self.record.identity == record.identity:
+                record = self.record  # with the newest view
+            if self._is_deleted(record):
+                return
             await self._runtime.next_look()
+
+    def _is_deleted(self, record: GroupRecord) -> bool:
+        identity, others = record.identity, self._gossip.records(self._group)
+        holders = {
+            node
+            for node, each in others.items()
+            if each.identity.lineage == identity.lineage
+            and each.identity.epoch >= identity.epoch
+            and (each.is_discarding or not each.is_deleted)
+        }
+        voters = {*nodes_of(record.members.voters)}
+        left = (voters & holders) | (voters - others.keys() - {self._node})
+        return 2 * len(left) <= len(voters) and not any(map(self._gossip.is_up, holders))

@@ -17,11 +17,14 @@ from rafterd.library.api.errors import GroupFailed
 from rafterd.library.api.machine import DurableMachine, MakeMachine
 from rafterd.library.api.machine_thread import MachineThread, ThreadedMachine
 from rafterd.library.api.session_machine import SessionMachine, Wanted, contained
+from rafterd.library.api.targets import Lives, Targets
 from rafterd.library.catalog.gossip import Gossip
-from rafterd.library.catalog.records import GroupRecord, new_replica_id
+from rafterd.library.catalog.records import GroupRecord
 from rafterd.library.engine.replica import Replica
 from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.replica_making import Unservable
+
+NOT_OPEN = "it is not open here"
 
 
 @dataclass(frozen=True)
@@ -43,6 +46,7 @@ class Replicas:
         self,
         host: GroupHost,
         gossip: Gossip,
+        lives: Lives,
         random_bits: Callable[[int], int],
         on_wanted: Callable[[int, int, Wanted], None],
         on_digest: Callable[[int, int, int], None],
@@ -50,6 +54,8 @@ class Replicas:
         self.openings: dict[int, Opening] = {}
         self.failures: dict[int, str] = {}
         self.threads: dict[int, MachineThread] = {}
+        self.lives = lives
+        self.targets = Targets(host, gossip)
         self._host = host
         self._node = host.registry.local_node
         self._gossip = gossip
@@ -64,8 +70,15 @@ class Replicas:
         """Return a group's replica; a closed one while it is being replaced. Raises GroupFailed."""
         replica = self._host.engine.replicas.get(group) or self._replaced.get(group)
         if replica is None or group in self.failures:
-            raise GroupFailed(f"group {group}: {self.failures.get(group, 'it is not open here')}")
+            record = self._gossip.catalog.groups.get(group)
+            reason = "this node has no replica" if record and record.is_absent else NOT_OPEN
+            raise GroupFailed(f"group {group}: {self.failures.get(group, reason)}")
         return replica
+
+    def check_usable(self, group: int) -> None:
+        """Raise GroupFailed unless the program may send requests to a group."""
+        if group in self.failures or group not in self.targets.identities:
+            raise GroupFailed(f"group {group}: {self.failures.get(group, NOT_OPEN)}")
 
     def is_changing(self, group: int) -> bool:
         """Tell whether a replica is being opened, closed or replaced."""
@@ -82,14 +95,18 @@ class Replicas:
 
     def successor(self, other: GroupRecord) -> GroupRecord:
         """Return the record of an empty replica in the group that `other` belongs to."""
-        own_id = new_replica_id(self._node, self._random_bits)
-        record = GroupRecord(other.identity, own_id, other.created_ms, is_new=True)
-        return record.with_retired(self._node, *other.retired)
+        return other.successor(self._node, self._random_bits)
+
+    def aim(self, group: int, record: GroupRecord) -> None:
+        """Make the group of a record the one that new handles and requests are for."""
+        self.lives.follow(group, record)
+        self.targets.aim(group, record)
 
     async def start(self, group: int, record: GroupRecord) -> None:
         """Open a replica. Raises GroupFailed, StorageError, and what `make` raises."""
         host, gossip, opening = self._host, self._gossip, self.openings[group]
         await self.stop(group)
+        self.aim(group, record)
         if record.is_discarding:
             await self.discard(group, record)
         if opening.is_threaded:
@@ -150,6 +167,7 @@ class Replicas:
         await self._gossip.save()
         self._host.router.forget_leader(group)
         while True:
+            await self._host.snapshots.drop_partial(group)
             with contextlib.suppress(SnapshotRefused):  # one is still being written
                 return await self._host.groups.remove_files(group)
             await self._host.groups.next_look()

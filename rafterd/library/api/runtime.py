@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from rafter_core import Membership
-from rafter_core.features import CATALOG_LEVEL
+from rafter_core.features import STAMPS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.batch import CommandRules
 from rafter_core.sessions.outcome import Outcome, Status
@@ -28,15 +28,18 @@ from rafterd.library.api.planning import Planner
 from rafterd.library.api.replicas import Replicas
 from rafterd.library.api.session_machine import CHECK, SessionMachine, Wanted, check_commands
 from rafterd.library.api.settling import Settler
-from rafterd.library.api.status import GroupStatus, status_of_replica
+from rafterd.library.api.status import GroupStatus, StoredGroup, status_of_replica
 from rafterd.library.api.storage import OpenedStorage
+from rafterd.library.api.targets import Lives
 from rafterd.library.catalog.gossip import Gossip
+from rafterd.library.catalog.records import Stage
 from rafterd.library.engine.environment import Environment
 from rafterd.library.engine.replica import Replica
-from rafterd.library.host.events import GroupEvent, GroupStopped, MembershipChanged
+from rafterd.library.host.events import GroupEvent, GroupStopped, LeaderChanged, MembershipChanged
 from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.interfaces import Surroundings
 from rafterd.library.routing.group_service import GroupService
+from rafterd.library.routing.requests import ReplyStatus, Request, not_executed
 from rafterd.library.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -51,6 +54,14 @@ ITEMS_VERSION = 4
 
 
 class _Host(GroupHost):
+    is_meant: Callable[[Request], bool]
+
+    def _submit(self, request: Request) -> None:
+        if self.is_meant(request):
+            super()._submit(request)
+        else:
+            self._reply_sender.write(request, not_executed(request, ReplyStatus.NOT_LEADER, 0, 0))
+
     def _serve(self, replica: Replica, machine: ServedMachine) -> GroupService:
         assert isinstance(machine, SessionMachine), "a node has no others"
         node = replica.node
@@ -76,6 +87,7 @@ class Runtime:
         tls: PeerTls | None,
         environment: Environment,
         notices: Notices,
+        lives: Lives,
     ) -> None:
         self.config = config
         self.storage = storage
@@ -90,8 +102,7 @@ class Runtime:
         self._failure: BaseException | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._ticks = 0
-        # By group: the replica's last configuration, and the newer one that lacks it.
-        self._left: dict[int, tuple[Membership, Membership]] = {}
+        self._news: dict[int, asyncio.Future[None]] = {}
         self._next_tick_seconds = self._next_housekeeping_seconds = loop.time()
         self._next_check_seconds = loop.time() + config.check_seconds
         hello = _hello(config, storage)
@@ -103,9 +114,12 @@ class Runtime:
         )
         self.gossip = gossip = Gossip(host, hello, storage.directory, storage.catalog, self.review)
         self.replicas = Replicas(
-            host, gossip, environment.random_bits, self._take_wanted, self._take_digest
+            host, gossip, lives, environment.random_bits, self._take_wanted, self._take_digest
         )
-        self.admission = Admission(host, gossip, self.replicas, config.peers, self.tell)
+        host.is_meant = self.replicas.targets.is_meant
+        self.admission = Admission(
+            host, gossip, self.replicas, config.peers, self.tell, self.review
+        )
         self.integrity = Integrity(config.node_id, gossip, notices.tell)
         self._settler = Settler(host, gossip, self.admission.running_replicas, self._submit_own)
         self._planner = Planner(host, gossip, self.admission.running_replicas, self._submit_own)
@@ -162,6 +176,8 @@ class Runtime:
         if self._timer is not None:
             self._timer.cancel()
         self._end_calls({*self.calls.values()}, "the node was closed")
+        while self._news:
+            self._news.popitem()[1].set_result(None)
 
     # Calls ------------------------------------------------------------------------------------
 
@@ -189,32 +205,55 @@ class Runtime:
         await self.host.groups.next_look()
         self.check_open()
 
+    async def next_news(self, group: int, seconds: float) -> bool:
+        """Wait for the next review of a group; False after `seconds`. Raises NodeClosed."""
+        self.check_open()
+        if group not in self._news:
+            self._news[group] = self.loop.create_future()
+        done, _ = await asyncio.wait([self._news[group]], timeout=seconds)
+        self.check_open()
+        return bool(done)
+
     # Groups -----------------------------------------------------------------------------------
 
     def review(self, groups: Iterable[int]) -> None:
         """Act on news about some groups."""
         for group in () if self.is_closed else [*groups]:
             self.admission.review(group)
+            if news := self._news.pop(group, None):
+                news.set_result(None)
             if replica := self.host.engine.replicas.get(group):
                 self._settler.add(group)
                 self._planner.review(replica)
                 self.integrity.review(replica)
 
-    def left(self, replica: Replica, members: Membership) -> None:
-        """Record a configuration without this replica, which no leader will send to it."""
-        self._left[replica.group] = replica.node.membership, members
-        others = [node for node in by_node(members).nodes if node != self.config.node_id]
-        self.host.router.set_members(replica.group, tuple(others))
+    def has_no_replica(self, group: int) -> bool:
+        """Tell whether this node only sends requests to a group."""
+        record = self.gossip.catalog.groups.get(group)
+        return record is not None and record.stage is Stage.NONE
 
-    def members_of(self, replica: Replica) -> Membership:
-        """Return the newest known configuration of a group."""
-        applied = replica.node.membership
-        last, newer = self._left.get(replica.group, (None, applied))
-        return newer if last is applied else applied
+    def members_of(self, group: int) -> Membership:
+        """Return a group's configuration: the local replica's, if that follows the group."""
+        replica = self.host.engine.replicas.get(group)
+        record = self.gossip.catalog.groups.get(group)
+        if replica is not None and (record is None or self.admission.is_current(replica)):
+            return replica.node.membership
+        return Membership(()) if record is None else record.members
+
+    def leader_of(self, group: int) -> int | None:
+        """Return the node that leads a group, None while that is not known."""
+        replica = self.host.engine.replicas.get(group)
+        if replica is not None and self.admission.is_current(replica):
+            return self.shared.route(group)[0] or None
+        return self.gossip.leader(group) or self.shared.route(group)[0] or None
 
     def status(self, group: int) -> GroupStatus:
         """Return the status of a group, which need not be open."""
         replica, failures = self.host.engine.replicas.get(group), self.replicas.failures
+        members, leader = self.members_of(group), self.leader_of(group)
+        if group not in failures and self.has_no_replica(group):
+            voters, _, learners, *_ = by_node(members)
+            return GroupStatus(group, "non-member", {}, leader, voters=voters, learners=learners)
         if replica is None or group in failures:
             return GroupStatus(group, "stopped", {}, failure=failures.get(group, ""))
         warnings = [self.admission.waiting.get(group), self.integrity.differences.get(group)]
@@ -222,9 +261,25 @@ class Runtime:
             f"node {node} has lost its data: call replace_node({node})"
             for node in filter(self.gossip.has_other_disk, replica.members)
         ]
-        return status_of_replica(
-            replica, self.members_of(replica), "; ".join(filter(None, warnings))
-        )
+        if self.is_removed(group):
+            warnings.append(f"this replica was removed: drop_replica({group}) frees its space")
+        status = status_of_replica(replica, members, "; ".join(filter(None, warnings)))
+        return status._replace(leader=leader) if status.role == "non-member" else status
+
+    def is_removed(self, group: int) -> bool:
+        """Tell whether a group is known to have continued without the local replica."""
+        record = self.gossip.catalog.groups.get(group)
+        return record is not None and record.is_removed
+
+    def stored_groups(self) -> list[StoredGroup]:
+        """Return the replicas in the data directory."""
+        found = []
+        for group, record in sorted(self.gossip.catalog.groups.items()):
+            if record.stage not in (Stage.NONE, Stage.DELETED):
+                voters, _, learners, *_ = by_node(self.members_of(group))
+                is_open = group in self.gossip.open_groups
+                found.append(StoredGroup(group, record.stage.value, is_open, voters, learners))
+        return found
 
     def _take_wanted(self, group: int, node: int, wanted: Wanted) -> None:
         if wanted.address:
@@ -271,6 +326,8 @@ class Runtime:
             self.loop.call_soon(self._end_calls, {group}, f"group {group}: {event.reason}")
         else:
             self.loop.call_soon(self.review, [group])
+        if isinstance(event, LeaderChanged):
+            self.gossip.set_leading(group, event.term * (event.leader == self.config.node_id))
         if isinstance(event, MembershipChanged):
             event = MembershipChanged(group, by_node(event.members))
         self._notices.tell(event)
@@ -294,6 +351,7 @@ class Runtime:
             if now_seconds >= self._next_housekeeping_seconds:
                 self._next_housekeeping_seconds = now_seconds + HOUSEKEEP_SECONDS
                 self.host.housekeep()
+                self.host.store.shrink_tails(self.config.cache_bytes)
             if self.config.check_seconds and now_seconds >= self._next_check_seconds:
                 self._next_check_seconds = now_seconds + self.config.check_seconds
                 self._start_checks()
@@ -340,5 +398,5 @@ def _hello(config: NodeConfig, storage: OpenedStorage) -> Hello:
         client_port=0,
         peer_host=peer_host,
         peer_port=peer_port,
-        feature_level=CATALOG_LEVEL,
+        feature_level=STAMPS_LEVEL,
     )

@@ -389,7 +389,9 @@ class SessionMachine(ServedMachine):
         try:
             with contained():
                 state = self.machine.snapshot()
-                return _Prepared(header, state if isinstance(state, Capture) else list(state))
+                if isinstance(state, Capture):
+                    return _Prepared(header, state)
+                return _Prepared(header, [*map(_copied, state)])
         except Exception as error:  # noqa: BLE001 - it costs a snapshot, and not the node
             return _Prepared(header, _FailedCapture(error))
 
@@ -451,13 +453,17 @@ class SessionMachine(ServedMachine):
         return digest
 
 
+def _copied(chunk: object) -> bytes:
+    """Return a chunk of a snapshot as bytes, which the machine cannot change any more."""
+    if not isinstance(chunk, bytes | bytearray | memoryview):
+        raise TypeError(f"a chunk of a snapshot is bytes, not {type(chunk).__name__}")
+    return bytes(chunk)
+
+
 def _chunks(state: Capture | list[bytes]) -> Generator[bytes, None, None]:
     """Yield the machine's snapshot data, then free it."""
     try:
-        for chunk in state.chunks() if isinstance(state, Capture) else state:
-            if not isinstance(chunk, bytes | bytearray | memoryview):
-                raise TypeError(f"a chunk of a snapshot is bytes, not {type(chunk).__name__}")
-            yield bytes(chunk)
+        yield from map(_copied, state.chunks()) if isinstance(state, Capture) else state
     finally:
         if isinstance(state, Capture):
             state.close()

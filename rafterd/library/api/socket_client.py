@@ -18,7 +18,7 @@ from rafterd.library.api.blocking import BlockingGroup, BlockingNode
 from rafterd.library.api.config import check_group
 from rafterd.library.api.errors import GroupError, NodeClosed, NotExecuted, OutcomeUnknown
 from rafterd.library.api.machine import Result
-from rafterd.library.api.socket_protocol import LENGTH, error_of, frame, is_own_user
+from rafterd.library.api.socket_protocol import LENGTH, LINEAGES, error_of, frame, is_own_user
 from rafterd.library.api.values import pack_value, unpack_value
 
 T = TypeVar("T")
@@ -29,7 +29,9 @@ GRACE_SECONDS: Final = 1.0
 """How long after a call's timeout the node's own, more precise error is awaited."""
 RECONNECT_SECONDS: Final = 0.05
 IDLE_CONNECTIONS_MAX: Final = 16
-_READS: Final = frozenset({"read", "_next_answer", "leader", "members", "status", "metrics"})
+_READS: Final = frozenset(
+    {"read", "_next_answer", "leader", "members", "status", "stored_groups", "metrics"}
+)
 
 
 class NodeClient(BlockingNode):
@@ -42,6 +44,7 @@ class NodeClient(BlockingNode):
     def __init__(self, path: Path | str) -> None:
         self.path = Path(path).absolute()
         self._idle: list[tuple[int, socket.socket]] = []
+        self._has_lineages = False
 
     def __enter__(self) -> Self:
         return self
@@ -55,21 +58,28 @@ class NodeClient(BlockingNode):
             connection.close()
 
     def group(self, number: int) -> ClientGroup:
-        """Return a group that the node's program opens."""
+        """Return a group that the node's program opens. Its first call ties it to that group."""
         check_group(number)
         return ClientGroup(self, number)
+
+    def find_group(self, number: int, *, timeout: float = 60.0) -> ClientGroup:
+        """See `Node.find_group`."""
+        self._call(object, "find_group", number=number, timeout=timeout)
+        return self.group(number)
 
     def rebuild_group(self, number: int, *, timeout: float = 60.0) -> ClientGroup:
         self._call(object, "rebuild_group", number=number, timeout=timeout)
         return self.group(number)
 
     def _call(self, returns: type[T], name: str, /, **arguments: object) -> T:
-        return self._request(returns, name, 0, arguments)
+        return self._request(returns, name, None, arguments)
 
-    def _request(self, returns: type[T], name: str, group: int, arguments: dict[str, Any]) -> T:
+    def _request(
+        self, returns: type[T], name: str, group: ClientGroup | None, arguments: dict[str, Any]
+    ) -> T:
         connection = self._send(name, group, arguments)
         try:
-            error, value = _receive(connection)
+            reply = _receive(connection)
         except BaseException as failure:
             connection.close()
             if isinstance(failure, OSError):
@@ -80,11 +90,12 @@ class NodeClient(BlockingNode):
             self._idle.append((os.getpid(), connection))
         else:
             connection.close()
-        if error:
-            raise error_of(error, value)
+        value = _value_in(reply, group)
         return cast("T", value if returns is object else msgspec.convert(value, returns))
 
-    def _send(self, name: str, group: int, arguments: dict[str, Any]) -> socket.socket:
+    def _send(
+        self, name: str, group: ClientGroup | None, arguments: dict[str, Any]
+    ) -> socket.socket:
         """Send a request, and return its connection. An incomplete one is never executed."""
         pack_value(arguments.get("question"))
         end_seconds = time.monotonic() + min(arguments.get("timeout", CALL_SECONDS), 1e9)
@@ -98,7 +109,7 @@ class NodeClient(BlockingNode):
                 connection.settimeout(left_seconds + GRACE_SECONDS)
                 if reused is None:
                     self._connect(connection)
-                connection.sendall(frame(name, group, arguments), MSG_NOSIGNAL)
+                connection.sendall(self._frame(name, group, arguments), MSG_NOSIGNAL)
             except BaseException as error:
                 connection.close()
                 if not isinstance(error, OSError):
@@ -112,11 +123,16 @@ class NodeClient(BlockingNode):
             else:
                 return connection
 
+    def _frame(self, name: str, group: ClientGroup | None, arguments: dict[str, Any]) -> bytes:
+        if group is not None and self._has_lineages:
+            return frame(name, group.number, arguments, group._lineage)
+        return frame(name, 0 if group is None else group.number, arguments)
+
     def _connect(self, connection: socket.socket) -> None:
         connection.connect(str(self.path))
         if os.geteuid() and not is_own_user(connection):
             raise PermissionError("it belongs to another user")
-        _value(connection)
+        self._has_lineages = _value(connection) == LINEAGES
 
     def _reuse(self) -> socket.socket | None:
         while True:
@@ -137,10 +153,11 @@ class ClientGroup(BlockingGroup):
 
     def __init__(self, client: NodeClient, number: int) -> None:
         self._client = client
+        self._lineage = 0
         self.number = number
 
     def _call(self, returns: type[T], name: str, /, **arguments: object) -> T:
-        return self._client._request(returns, name, self.number, arguments)
+        return self._client._request(returns, name, self, arguments)
 
     def wait_for(
         self, question: object, condition: Callable[[Any], object] = bool, *, timeout: float = 60.0
@@ -159,11 +176,11 @@ class ClientGroup(BlockingGroup):
 
     def _lead_once(self, task: Callable[[int, threading.Event], T]) -> tuple[T, bool]:
         lost = threading.Event()
-        with self._client._send("_wait_elected", self.number, {}) as connection:
+        with self._client._send("_wait_elected", self, {}) as connection:
             connection.settimeout(None)
             try:
-                term = _value(connection)
-                connection.sendall(frame("_wait_deposed", self.number, {"term": term}))
+                term = _value(connection, self)
+                connection.sendall(self._client._frame("_wait_deposed", self, {"term": term}))
             except OSError as error:
                 raise NodeClosed(f"the node at {self._client.path} has stopped") from error
 
@@ -182,10 +199,17 @@ class ClientGroup(BlockingGroup):
                 watcher.join()
 
 
-def _value(connection: socket.socket) -> Any:  # noqa: ANN401 - a value of any kind
-    error, value = _receive(connection)
+def _value(connection: socket.socket, group: ClientGroup | None = None) -> Any:  # noqa: ANN401
+    return _value_in(_receive(connection), group)
+
+
+def _value_in(reply: list[Any], group: ClientGroup | None) -> Any:  # noqa: ANN401
+    """Return the value of a reply, and tie the handle to the group that has answered."""
+    error, value, *lineage = reply
     if error:
         raise error_of(error, value)
+    if group is not None and lineage:
+        group._lineage = group._lineage or lineage[0]
     return value
 
 

@@ -3,6 +3,9 @@
 Each frame is a length and a msgpack list. A connection has one call in flight, which ends when the
 connection does. A request is [name, group or 0, arguments by name]; a reply is [error, value],
 where `error` is the name of an exception, or empty. The first reply accepts the connection.
+
+If its value is LINEAGES, a request for a group may have a fourth field: the lineage of the group
+that the handle belongs to, or 0 at first. A successful reply then has the lineage as its third.
 """
 
 import os
@@ -24,6 +27,7 @@ from rafterd.library.api.errors import (
 )
 from rafterd.library.api.values import VALUE_BYTES_MAX
 
+LINEAGES: Final = 1
 LENGTH: Final = struct.Struct("<I")
 REQUEST_BYTES_MAX: Final = VALUE_BYTES_MAX + 4096
 _ERRORS: Final[tuple[type[Exception], ...]] = (

@@ -15,21 +15,26 @@ from rafterd.library.api.errors import GroupFailed, NotExecuted
 from rafterd.library.api.group import Group, GroupNode
 from rafterd.library.api.socket_protocol import (
     LENGTH,
+    LINEAGES,
     REQUEST_BYTES_MAX,
     error_frame,
     frame,
     is_own_user,
 )
+from rafterd.library.api.targets import REPLACED
 from rafterd.library.api.values import unpack_value
 
 CONNECTIONS_MAX = 512
 _NODE_CALLS: Final = frozenset(
-    {"status", "metrics", "delete_group", "rebuild_group", "replace_node", "reload_certificates"}
-)
+    {
+        "status", "stored_groups", "metrics", "find_group", "delete_group", "drop_replica",
+        "rebuild_group", "replace_node", "reload_certificates",
+    }
+)  # fmt: skip
 _GROUP_CALLS: Final = frozenset(
     {
-        "leader", "members", "status", "propose", "read", "add", "remove", "transfer", "snapshot",
-        "export", "check", "_next_answer", "_wait_elected", "_wait_deposed",
+        "leader", "members", "status", "propose", "read", "add", "remove", "move", "transfer",
+        "snapshot", "export", "check", "_next_answer", "_wait_elected", "_wait_deposed",
     }
 )  # fmt: skip
 
@@ -75,7 +80,7 @@ class SocketServer:
         elif len(self._connections) >= CONNECTIONS_MAX:
             refusal = f"the node has {CONNECTIONS_MAX} local connections already"
         else:
-            writer.write(frame("", None))
+            writer.write(frame("", LINEAGES))
             task = self._connections[writer] = asyncio.create_task(self._serve(reader, writer))
             task.add_done_callback(lambda _: self._connections.pop(writer))
             return
@@ -104,31 +109,45 @@ class SocketServer:
         self, request: bytes, writer: asyncio.StreamWriter, held: contextlib.AsyncExitStack
     ) -> None:
         try:
-            name, number, arguments = unpack_value(request)
+            name, number, arguments, *lineage = unpack_value(request)
             if name not in (_GROUP_CALLS if number else _NODE_CALLS):
                 raise NotExecuted(f"this node does not know the call {name!r}")
             if name == "_wait_elected":
                 await held.enter_async_context(self._leading[number])
-            target = await self._group(number, arguments) if number else self._node
+            target = await self._group(number, arguments, *lineage) if number else self._node
             result = await call_by_name(target, name, arguments)
-            reply = frame("", None if isinstance(result, Group) else result)
+            own = [target._life.lineage] if lineage and isinstance(target, Group) else []
+            reply = frame("", None if isinstance(result, Group) else result, *own)
         except Exception as error:  # noqa: BLE001 - the caller gets it
             reply = error_frame(error)
         if not writer.is_closing():
             writer.write(reply)
 
-    async def _group(self, number: int, arguments: dict[str, Any]) -> Group:
+    async def _group(self, number: int, arguments: dict[str, Any], lineage: int = 0) -> Group:
         """Wait within the call's timeout for a group that the program has yet to open."""
         runtime = self._node.runtime
-        if not runtime.host.router.has_group(number):
+        if not self._is_ready(number, lineage):
             start_seconds = runtime.loop.time()
             absent = GroupFailed(f"group {number}: it is not open here")
             async with in_time(arguments.get("timeout", 5.0), absent):
-                while not (runtime.host.router.has_group(number) or runtime.status(number).failure):
+                while not self._is_ready(number, lineage):
                     await runtime.next_look()
             if "timeout" in arguments:
                 arguments["timeout"] -= runtime.loop.time() - start_seconds
+        life = self._node.lives.of(number)
+        if lineage not in (0, life.lineage) and not life.end:
+            failure = "" if life.lineage else runtime.status(number).failure
+            raise GroupFailed(f"group {number}: {failure or REPLACED}")
         return Group(self._node, number)
+
+    def _is_ready(self, number: int, lineage: int) -> bool:
+        runtime, life = self._node.runtime, self._node.lives.of(number)
+        replicas = runtime.replicas
+        if number in replicas.failures or (lineage and life.end):
+            return True
+        if number not in replicas.targets.identities or (lineage and not life.lineage):
+            return False
+        return number in runtime.host.engine.replicas or not replicas.is_changing(number)
 
 
 def _bind(path: Path) -> socket.socket:

@@ -32,6 +32,20 @@ class GroupStatus(NamedTuple):
     warning: str = ""
 
 
+class StoredGroup(NamedTuple):
+    """A replica in a node's data directory, with the newest members that the node knows.
+
+    `stage` is "empty" before its first entry, "member", "removed" if the group has continued
+    without it, or "abandoned" if another group with its number prevails.
+    """
+
+    group: int
+    stage: str
+    is_open: bool
+    voters: tuple[int, ...]
+    learners: tuple[int, ...]
+
+
 def status_of_replica(replica: Replica, members: Membership, warning: str) -> GroupStatus:
     """Return the status of a running replica."""
     node = replica.node

@@ -12,6 +12,7 @@ from xxhash import xxh3_64_intdigest
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import FileSystem
 from rafter_storage.identity import Identity
+from rafter_storage.runs import begin_run
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.shard_count import apply_shard_count
 from rafterd.library.catalog.records import Catalog, GroupIdentity, GroupRecord
@@ -71,6 +72,7 @@ def open_storage(config: HostConfig, files: FileSystem) -> OpenedStorage:
         identity = apply_shard_count(
             directory, identity, 1, shard_of=shard_of_group, segment_bytes=segment_bytes
         )
+        begin_run(files, directory.path)
         log = SegmentManager(
             directory.shard_directory(identity.layout, 0),
             segment_bytes=segment_bytes,

@@ -208,6 +208,9 @@ class SyncNode(BlockingNode):
     ) -> SyncGroup:
         return self._open("join_group", number, make=make, threaded=threaded, timeout=timeout)
 
+    def find_group(self, number: int, *, timeout: float = 60.0) -> SyncGroup:
+        return self._open("find_group", number, timeout=timeout)
+
     def rebuild_group(self, number: int, *, timeout: float = 60.0) -> SyncGroup:
         return self._open("rebuild_group", number, timeout=timeout)
 

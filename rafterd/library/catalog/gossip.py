@@ -40,6 +40,8 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
     """The log index and the result of its last integrity check."""
     program: bytes | None = None
     """What a `PlanningMachine` says about its program."""
+    leading_term: int = 0
+    """The term in which the node leads the group, or 0."""
 
 
 class _News(msgspec.Struct):
@@ -64,13 +66,15 @@ class Gossip:
         self.open_groups: set[int] = set()
         self.digests: dict[int, tuple[int, int]] = {}
         self.programs: dict[int, bytes] = {}
+        self._leading: dict[int, int] = {}
         self._host = host
         self._hello = hello
         self._directory = directory
         self._on_change = on_change
         self._loop = asyncio.get_running_loop()
         self._stored = catalog.copy()
-        self._is_dirty = False
+        self._changes = self._stored_changes = 0
+        self._unstored: set[int] = set()
         self._saving = asyncio.Lock()
         self._saver: asyncio.Task[None] | None = None
         self._retry_seconds = 0.0
@@ -88,32 +92,37 @@ class Gossip:
         """Change a record. It is stored soon, or by `save`."""
         known = self.catalog.groups.get(group)
         if known is not None:
-            record = record.with_retired(*known.retired)
+            if record.retired != known.retired:
+                record = record.with_retired(*known.retired)
+            record = record.with_deletions(known.deletions)
         if record != known:
-            self.catalog.groups[group], self._is_dirty = record, True
+            self.catalog.groups[group] = record
+            self._changes += 1
+            self._unstored.add(group)
             self.announce([group])
 
     async def save(self) -> None:
-        """Make all changes so far durable. Raises StorageError."""
+        """Make all changes so far durable; concurrent calls share a write. Raises StorageError."""
+        needed = self._changes
         async with self._saving:
-            if not self._is_dirty:
+            if needed <= self._stored_changes:
                 return
-            self._is_dirty, before, catalog = False, self._stored, self.catalog.copy()
+            changes, before, catalog = self._changes, self._stored, self.catalog.copy()
+            changed, self._unstored = self._unstored, set()
             writing = self._loop.run_in_executor(None, catalog.store, self._directory)
             try:
                 await asyncio.shield(writing)
             except BaseException:
-                self._is_dirty = True
+                self._unstored |= changed
                 await asyncio.wait([writing])
                 raise
-            self._stored = catalog
-        changed = [n for n, record in catalog.groups.items() if before.groups.get(n) is not record]
+            self._stored, self._stored_changes = catalog, changes
         self.announce(changed)
-        self._on_change(changed if catalog.nodes == before.nodes else catalog.groups)
+        self._on_change(sorted(changed) if catalog.nodes == before.nodes else catalog.groups)
 
     def poll(self) -> None:
         """Store changes, and retry refused sends. Call it several times a second."""
-        if self._is_dirty and self._loop.time() >= self._retry_seconds:
+        if self._changes > self._stored_changes and self._loop.time() >= self._retry_seconds:
             self._save_soon()
         if self._up_seconds.keys() - self._greeted:
             self.announce(())
@@ -164,9 +173,11 @@ class Gossip:
 
     def is_awaited(self, node: int) -> bool:
         """Tell whether a node may be about to report groups, or that this one has lost its disk."""
+        return self.is_unheard(node) or node in self._host.exchanger.nodes_rejecting_us()
+
+    def is_unheard(self, node: int) -> bool:
+        """Tell whether a node may be about to send its first reports. That is not for long."""
         exchanger = self._host.exchanger
-        if node in exchanger.nodes_rejecting_us():
-            return True
         if node in self._reports or node == self._hello.node_id or node in self.older_nodes():
             return False
         since_seconds = self._up_seconds.get(node, self._start_seconds)
@@ -198,7 +209,8 @@ class Gossip:
 
     def _merge(self, nodes: dict[int, Trust]) -> None:
         if sum(self.catalog.merge_trust(node, trust) for node, trust in nodes.items()):
-            self._is_dirty = True
+            self._changes += 1
+            self._unstored.update(self.catalog.groups)
             self._save_soon()
             self._on_change(self.catalog.groups)
 
@@ -221,6 +233,32 @@ class Gossip:
     def reports(self, group: int) -> dict[int, Report]:
         """Return the last report of each peer that has the group."""
         return {node: groups[group] for node, groups in self._reports.items() if group in groups}
+
+    def records(self, group: int) -> dict[int, GroupRecord]:
+        """Return the last reported record of each peer that has one."""
+        reports = self._reports.items()
+        return {node: groups[group].record for node, groups in reports if group in groups}
+
+    def record_of(self, node: int, group: int) -> GroupRecord | None:
+        """Return the last record that a peer has reported."""
+        report = self._reports.get(node, {}).get(group)
+        return None if report is None else report.record
+
+    def set_leading(self, group: int, term: int) -> None:
+        """Tell the peers in which term this node leads a group, or 0."""
+        if self._leading.get(group, 0) != term:
+            self._leading[group] = term
+            self.announce([group])
+
+    def leader(self, group: int) -> int:
+        """Return the connected peer that reports to lead a group of the catalog, or 0."""
+        own = self.catalog.groups.get(group)
+        claims = [
+            (each.leading_term, node)
+            for node, each in self.reports(group).items()
+            if each.leading_term and own and each.record.identity == own.identity
+        ]
+        return max((each for each in claims if self.is_up(each[1])), default=(0, 0))[1]
 
     def announce(self, groups: Iterable[int]) -> None:
         """Tell all peers soon about these groups, and about the nodes."""
@@ -246,7 +284,8 @@ class Gossip:
             self.introduce(unknown, *news.addresses[unknown])
         self._merge(news.nodes)
         self._meet(node)
-        self._on_change(self.catalog.groups | earlier if news.is_complete else news.groups)
+        known = self.catalog.groups | earlier if news.is_complete else {}
+        self._on_change(known | news.groups)
 
     def _send(self) -> None:
         changed, self._unsent, self._is_scheduled = sorted(self._unsent), set(), False
@@ -270,6 +309,10 @@ class Gossip:
             record = (self.catalog if is_open else self._stored).groups.get(group)
             if record is not None and record.identity.members:
                 reports[group] = Report(
-                    record, is_open, self.digests.get(group, (0, 0)), self.programs.get(group)
+                    record,
+                    is_open,
+                    self.digests.get(group, (0, 0)),
+                    self.programs.get(group),
+                    self._leading.get(group, 0),
                 )
         return reports

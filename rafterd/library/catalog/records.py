@@ -3,23 +3,42 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from enum import StrEnum
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
-from xxhash import xxh3_64_hexdigest
+from xxhash import xxh3_64_hexdigest, xxh3_64_intdigest
 
 from rafter_core import Membership
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import DataDirectoryError
 from rafter_storage.file_system import read_exactly, replace_file
-from rafterd.library.placement import replica_id
+from rafterd.library.placement import node_of, nodes_of, replica_id
 
 CATALOG_NAME: Final = "catalog"
 FORMAT: Final = 1
 DISPUTED: Final = 0
 """Stands for the incarnation of a node whose peers have met different ones."""
+DELETIONS_MAX: Final = 64
+"""How many deleted groups are remembered for each number."""
+RELEASED_MAX: Final = 16
+
+
+class Stage(StrEnum):
+    """Where a node's replica is in its life cycle."""
+
+    NONE = "none"
+    """The node knows the group, and has no replica."""
+    EMPTY = "empty"
+    """The replica has no log entry yet."""
+    MEMBER = "member"
+    REMOVED = "removed"
+    """The group has continued without the replica."""
+    ABANDONED = "abandoned"
+    """Other nodes have another group with this number, which prevails."""
+    DELETED = "deleted"
 
 
 class GroupIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -39,9 +58,55 @@ class GroupIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
         """The Raft configuration before the first log entry."""
         return Membership((self.founder,) if self.founder else self.members)
 
+    @property
+    def lineage(self) -> int:
+        """A number, never 0, that the group keeps through its recoveries."""
+        return self.founder or _digest(self.members)
+
+    @property
+    def stamp(self) -> int:
+        """A number, never 0, that stands for the identity in requests."""
+        return self.token or _digest(self.members)
+
+    def is_ended_by(self, deletions: Iterable[GroupIdentity]) -> bool:
+        """Tell whether this group was deleted, or one that was recovered from it."""
+        return any(
+            each == self or (each.epoch > self.epoch and each.lineage == self.lineage)
+            for each in deletions
+        )
+
+
+def _digest(members: tuple[int, ...]) -> int:
+    return xxh3_64_intdigest(msgspec.json.encode(members)) >> 1 or 1
+
+
+class View(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A committed configuration, by IDs in Raft, and the log index from which it counts."""
+
+    index: int
+    voters: tuple[int, ...]
+    learners: tuple[int, ...] = ()
+
+    @property
+    def membership(self) -> Membership:
+        """The configuration."""
+        return Membership(self.voters, learners=self.learners)
+
+    def has(self, replica: int) -> bool:
+        """Tell whether a replica is a member."""
+        return replica in self.voters or replica in self.learners
+
+
+class Source(msgspec.Struct, frozen=True):
+    """The replica that a group was recovered from, with its epoch and the index of its view."""
+
+    replica: int
+    epoch: int
+    index: int
+
 
 class GroupRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One group on one node."""
+    """One group on one node. Versions before feature level 4 ignore the fields from `view` on."""
 
     identity: GroupIdentity
     replica: int
@@ -56,10 +121,90 @@ class GroupRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     is_discarding: bool = False
     """Whether the files of an earlier replica may still exist."""
     is_deleted: bool = False
+    view: View | None = None
+    """The newest known configuration; None until the group is known to have started."""
+    earlier: tuple[GroupIdentity, ...] = ()
+    """The other groups with this number that were deleted."""
+    released: tuple[int, ...] = ()
+    """Replicas that this node has moved away. Their nodes drop them."""
+    source: Source | None = None
+    is_removed: bool = False
+    is_abandoned: bool = False
+    is_absent: bool = False
+    """Whether the node has no replica. `replica` is then the ID for its next one."""
+
+    @property
+    def stage(self) -> Stage:
+        """The stage of the local replica."""
+        for is_reached, stage in (
+            (self.is_deleted, Stage.DELETED),
+            (self.is_absent, Stage.NONE),
+            (self.is_abandoned, Stage.ABANDONED),
+            (self.is_removed, Stage.REMOVED),
+            (self.is_started, Stage.MEMBER),
+        ):
+            if is_reached:
+                return stage
+        return Stage.EMPTY
+
+    @property
+    def has_run(self) -> bool:
+        """Whether the group is known to have had a leader."""
+        return self.is_started or self.view is not None
+
+    @property
+    def members(self) -> Membership:
+        """The newest known configuration."""
+        if self.view is not None:
+            return self.view.membership
+        identity = self.identity
+        return Membership(identity.members) if self.is_started else identity.first_membership
+
+    @property
+    def nodes(self) -> set[int]:
+        """The initial and the present members."""
+        return {*self.identity.members, *nodes_of(self.members.nodes)}
+
+    @property
+    def deletions(self) -> tuple[GroupIdentity, ...]:
+        """All groups with this number that are known to be deleted."""
+        return (*self.earlier, self.identity) if self.is_deleted else self.earlier
 
     def with_retired(self, *nodes: int) -> GroupRecord:
         """Return the record with further retired nodes."""
         return replace(self, retired=tuple(sorted({*self.retired, *nodes})))
+
+    def with_deletions(self, deletions: Iterable[GroupIdentity]) -> GroupRecord:
+        """Return the record with further deleted groups."""
+        new = {*deletions}.difference(self.deletions)
+        if not new:
+            return self
+        earlier = sorted({*self.earlier, *new}, key=lambda each: (each.epoch, each.stamp))
+        return replace(self, earlier=tuple(earlier[-DELETIONS_MAX:]))
+
+    def with_view(self, view: View | None) -> GroupRecord:
+        """Return the record with a configuration of its group, if that is newer."""
+        known = self.view
+        if view is None or (known is not None and view.index <= known.index):
+            return self
+        was_member = self.is_started if known is None else known.has(self.replica)
+        is_removed = (was_member or self.is_removed) and not view.has(self.replica)
+        return replace(self, view=view, is_removed=is_removed)
+
+    def with_released(self, replica: int) -> GroupRecord:
+        """Return the record with a further replica that was moved away."""
+        return replace(self, released=(*self.released, replica)[-RELEASED_MAX:])
+
+    def successor(self, node: int, random_bits: Callable[[int], int]) -> GroupRecord:
+        """Return the record of an empty replica of this group on `node`."""
+        own_id, view = new_replica_id(node, random_bits), self.view
+        if view is None and self.is_started:
+            view = View(0, self.identity.first_membership.voters)
+        record = GroupRecord(self.identity, own_id, self.created_ms, is_new=True, view=view)
+        record = replace(record, earlier=self.earlier, source=self.source)
+        if node_of(self.replica) == node:
+            record = replace(record, released=self.released)
+        return record.with_retired(node, *self.retired)
 
 
 class Trust(msgspec.Struct, frozen=True):
@@ -120,9 +265,8 @@ class Catalog(msgspec.Struct):
             if trust.version < known.version or trust == known:
                 return False
             if trust.incarnation != known.incarnation:
-                self.groups = {
-                    group: record.with_retired(node) for group, record in self.groups.items()
-                }
+                for group, record in self.groups.items():
+                    self.groups[group] = record.with_retired(node)
         self.nodes[node] = trust
         return True
 
@@ -135,12 +279,12 @@ def new_replica_id(node: int, random_bits: Callable[[int], int]) -> int:
 def founded_record(
     node: int,
     members: tuple[int, ...],
-    deleted: GroupRecord | None,
+    former: Iterable[GroupIdentity],
     created_ms: int,
     random_bits: Callable[[int], int],
 ) -> GroupRecord:
-    """Return the record of a group that begins on this node alone, perhaps after a deleted one."""
+    """Return the record of a group that begins on this node alone, after the `former` ones."""
     founder = new_replica_id(node, random_bits)
-    epoch = 0 if deleted is None else deleted.identity.epoch + 1
+    epoch = max((each.epoch + 1 for each in former), default=0)
     identity = GroupIdentity(members, founder, random_bits(63) or 1, epoch)
     return GroupRecord(identity, founder, created_ms, is_new=True)

@@ -149,6 +149,7 @@ class Replica:
         "machine",
         "node",
         "on_leader",
+        "own_reads",
         "readies_in_storage",
         "slow_reads",
         "snapshot_index",
@@ -195,6 +196,8 @@ class Replica:
         self._membership_index = start.membership_index
         self._proposals: deque[tuple[int, int, Proposal]] = deque()
         self._reads: deque[ReadState] = deque()
+        self.own_reads: dict[bytes, bool] = {}
+        """By context: whether a read that the listener has not started is confirmed."""
         self._leader_term = 0
         self._route = (0, 0)
         self.words = words
@@ -573,7 +576,9 @@ class Replica:
         reads = self._reads
         while reads and reads[0].index <= applied and not self.slow_reads:
             context = reads.popleft().context
-            if self.listener is not None:
+            if self.own_reads and context in self.own_reads:
+                self.own_reads[context] = True
+            elif self.listener is not None:
                 self.listener.read_confirmed(context)
 
     def publish(self) -> None:

@@ -27,6 +27,7 @@ from rafterd.library.engine.replica import Replica
 from rafterd.library.host.component_configs import link_limits
 from rafterd.library.host.groups import Groups
 from rafterd.library.host.interfaces import HostOwner, Surroundings
+from rafterd.library.host.run_exchange import RunExchange
 from rafterd.library.leaders.first_election import FirstElection
 from rafterd.library.leaders.leadership import Leadership
 from rafterd.library.leaders.peer_watch import PeerWatch
@@ -68,7 +69,8 @@ class GroupHost(EngineOwner):
         rules: CommandRules,
     ) -> None:
         """Build the parts. Raises StorageError if the snapshots cannot be read."""
-        self._surroundings = surroundings
+        self._runs = RunExchange(surroundings)
+        self._surroundings = surroundings._replace(hello=self._runs.hello)
         self._owner = owner
         self.on_fatal = surroundings.on_fatal
         self.store = surroundings.store
@@ -91,6 +93,7 @@ class GroupHost(EngineOwner):
         nodes = {node: (address.host, address.port) for node, address in config.nodes.items()}
         self.registry = Registry(config.node.id, nodes)
         self.exchanger = self._make_exchanger()
+        self._runs.attach(self.registry, self.exchanger)
         self._times = TimeExchange(config.node.id, self.clock, self.exchanger, self._time_leapt)
         self.snapshot_store = open_snapshots(
             Path(config.node.data_dir), config.snapshot, [*neighbours], environment.files
@@ -280,7 +283,8 @@ class GroupHost(EngineOwner):
 
     def tick(self) -> None:
         """Advance the groups and the repetition of commands by one tick of raft."""
-        takes_part = self._owner.takes_part()
+        self._runs.tick()
+        takes_part = self._owner.takes_part() and not self._runs.is_old_copy
         may_lead = takes_part and self._owner.may_lead()
         if takes_part:
             self._watch.tick()
@@ -310,6 +314,7 @@ class GroupHost(EngineOwner):
         self.engine.publish_storage()
         self.engine.housekeep()
         self._times.send_time()
+        self._runs.housekeep()
         self._progress.check(self.groups.is_replayed())
         self.leadership.housekeep()
         self.engine.schedule()
@@ -385,7 +390,7 @@ class GroupHost(EngineOwner):
             self.router.receive_reply(decode_reply(item))
 
     def _receive_admin(self, node: int, shard: int, items: list[Any]) -> None:
-        others = self._times.receive(node, items)
+        others = self._runs.receive(node, self._times.receive(node, items))
         self._owner.receive_admin(node, shard, others)
         self.leadership.receive(node, shard, others)
         self._progress.receive(node, shard, others)
@@ -398,6 +403,7 @@ class GroupHost(EngineOwner):
             else:
                 self.engine.report_unreachable(node, shard)
         self._times.link_changed(node, shard, is_up)
+        self._runs.link_changed(node, shard, is_up)
         self._reply_sender.link_changed(node, shard, is_up)
         self._owner.link_changed(node, shard, is_up)
         self.router.link_changed(node, shard, is_up)
@@ -411,6 +417,7 @@ class GroupHost(EngineOwner):
         await self.snapshots.close()
         self.engine.close()
         await self.exchanger.close()
+        await self._runs.close()
         await self.groups.close_machines()
         self.store.close()
 

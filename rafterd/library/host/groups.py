@@ -299,6 +299,10 @@ class Groups:
             self._router.leader_changed(group)
         self._owner.tell(LeaderChanged(group, leader or None, term))
 
+    def publish_leader(self, replica: Replica) -> None:
+        """Tell the router a replica's leader again, after `Router.forget_leader`."""
+        self._shared.set_route(replica.group, replica.leader, replica.node.term)
+
     def condemned(self, replica: Replica, error: CorruptionError) -> None:
         """Send no more commands to a replica that the engine has put out of service."""
         self._forget(replica.group)

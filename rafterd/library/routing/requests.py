@@ -58,8 +58,9 @@ class Request:
     that it is to lock keys for, 0 if it is no HOLD. While a step waits for keys, `waits_until_ms`
     is the group's time at which it has waited for long enough. `opens` is the transaction that an
     OPEN locks keys for. While it `has_scripts` it cannot be proposed; `timestamp_ms` is the time of
-    its evaluation, 0 before. `epoch` is that of the slot table which has routed it. Requests of one
-    `origin` and `detour` keep their order; `reported_ms` is when it was last reported as BLOCKED.
+    its evaluation, 0 before. `epoch` is that of the slot table which has routed it, or in the
+    library the stamp of the group's identity. Requests of one `origin` and `detour` keep their
+    order; `reported_ms` is when it was last reported as BLOCKED.
 
     Reads may have a `confirmation`: the id and the term of the follower in the router's shard, at a
     time after all of them began. They see the keys as of `admitted_ms`, when they were queued.

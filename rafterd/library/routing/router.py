@@ -633,11 +633,22 @@ class Router:
             self._time_out(route)
 
     def forget_leader(self, group: int) -> None:
-        """Forget a group's leader and term, since a new group may reuse its number."""
+        """Forget a group's leader and term."""
         self._shared.set_route(group, 0, 0)
         route = self._routes.get(group)
         if route is not None:
             route.leader = route.term = route.avoid_node = route.avoid_term = 0
+
+    def abandon(self, group: int) -> None:
+        """Fail all commands of a group and forget its leader: another group may get its number."""
+        route = self._routes[group]
+        self._fail_waiting(route, NO_LEADER, len(route.commands))
+        self._time_out(route)
+        self.forget_leader(group)
+
+    def set_epoch(self, group: int, epoch: int) -> None:
+        """Set `Request.epoch` for the next batches of a group."""
+        self._routes[group].epoch = epoch
 
     def _is_late(self, route: Route, now_seconds: float) -> bool:
         """Return whether a deadline has passed. Extend the deadlines if a caller still waits."""

@@ -138,9 +138,9 @@ class ExpressFiles:
         """Return a snapshot as express sends it; pinned until it is closed."""
         return FileSource(self._store, info)
 
-    def sink(self, group: int, manifest: bytes) -> "FileSink":
-        """Return the sink for an offered snapshot; the `open_sink` of Express."""
-        return FileSink(self, self._store, group, manifest)
+    def sink(self, group: int, manifest: bytes, member: int = 0) -> "FileSink":
+        """Return the sink for an offered snapshot, which must list `member` if that is given."""
+        return FileSink(self, self._store, group, manifest, member)
 
     def outdated(self) -> list[Callable[[], None]]:
         """Remove and return the parked snapshots whose senders did not return in time.
@@ -189,9 +189,10 @@ class FileSink:
     """A Sink that receives into the store."""
 
     def __init__(
-        self, owner: ExpressFiles, store: SnapshotStore, group: int, manifest: bytes
+        self, owner: ExpressFiles, store: SnapshotStore, group: int, manifest: bytes, member: int
     ) -> None:
         self._owner = owner
+        self._member = member
         self._store = store
         self._group = group
         self._manifest_bytes = manifest
@@ -207,6 +208,8 @@ class FileSink:
             manifest = await run(self._decode)
         except InvalidManifest as error:
             raise SinkError("manifest", f"the manifest is not valid: {error}") from error
+        if self._member and self._member not in manifest.membership.nodes:
+            raise SinkError("refused", "the snapshot is of a group that this replica is not in")
         self._map = ChunkMap(manifest)
         for receiver in self._owner.overflow():
             await run(receiver.abort)

@@ -35,6 +35,7 @@ from rafterd.library.engine.interfaces import Buggify, SnapshotHandler, never
 from rafterd.library.engine.raft_sender import ShardCounts
 from rafterd.library.engine.replica import LogPosition, Replica
 from rafterd.library.placement import node_of, shard_of_group
+from rafterd.library.snapshot.catching_up import CatchingUp
 from rafterd.library.snapshot.express_files import ExpressFiles
 from rafterd.library.snapshot.taker import IMAGE_NAME, SnapshotAbandoned, paced, record_snapshot
 
@@ -110,6 +111,7 @@ class SnapshotSender(SnapshotHandler):
         # The error of the last transfer, so that repeated failures are logged once.
         self._told: dict[tuple[int, int], str] = {}
         self._installs: dict[int, asyncio.Task[None]] = {}
+        self._catching_up = CatchingUp(engine.replicas, now_seconds)
         self._is_closed = False
 
     # Sending ----------------------------------------------------------------------------------
@@ -137,6 +139,7 @@ class SnapshotSender(SnapshotHandler):
         source = self._files.source(info)
         if self.express.send(node, shard_of_group(group, shards), group, packed, source):
             self._terms[group, node] = message.term
+            self._catching_up.begin(group, node, self._store.read(info))
             logger.log(
                 logging.DEBUG if (group, node) in self._told else logging.INFO,
                 LogEvent(
@@ -169,6 +172,7 @@ class SnapshotSender(SnapshotHandler):
             self._told.pop(key, None)
             logger.info(LogEvent("snapshot transfer finished", group=group, peer=node))
         else:
+            self._catching_up.end(group, node)
             if outcome.ending is not Ending.PEER_GONE:
                 # Raft sends nothing to a node that is gone until that node is heard again.
                 self._retry_at_seconds[key] = self._now_seconds() + RETRY_SECONDS
@@ -189,6 +193,7 @@ class SnapshotSender(SnapshotHandler):
         Their messages would be ignored in the end, and their transfers block those of the new
         leader.
         """
+        self._catching_up.poll()
         for transfer in self.express.transfers():
             group, node = transfer.group, transfer.node
             replica = self._engine.replicas.get(group)
@@ -208,7 +213,9 @@ class SnapshotSender(SnapshotHandler):
             raise SinkError("refused", f"group {group} has no replica that is served here")
         if replica.is_installing:
             raise SinkError("busy", f"group {group} is installing an earlier snapshot")
-        return self._files.sink(group, manifest)
+        # A library node may have another group with this number than the sender.
+        receiver = 0 if replica.admitted is None else replica.node.node_id
+        return self._files.sink(group, manifest, receiver)
 
     def received(self, group: int, node: int, packed: bytes) -> None:
         """Pass a snapshot's message to the core, once the snapshot is durable."""
@@ -339,6 +346,7 @@ class SnapshotSender(SnapshotHandler):
     async def close(self) -> None:
         """Abort the installations in progress: the next start recovers from their snapshots."""
         self._is_closed = True
+        self._catching_up.close()
         tasks = [*self._installs.values()]
         if tasks:
             # Tasks may wait for the log, which is not written any more.

@@ -229,6 +229,11 @@ class SnapshotService:
         """Ask before compacting a group's log up to an index. On True, the caller does it later."""
         self._taker.is_delayed = is_delayed
 
+    async def drop_partial(self, group: int) -> None:
+        """Remove the part of a snapshot whose transfer broke off. Raises StorageError."""
+        if parked := self._files.take(group):
+            await self._run(parked.receiver.abort)
+
     def lend(self, group: int) -> None:
         """Suspend a group's snapshots until `take_back`, while another component takes one."""
         self._taker.lend(group)
