@@ -284,3 +284,23 @@ def test_a_peer_of_another_cluster_is_refused_and_logged(tmp_path: Path) -> None
         assert sum(counts) > 0
     finally:
         ours.stop()
+
+
+def test_an_old_copy_of_a_data_directory_is_refused_and_does_not_start_again(
+    tmp_path: Path,
+) -> None:
+    with running_cluster(tmp_path, 3, shards=2, groups=2) as cluster:
+        node = cluster[3]
+        node.kill()
+        shutil.copytree(node.data_directory, tmp_path / "older")
+        node.start()
+        node.wait_ready()
+        node.kill()
+        shutil.rmtree(node.data_directory)
+        (tmp_path / "older").rename(node.data_directory)
+        for _ in range(2):
+            node.start()
+            assert node.process is not None
+            assert node.process.wait(START_SECONDS) == 1
+            node.process = None
+        assert f"rafterd: {node.data_directory} is an old copy" in node.log()

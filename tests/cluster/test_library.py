@@ -178,3 +178,14 @@ def test_a_rolling_upgrade_from_a_version_without_catalogs_keeps_serving(tmp_pat
             totals.append(upgraded.ask("1"))
         assert [*map(int, totals)] == [*range(1, 13)]
         assert len([*tmp_path.glob("*/catalog")]) == NODES
+
+
+@pytest.mark.long
+def test_a_rolling_upgrade_from_a_version_without_stamps_keeps_serving(tmp_path: Path) -> None:
+    with running(tmp_path, packages_of("b84c94de", tmp_path / "old")) as (programs, _):
+        totals = [program.ask("1") for program in programs]
+        for upgraded in programs:
+            upgraded.stop()
+            upgraded.start()
+            totals += [program.ask("1") for program in programs]
+        assert [*map(int, totals)] == [*range(1, 13)]

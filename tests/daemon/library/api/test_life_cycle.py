@@ -1,0 +1,257 @@
+"""No data is lost, and none reaches another group, when groups are deleted, moved or recovered."""
+
+import asyncio
+import shutil
+import threading
+import time
+
+import pytest
+
+from examples import lock_service
+from rafter_storage.errors import StorageError
+from rafterd import (
+    GroupFailed,
+    NodeClient,
+    NodeClosed,
+    NotExecuted,
+    OutcomeUnknown,
+    import_group,
+    read_export,
+    recover_groups,
+)
+from rafterd.library.api.calls import ByteBudget, Call
+from rafterd.library.api.session_machine import COMMAND
+from rafterd.library.catalog.records import Catalog
+from tests.daemon.library.api.kit import with_nodes
+from tests.daemon.library.machines import Counter
+from tests.support.waiting import until
+
+FOUR = (1, 2, 3, 4)
+
+
+async def create(nodes, number=1, members=(1, 2, 3)):
+    return await asyncio.gather(
+        *(nodes[n].create_group(number, Counter, members=members) for n in members)
+    )
+
+
+async def three_of_four(nodes):
+    for node in FOUR:
+        await nodes.start(node, FOUR)
+    groups = await create(nodes)
+    await groups[0].propose(b"1", timeout=30)
+    for group in groups:
+        await group.wait_for("value")
+    return groups
+
+
+@with_nodes
+async def test_the_handles_of_a_deleted_group_never_reach_the_next(nodes):
+    node = await nodes.start(1, [1], socket=nodes.path / "s")
+    old = await node.create_group(1, Counter)
+    with NodeClient(nodes.path / "s") as client:
+        remote = client.group(1)
+        await asyncio.to_thread(remote.propose, b"1")
+        await node.delete_group(1)
+        new = await node.create_group(1, Counter)
+        calls = old.propose(b"1"), old.read("value", stale=True), old.snapshot(), old.remove(2)
+        for call in (*calls, asyncio.to_thread(remote.propose, b"1")):
+            with pytest.raises(GroupFailed, match="deleted"):
+                await call
+        assert await asyncio.to_thread(client.group(1).propose, b"5") == 5
+    assert (old.status().role, await new.read("value")) == ("stopped", 5)
+
+
+@with_nodes
+async def test_a_request_with_the_stamp_of_another_group_is_not_served(nodes):
+    one, _, _ = await nodes.three(how="create_group")
+    await one.transfer(1)
+    runtime = nodes[2].runtime
+    runtime.host.router.set_epoch(1, 77)
+    call = Call(runtime.loop.create_future(), 0, ByteBudget(0))
+    runtime.submit(1, [COMMAND, b"5"], True, call)
+    done, _ = await asyncio.wait([call.future], timeout=0.3)
+    assert (done, await one.read("value")) == (set(), 1)
+
+
+@with_nodes
+async def test_a_deletion_without_a_quorum_is_no_success_and_reaches_the_absent(nodes):
+    await nodes.three(how="create_group")
+    await nodes.stop(2, 3)
+    with pytest.raises(OutcomeUnknown):
+        await nodes[1].delete_group(1, timeout=0.3)
+    creating = asyncio.create_task(nodes[1].create_group(1, Counter))
+    await until(nodes[1].stored_groups)
+    groups = await asyncio.gather(creating, *(nodes.open(n, how="create_group") for n in (2, 3)))
+    assert [await group.read("value") for group in groups] == [0, 0, 0]
+
+
+@with_nodes
+async def test_an_export_has_the_last_write_and_its_import_outranks_empty_groups(nodes):
+    one, two, _ = await nodes.three(how="create_group")
+    await one.transfer(1)
+    await two.propose(b"4")
+    await two.export(nodes.path / "backup")
+    assert b"".join(read_export(nodes.path / "backup")) == b"[5, 2]"
+    await nodes[1].delete_group(1)
+    await nodes.stop(2, 3)
+    await nodes.wipe(1)
+    import_group(nodes.config(1), 1, nodes.path / "backup")
+    one = await nodes.open(1, how="create_group")
+    await asyncio.gather(*(nodes.open(n, how="create_group") for n in (2, 3)))
+    assert await one.read("value") == 5
+
+
+@with_nodes
+async def test_a_replica_that_was_removed_while_down_knows_it_and_forwards(nodes):
+    one, _, _ = await nodes.three()
+    await nodes.stop(3)
+    await one.remove(3)
+    await one.propose(b"1")
+    three = await nodes.open(3)
+    await until(lambda: "was removed" in three.status().warning)
+    assert (three.status().role, three.members.voters) == ("non-member", (1, 2))
+    assert await three.read("value", stale=True) == 2
+    with pytest.raises(NotExecuted, match="was removed"):
+        await three.export(nodes.path / "backup")
+    await nodes.stop(3)
+    assert recover_groups(nodes.configs[3].data) == []
+    with pytest.raises(StorageError, match="continued without this replica"):
+        recover_groups(nodes.configs[3].data, [1])
+
+
+@with_nodes
+async def test_the_recovery_of_a_replica_that_missed_its_removal_stops_no_other(nodes):
+    one, _, _ = await nodes.three()
+    await nodes.stop(3)
+    await one.remove(3)
+    assert recover_groups(nodes.configs[3].data, lost=[2]) == []
+    assert len(recover_groups(nodes.configs[3].data, lost=[1, 2])) == 1
+    three = await nodes.open(3)
+    await until(lambda: "since they removed" in three.status().failure)
+    assert await one.propose(b"1") == 2
+
+
+@with_nodes
+async def test_a_wiped_node_answers_no_stale_read_from_its_empty_machine(nodes):
+    await nodes.three()
+    await nodes.wipe(3)
+    assert await (await nodes.open(3)).read("value", stale=True, timeout=30) == 1
+
+
+@with_nodes
+async def test_a_replica_moves_and_a_node_without_one_calls_the_group(nodes):
+    one, two, _ = await three_of_four(nodes)
+    four = await nodes[4].find_group(1)
+    assert (await four.propose(b"1"), await four.read("value", stale=True)) == (2, 2)
+    assert (nodes[4].stored_groups(), await four.transfer(2)) == ([], 2)
+    await one.snapshot()
+    await (await nodes[4].join_group(1, Counter)).move(1, 4)
+    assert nodes[1].stored_groups() == []
+    assert not any(path.is_file() for path in (nodes.configs[1].data / "snapshots").rglob("*"))
+    assert await one.propose(b"1") == 3
+    await nodes[3].drop_replica(1)
+    await until(lambda: two.members.voters == (2, 4))
+    await nodes[4].close_group(1)
+    assert [each[:3] for each in nodes[4].stored_groups()] == [(1, "member", False)]
+
+
+@pytest.mark.parametrize("while_running", [False, pytest.param(True, marks=pytest.mark.long)])
+@with_nodes
+async def test_an_old_copy_of_a_directory_is_refused(nodes, while_running):
+    one, _, _ = await nodes.three()
+    data, older = nodes.configs[3].data, nodes.path / "older"
+    if not while_running:
+        await nodes.stop(3)
+    shutil.copytree(data, older, ignore=shutil.ignore_patterns("*.tmp"))
+    marks = nodes[1].runtime.host._runs._runs.marks
+    if while_running:
+        before = nodes[3].runtime.host._runs._runs.own[-1]
+    else:
+        before = marks[3].run
+        await nodes.open(3)
+    while marks[3].run <= before:
+        await one.propose(b"1", timeout=30)
+    await nodes.wipe(3)
+    older.rename(data)
+    await nodes.stop(1, 2)
+    await nodes.open(1)
+    node = await nodes.start(3)
+    async for _ in node.events():
+        pass
+    with pytest.raises(NodeClosed, match="old copy: node 1 has met"):
+        await node.open_group(1, Counter)
+    await nodes.stop(1, 3)
+    with pytest.raises(StorageError, match="old copy"):
+        await nodes.start(3)
+
+
+@with_nodes
+async def test_a_snapshot_copies_a_buffer_before_the_next_command(nodes):
+    cells = bytearray(b"old")
+
+    class Buffered(Counter):
+        def snapshot(self):
+            yield memoryview(cells)
+
+    await nodes.open(1, Buffered, peers=[1])
+    machine = nodes[1].machine_of(1)
+    prepared = machine.prepare_snapshot()
+    cells[:] = b"new"
+    assert [*machine.save_snapshot(prepared)][-1] == b"old"
+
+
+@with_nodes
+async def test_the_log_is_kept_while_a_follower_restores(nodes):
+    restores, proceed = [], threading.Event()
+
+    class Slow(Counter):
+        def restore(self, chunks):
+            restores.append(True)
+            assert proceed.wait(30)
+            super().restore(chunks)
+
+    async def outdate_the_log():
+        for _ in range(4):
+            await one.propose(b"1")
+            await one.snapshot()
+
+    one = await nodes.open(1, peers=[1])
+    await outdate_the_log()
+    joining = asyncio.create_task(nodes.open(2, Slow, peers=[1], how="join_group"))
+    await one.add(2, nodes.address(2), learner=True)
+    try:
+        await until(lambda: restores)
+        await outdate_the_log()
+    finally:
+        proceed.set()
+    await (await joining).wait_for("value", (8).__eq__)
+    assert len(restores) == 1
+
+
+def test_the_lock_example_does_not_use_a_lease_that_has_passed(monkeypatch):
+    class Late:
+        """Its first answer takes a minute."""
+
+        def __init__(self):
+            self.locks, self.now = lock_service.Locks(), 0.0
+
+        async def propose(self, command, **_):
+            self.now = 60.0
+            return self.locks.apply([command])[0]
+
+    group = Late()
+    monkeypatch.setattr(time, "time", lambda: group.now)
+    asyncio.run(lock_service.Lock(group, "lock", "first", seconds=10).__aenter__())
+    assert group.locks.acquire(69.0, "lock", "second", 10) is None
+
+
+@with_nodes
+async def test_concurrent_creations_share_writes_and_idle_groups_share_a_cache(nodes, monkeypatch):
+    writes, store = [], Catalog.store
+    monkeypatch.setattr(Catalog, "store", lambda *given: writes.append(store(*given)))
+    node = await nodes.start(1, [1], cache_bytes=50_000, tick_seconds=0.05)
+    groups = await asyncio.gather(*(node.create_group(n, Counter) for n in range(1, 101)))
+    assert len(writes) < 50
+    await asyncio.gather(*(group.propose(b"0" * 4000) for group in groups))
+    await until(lambda: node.runtime.host.store.statistics().tail_bytes <= 50_000)
