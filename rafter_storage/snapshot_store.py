@@ -72,6 +72,7 @@ class SnapshotStore:
         self._kept: dict[int, PartialSnapshot] = {}
         self._readers: list[SnapshotReader] = []
         self._last_number = 0
+        self._is_root_durable = False
 
     def open(self, groups: Iterable[int] | None = None) -> dict[int, list[SnapshotInfo]]:
         """Load the snapshots of `groups`, or of all groups, and return them, oldest first.
@@ -89,10 +90,13 @@ class SnapshotStore:
                 raise SnapshotRefused(f"a snapshot of group {group} is being written")
         try:
             if not is_directory(self._files, self.root):
+                self._is_root_durable = False
                 with contextlib.suppress(FileExistsError):
                     self._files.make_directory(self.root)
             # Also if it exists: an earlier start may have been killed before its sync.
-            self._files.sync_directory(self.root.parent)
+            if not self._is_root_durable:
+                self._files.sync_directory(self.root.parent)
+                self._is_root_durable = True
             make_private(self._files, self.root)
             loaded = [*load_groups(self._files, self.root, wanted)]
         except OSError as error:

@@ -122,7 +122,8 @@ class _Operator:
             raise Violation(f"not within {STEP_SECONDS_MAX} s: {what}")
 
     def _any(self, nodes: set[int] | dict[int, TenantHost]) -> int:
-        return self._world.draw.choice(sorted({*nodes} - {self._absent}))
+        present: list[int] = sorted(node for node in nodes if node != self._absent)
+        return self._world.draw.choice(present)
 
     def _begin(self, node: int, call: Call) -> asyncio.Task[Any]:
         """Have a node repeat a call until it succeeds."""
@@ -233,7 +234,7 @@ class _Operator:
         if late:
             self._world.run_until(self._world.now + self._world.between(*PAUSE_SECONDS))
             self._bring_back(settles=False)
-            tasks.append(self._begin(*late, create))
+            tasks.append(self._begin(min(late), create))
         self._finish(tasks)
         if late:
             self._bring_back()

@@ -22,6 +22,8 @@ from rafterd.library.placement import node_of
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
+TO_OPEN = "to open the group"
+
 
 def listed(nodes: Iterable[int]) -> str:
     """Return node IDs for a message."""
@@ -58,12 +60,20 @@ class Admission:
         self._tell = tell
         self._on_changed = on_changed
         self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._obstacles: object = None
         self._is_closed = False
 
     def poll(self) -> None:
         """Review the groups that wait for other nodes. Call it each tick."""
-        for group in [*self.waiting]:
-            self.review(group)
+        if not self.waiting:
+            self._obstacles = None
+            return
+        gossip, nodes = self._gossip, self._host.registry.nodes()
+        awaited = [(gossip.is_awaited(node), gossip.is_unheard(node)) for node in nodes]
+        obstacles = awaited, self._host.exchanger.nodes_forgetting_us()
+        if obstacles != self._obstacles:  # reports lead to a review anyway
+            self._on_changed([*self.waiting])
+            self._obstacles = obstacles
 
     async def close(self) -> None:
         """Stop between two steps. The next start finishes what is left."""
@@ -163,6 +173,8 @@ class Admission:
         before = replica.admitted or set()
         if not before and (reason := self._obstacle(group, record, same)):
             self.waiting[group] = reason
+            if not reason.endswith(TO_OPEN):
+                self._obstacles = None  # it may be gone again before the next poll
             return
         found = {node: each.replica for node, each in same.items() if not each.is_absent}
         if not record.identity.token:
@@ -195,7 +207,7 @@ class Admission:
         others = {*record.identity.members} - {self._node}
         if record.replica == record.identity.founder:
             if missing := others - {*same}:
-                return f"waiting for nodes {listed(missing)} to open the group"
+                return f"waiting for nodes {listed(missing)} {TO_OPEN}"
         elif record.replica != self._node:
             return ""
         strangers = others & self._host.exchanger.nodes_forgetting_us()

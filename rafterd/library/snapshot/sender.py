@@ -134,12 +134,15 @@ class SnapshotSender(SnapshotHandler):
             # install it.
             self._take_snapshot(group)
             return False
+        # The core continues after the snapshot that it has asked for, which may be an older one.
+        asked = 0 if message.snapshot is None else message.snapshot.index
+        oldest = next((each for each in self._store.snapshots(group) if each.index == asked), info)
         message.snapshot = info.snapshot
         packed = pack_item(messages_to_wire([(group, message)]))
         source = self._files.source(info)
         if self.express.send(node, shard_of_group(group, shards), group, packed, source):
             self._terms[group, node] = message.term
-            self._catching_up.begin(group, node, self._store.read(info))
+            self._catching_up.begin(group, node, self._store.read(oldest))
             logger.log(
                 logging.DEBUG if (group, node) in self._told else logging.INFO,
                 LogEvent(
