@@ -18,6 +18,7 @@ from rafter_storage.errors import Damage
 from rafter_transport.express.send_machine import Ending, Outcome
 from rafter_transport.payload import unpack
 from rafterd.library.counters import Counter
+from rafterd.library.snapshot.catching_up import CATCH_UP_SECONDS_MAX
 from rafterd.library.snapshot.sender import RETRY_SECONDS
 from tests.daemon.engine_bench import run, turns
 from tests.daemon.snapshot_bench import SnapshotBench
@@ -70,6 +71,9 @@ def test_a_follower_behind_the_log_is_sent_the_newest_snapshot(tmp_path: Path) -
         assert bench.snapshots.oldest_read_index(1) == 3
         assert mode(bench) == "SNAPSHOT"
         bench.express.end(node=3)
+        assert bench.snapshots.oldest_read_index(1) == 3, "the follower has yet to restore it"
+        bench.now_seconds += CATCH_UP_SECONDS_MAX + 1
+        bench.courier.poll()
         assert bench.snapshots.oldest_read_index(1) is None
         assert mode(bench) == "PROBE"
         assert bench.count(Counter.SNAPSHOTS_SENT_TOTAL) == 1
