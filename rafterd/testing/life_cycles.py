@@ -12,6 +12,7 @@ import contextlib
 import json
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -98,7 +99,7 @@ class _Operator:
             else:
                 self._create(number)
             if number in self._living:
-                self._do([self._any(self.hosts)], lambda host, n=number: _find(host, n))  # type: ignore[misc]
+                self._do([self._any(self.hosts)], partial(_find, number=number))
             world.run_until(world.now + world.between(*PAUSE_SECONDS))
         self._bring_back()
         for number, tenant in self._living.items():
@@ -326,7 +327,7 @@ class _Operator:
             self._start(each)
             voters.add(each)
             group = Group(self.hosts[each].program, number)
-            self._wait("it votes", lambda g=group: g.status().voters == tuple(sorted(voters)))  # type: ignore[misc]
+            self._wait("it votes", partial(_has_voters, group, voters))
 
     def _verify(self, number: int, tenant: Tenant) -> None:
         async def read(host: TenantHost) -> object:
@@ -341,6 +342,10 @@ async def _find(host: TenantHost, number: int) -> Group:
     group = await host.program.find_group(number, timeout=ATTEMPT_SECONDS)
     host.use(group)
     return group
+
+
+def _has_voters(group: Group, voters: set[int]) -> bool:
+    return {*group.status().voters} == voters
 
 
 def _compare(tenant: Tenant, kept: set[int], name: str, serials: list[int]) -> None:
