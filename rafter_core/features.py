@@ -54,4 +54,5 @@ FEED_RESET_LEVEL: Final = 4  # a feed may begin with a `reset` entry
 CHAINS_LEVEL: Final = 4  # blocking commands share a batch with the commands behind them
 ARCHIVE_LEASES_LEVEL: Final = 4  # the cluster's settings have the records of archives
 STAMPS_LEVEL: Final = 4  # requests of library nodes name the identity of their group
+DENSE_ARRAYS_LEVEL: Final = 4  # packed collections may hold their numbers in binary
 LARGE_REQUESTS_LEVEL: Final = 4  # values above 16 MiB, and transactions above 65,536 commands

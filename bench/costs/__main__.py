@@ -19,7 +19,7 @@ from fnmatch import fnmatchcase
 
 from bench.compare.members import directory_of
 from bench.costs.data import KINDS, SIZELESS
-from bench.costs.matrix import RATIO_MAX, Cell, Matrix, Server
+from bench.costs.matrix import RATIO_MAX, REPETITIONS, Cell, Matrix, Server
 from bench.costs.samples import SAMPLES, Sample, Work
 from bench.pages import add_update_option, machine, markdown, publish
 from tests.cluster.kit import running_cluster
@@ -69,8 +69,9 @@ def main() -> None:
     cells.sort(key=lambda cell: cell.ratio, reverse=True)
     print(markdown(COLUMNS, map(_row, cells[: options.rows])))
     publish({"costs": summary(cells)}, options.update)
-    print(*growing, sep="\n")
-    sys.exit(1 if growing or any(cell.is_too_slow for cell in cells) else 0)
+    failing = [" ".join(_row(cell)) + " times Redis" for cell in cells if cell.is_too_slow]
+    print(*failing, *growing, sep="\n")
+    sys.exit(1 if growing or failing else 0)
 
 
 @contextmanager
@@ -100,14 +101,21 @@ def too_fast_growing(matrix: Matrix, samples: list[Sample]) -> Iterator[str]:
         some = [
             each for each in samples if (each.work is Work.QUADRATIC) == (sizes is QUADRATIC_SIZES)
         ]
-        if some:
-            small, large = ([*matrix.cells(some, size, is_plain=True)] for size in sizes)
-            for one, other in zip(small, large, strict=True):
-                if other.rafter > one.sample.work.value * one.rafter:
-                    yield (
-                        f"{_title(one.sample)} grows too fast: {one.rafter:.1f} µs at {one.size:,} "
-                        f"members, {other.rafter:.1f} µs at {other.size:,}"
-                    )
+        pairs: list[tuple[Cell, Cell]] = []
+        for repetitions in (1, REPETITIONS[0]):
+            if some:
+                small, large = ([*matrix.cells(some, size, True, repetitions)] for size in sizes)
+                pairs = [
+                    (one, other)
+                    for one, other in zip(small, large, strict=True)
+                    if other.rafter > one.sample.work.value * one.rafter
+                ]
+                some = [one.sample for one, _ in pairs]
+        for one, other in pairs:
+            yield (
+                f"{_title(one.sample)} grows too fast: {one.rafter:.1f} µs at {one.size:,} "
+                f"members, {other.rafter:.1f} µs at {other.size:,}"
+            )
 
 
 def summary(cells: list[Cell]) -> str:
@@ -122,9 +130,11 @@ def summary(cells: list[Cell]) -> str:
         if (ratios := [cell.ratio for cell in cells if cell.is_script == is_script])
     ]
     above = sum(cell.ratio > RATIO_MAX for cell in cells)
+    few = sum(cell.is_too_slow for cell in cells)
     note = (
         f"The median ratio is {', and '.join(medians)}. Of {len(cells):,} cells, {above} are above "
-        f"{RATIO_MAX}; the table has the worst for each command. {machine()}."
+        f"{RATIO_MAX}, and {few} of those touch only a few members. The table has the worst for "
+        f"each command. {machine()}."
     )
     return markdown(COLUMNS, map(_row, worst.values()), note)
 

@@ -45,6 +45,7 @@ KINDS: dict[str, Callable[[int], Iterator[str]]] = {
     "expiring hash": lambda size: _members("HSETEX {k} EX 90000 FIELDS {count}", "{m} {n}", size),
     "list": lambda size: _members("RPUSH {k}", "{m}", size),
     "set": lambda size: _members("SADD {k}", "{m}", size),
+    "set of integers": lambda size: _members("SADD {k}", "100{n}", size),
     "sorted set": lambda size: _members("ZADD {k}", "{n} {m}", size),
     "index": lambda size: _members("ZADD {k}", "0 {m}", size),
     "places": lambda size: _members("GEOADD {k}", "{place} {m}", size),

@@ -17,7 +17,12 @@ RATIO_MAX = 15
 PIPELINE = 100
 CALLS_PER_SCRIPT = 10
 KEYS_MAX = 4000
-_ATTEMPTS = 3
+FEW_MEMBERS = 10
+"""A value of this size has only a few members, even for a command that processes all."""
+REPETITIONS = (4, 16)
+"""A figure above its bound is measured again, this many times as long. The last result counts."""
+_STREAM_SHARE = 8
+"""Streams have no idle form and are slow to fill, so they get 1/N of the scattered members."""
 _SCRIPT = b"""local at = 1
 while at <= #ARGV do
   local last = at + ARGV[at]
@@ -110,7 +115,8 @@ class Cell(NamedTuple):
     @property
     def is_too_slow(self) -> bool:
         """Whether it touches a few members, and exceeds RATIO_MAX."""
-        return self.ratio > RATIO_MAX and self.sample.work in (Work.FEW, Work.SEARCH)
+        is_few = self.sample.work in (Work.FEW, Work.SEARCH) or self.size <= FEW_MEMBERS
+        return self.ratio > RATIO_MAX and is_few
 
     @property
     def access(self) -> str:
@@ -126,11 +132,14 @@ class Matrix:
         self._seconds = seconds
         self._members = members
 
-    def cells(self, samples: list[Sample], size: int, is_plain: bool = False) -> Iterator[Cell]:
+    def cells(
+        self, samples: list[Sample], size: int, is_plain: bool = False, repetitions: int = 1
+    ) -> Iterator[Cell]:
         """Measure samples of one kind. With `is_plain`, only on a hot key and without scripts."""
         kind = samples[0].kind
         is_hot = is_plain or kind in KEYLESS
-        key_count = 2 if is_hot else min(max(2, self._members // size), KEYS_MAX)
+        members = self._members // (_STREAM_SHARE if kind.endswith("stream") else 1)
+        key_count = 2 if is_hot else min(max(2, members // size), KEYS_MAX)
         for server in self._servers:
             server.fill(kind, size, key_count)
         values = Placeholders(size, key_count)
@@ -138,31 +147,27 @@ class Matrix:
             for is_scattered in (False, True)[: 1 if is_hot else 2]:
                 for is_script in (False, True)[: 1 if is_plain else 1 + sample.is_for_scripts]:
                     cell = Cell(sample, size, is_scattered, is_script, 0, 0)
-                    yield self._best(cell, values, is_plain)
+                    cell = self._measure(cell, values, repetitions)
+                    for more in () if is_plain else REPETITIONS:
+                        cell = self._measure(cell, values, more) if cell.is_too_slow else cell
+                    yield cell
 
-    def _best(self, cell: Cell, values: Placeholders, is_repeated: bool) -> Cell:
-        """Repeat a bad measurement, since background work may have disturbed it."""
-        attempts = [self._measure(cell, values)]
-        while len(attempts) < _ATTEMPTS and (is_repeated or attempts[-1].is_too_slow):
-            attempts.append(self._measure(cell, values))
-        return min(attempts, key=lambda attempt: attempt.rafter)
-
-    def _measure(self, cell: Cell, values: Placeholders) -> Cell:
+    def _measure(self, cell: Cell, values: Placeholders, repetitions: int) -> Cell:
         def spend(count: int) -> list[float]:
             calls = [values.next(cell.is_scattered) for _ in range(count)]
             return [each.seconds(cell.sample, calls, cell.is_script) for each in self._servers]
 
         length = len(cell.sample.lines)
         count = PIPELINE // length
-        if cell.sample.work in (Work.BULK, Work.QUADRATIC):
-            slowest = min(spend(1)[0], spend(1)[0])
-            count = 1 if slowest > self._seconds else min(10, count)
-            if count > 1 and spend(count)[0] < self._seconds:
-                count = PIPELINE // length
+        if cell.sample.work in (Work.BULK, Work.QUADRATIC) and cell.size > FEW_MEMBERS:
+            for count in (1, 10 // length, PIPELINE // length):
+                rounds = [spend(count)]
+                if rounds[0][0] > self._seconds:
+                    break
         else:
             spend(count // 4)  # a hot key is unpacked
-        rounds = [spend(count)]
-        while sum(own for own, _ in rounds) < self._seconds:
+            rounds = [spend(count)]
+        while len(rounds) < repetitions or sum(own for own, _ in rounds) < self._seconds:
             rounds.append(spend(count))
         own, other = (
             sum(each) * 1e6 / (len(each) * count * length) for each in zip(*rounds, strict=True)

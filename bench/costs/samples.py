@@ -84,6 +84,8 @@ REFUSED = ("OBJECT|FREQ",)
 _FIELD = "FIELDS 1 {m}"
 _NEAR = "BYRADIUS 2 km"
 _ADD = "XADD {k} {new} type view page {n}"
+_CLAIM_NONE = "XREADGROUP GROUP group reader COUNT 1 CLAIM 90000000 STREAMS {k} >"
+"""The first CLAIM of a group indexes its pending entries: once, like filling the stream."""
 
 # fmt: off
 SAMPLES = [
@@ -148,6 +150,8 @@ SAMPLES = [
          "SINTERCARD 2 {k} {o}", "SINTERSTORE result {k} {o}", "SUNIONSTORE result {k} {o}",
          "SDIFFSTORE result {k} {o}"),
     *_of("set", FEW, "SPOP {k}; SADD {k} new:{u}"),
+    *_of("set of integers", FEW, "SISMEMBER {k} 100{n}", "SREM {k} 100{n}; SADD {k} 100{n}"),
+    *_of("set of integers", BULK, "SMEMBERS {k}"),
     *_of("sorted set", FEW,
          "ZCARD {k}", "ZSCORE {k} {m}", "ZMSCORE {k} {m} {m9} missing", "ZRANK {k} {m}",
          "ZREVRANK {k} {m}", "ZCOUNT {k} {n} +inf", "ZRANGE {k} {n} {n9} WITHSCORES",
@@ -187,9 +191,8 @@ SAMPLES = [
          "XGROUP DESTROY {k} other; XGROUP CREATE {k} other 0", "XGROUP SETID {k} group $",
          "XGROUP CREATECONSUMER {k} group reader",
          "XGROUP DELCONSUMER {k} group other; XCLAIM {k} group other 0 {id} FORCE JUSTID",
-         "XNACK {k} group FAIL IDS 1 {id}; "
-         "XREADGROUP GROUP group reader COUNT 1 CLAIM 90000000 STREAMS {k} >",
-         "XREADGROUP GROUP group reader COUNT 1 CLAIM 0 STREAMS {k} >",
+         f"{_CLAIM_NONE} => XNACK {{k}} group FAIL IDS 1 {{id}}; {_CLAIM_NONE}",
+         f"{_CLAIM_NONE} => XREADGROUP GROUP group reader COUNT 1 CLAIM 0 STREAMS {{k}} >",
          "XCFGSET {k} IDMP-MAXSIZE 50", "XIDMPRECORD {k} producer {n} {id}",
          "XSETID {k} {size}-1"),
     *_of("stream", SEARCH, "XPENDING {k} group IDLE 90000000 - + 1"),
@@ -208,7 +211,7 @@ SAMPLES = [
          "FLUSHALL; SET key 1", "EVAL return~1 0", "EVAL_RO return~1 0", f"EVALSHA {_SHA} 0",
          f"EVALSHA_RO {_SHA} 0", "FCALL one 0", "FCALL_RO one 0", f"SCRIPT EXISTS {_SHA}",
          "SCRIPT LOAD return~1", "FUNCTION LIST", "FUNCTION STATS", "FUNCTION DUMP"),
-    *_of("server", BULK,
+    *_of("server", FEW,
          _LOAD, f"FUNCTION DELETE one; {_LOAD}", f"FUNCTION FLUSH; {_LOAD}",
          "FUNCTION RESTORE {dump} REPLACE", "SCRIPT FLUSH; SCRIPT LOAD return~1"),
 ]

@@ -131,11 +131,15 @@ class Shape:
 
     def _bounds(self) -> Box:
         """Return the box around the shape, which may reach beyond the map."""
-        center, cos = self.center, self.functions.cos
+        center = self.center
         north = self.half_height / EARTH_RADIUS / _DEGREE
         # Degrees of longitude are shorter, the farther from the equator: the far side counts.
         edge = center.latitude + (north if center.latitude >= 0 else -north)
-        east = self.half_width / EARTH_RADIUS / cos(edge * _DEGREE) / _DEGREE
+        east = self.half_width / EARTH_RADIUS / math.cos(edge * _DEGREE) / _DEGREE
+        if self.functions is not _QUICK and not (
+            _is_amid_cells(center.longitude - east) and _is_amid_cells(center.longitude + east)
+        ):
+            east = self.half_width / EARTH_RADIUS / self.functions.cos(edge * _DEGREE) / _DEGREE
         return Box(
             Place(center.longitude - east, center.latitude - north),
             Place(center.longitude + east, center.latitude + north),
@@ -165,6 +169,14 @@ def score_ranges(shape: Shape) -> list[tuple[int, int]]:
     low = cell_at(Place(longitude - east, latitude - north), STEPS_MAX)
     high = cell_at(Place(longitude + east, latitude + north), STEPS_MAX)
     return [scores_within(cell, low, high) for cell in shape.cells()]
+
+
+def _is_amid_cells(longitude: float) -> bool:
+    """Return whether the last digits of a longitude cannot decide which cell it is in."""
+    if not abs(longitude) < 2 * LONGITUDE_MAX:
+        return False
+    steps = (longitude + LONGITUDE_MAX) / (2 * LONGITUDE_MAX) * 2.0**STEPS_MAX
+    return 0.001 < steps - math.floor(steps) < 0.999
 
 
 def _degrees_beyond(length: float) -> float:

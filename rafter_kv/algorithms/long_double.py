@@ -7,27 +7,39 @@ them on every other machine too: replicas of one group may not disagree about a 
 
 import re
 from fractions import Fraction
+from typing import Final, TypeAlias
 
-_SIGNIFICAND_BITS = 64
-_EXPONENT_MIN = -16445  # of the smallest subnormal number
-_FINITE_BITS = 16384
-_TEXT_BYTES_MAX = 5 * 1024 - 1
-_DIGITS_AFTER_POINT = 17
-_SCALE = 10**_DIGITS_AFTER_POINT
+Ratio: TypeAlias = tuple[int, int]
+"""A numerator and a positive denominator. Each operation on a `Fraction` takes microseconds."""
+
+_SIGNIFICAND_BITS: Final = 64
+_EXPONENT_MIN: Final = -16445  # of the smallest subnormal number
+_FINITE_BITS: Final = 16384
+_TEXT_BYTES_MAX: Final = 5 * 1024 - 1
+_DIGITS_AFTER_POINT: Final = 17
+_SCALE: Final[int] = 10**_DIGITS_AFTER_POINT
 
 # A larger exponent overflows, or vanishes, whatever the digits before it can make up for.
-_EXPONENT_MAX = 40_000
+_EXPONENT_MAX: Final = 40_000
 
-_DECIMAL = re.compile(rb"([+-]?)(\d*)(?:\.(\d*))?(?:[eE]([+-]?\d+))?")
-_HEXADECIMAL = re.compile(rb"([+-]?)0[xX]([0-9a-fA-F]*)(?:\.([0-9a-fA-F]*))?(?:[pP]([+-]?\d+))?")
-_INFINITE = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)
+_DECIMAL: Final = re.compile(rb"([+-]?)(\d*)(?:\.(\d*))?(?:[eE]([+-]?\d+))?")
+_HEXADECIMAL: Final = re.compile(
+    rb"([+-]?)0[xX]([0-9a-fA-F]*)(?:\.([0-9a-fA-F]*))?(?:[pP]([+-]?\d+))?"
+)
+_INFINITE: Final = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)
 
 
-class NotFiniteError(ArithmeticError):
+class NotFiniteError(ValueError):
     """The number or the sum is infinite."""
 
 
 def parse(text: bytes) -> Fraction | None:
+    """Like `parse_ratio`, as a fraction."""
+    ratio = parse_ratio(text)
+    return None if ratio is None else Fraction(ratio[0], ratio[1])
+
+
+def parse_ratio(text: bytes) -> Ratio | None:
     """Return the number that strtold reads from all of `text`; None if it is not one.
 
     Numbers that overflow or vanish are not accepted either. Raises NotFiniteError for infinities
@@ -36,7 +48,10 @@ def parse(text: bytes) -> Fraction | None:
     if len(text) > _TEXT_BYTES_MAX:
         return None
     if len(text) < 20 and text.isdigit():  # below 2**64, so exact
-        return Fraction(int(text))
+        return int(text), 1
+    whole, _, fraction = text.partition(b".")
+    if len(text) < 60 and fraction.isdigit() and whole.removeprefix(b"-").isdigit():
+        return _round(int(whole + fraction), 10 ** len(fraction))
     if _INFINITE.fullmatch(text):
         raise NotFiniteError
     for pattern, base, exponent_base in ((_DECIMAL, 10, 10), (_HEXADECIMAL, 16, 2)):
@@ -46,41 +61,41 @@ def parse(text: bytes) -> Fraction | None:
     return None
 
 
-def add(augend: Fraction, addend: Fraction) -> Fraction:
+def add(augend: Ratio, addend: Ratio) -> Ratio:
     """Add as the processor does: the exact sum, rounded once. Raises NotFiniteError."""
-    (a, b), (c, d) = augend.as_integer_ratio(), addend.as_integer_ratio()
+    (a, b), (c, d) = augend, addend
     total = _round(a * d + c * b, b * d)
     if total is None:
         raise NotFiniteError
     return total
 
 
-def render(value: Fraction) -> bytes:
+def render(value: Ratio) -> bytes:
     """Print with at most 17 digits after the point and no trailing zeros."""
-    numerator, denominator = value.as_integer_ratio()
+    numerator, denominator = value
     whole, fraction = divmod(_nearest(abs(numerator) * _SCALE, denominator), _SCALE)
-    text = f"{_decimal(whole)}.{fraction:0{_DIGITS_AFTER_POINT}d}".rstrip("0").rstrip(".")
-    return (b"-" if numerator < 0 and text != "0" else b"") + text.encode()
+    text = _decimal(whole)
+    if fraction:
+        text += b"." + (b"%d" % (_SCALE + fraction))[1:].rstrip(b"0")
+    return b"-" + text if numerator < 0 and text != b"0" else text
 
 
-def _value(match: re.Match[bytes], base: int, exponent_base: int) -> Fraction | None:
+def _value(match: re.Match[bytes], base: int, exponent_base: int) -> Ratio | None:
     sign, whole, fraction, exponent = match[1], match[2], match[3] or b"", match[4] or b"0"
     digits = _integer(whole + fraction, base)
     if not digits:
-        return Fraction(0)
+        return 0, 1
     if len(exponent) > 8 or abs(int(exponent)) > _EXPONENT_MAX:
         return None
     power = int(exponent)
     numerator = digits * exponent_base ** max(power, 0)
     denominator = base ** len(fraction) * exponent_base ** max(-power, 0)
-    return _round(-numerator if sign == b"-" else numerator, denominator) or None
+    ratio = _round(-numerator if sign == b"-" else numerator, denominator)
+    return ratio if ratio is not None and ratio[0] else None
 
 
-def _round(numerator: int, denominator: int) -> Fraction | None:
-    """Round a quotient to 64 bits of significand, ties to even; None if that overflows.
-
-    It computes with integers, since each operation on a `Fraction` takes microseconds.
-    """
+def _round(numerator: int, denominator: int) -> Ratio | None:
+    """Round a quotient to 64 bits of significand, ties to even; None if that overflows."""
     size = abs(numerator)
     exponent = size.bit_length() - denominator.bit_length()
     if denominator << max(exponent, 0) > size << max(-exponent, 0):
@@ -90,7 +105,7 @@ def _round(numerator: int, denominator: int) -> Fraction | None:
     significand = _nearest(numerator << down, denominator << up)
     if significand.bit_length() + unit > _FINITE_BITS:
         return None
-    return Fraction(significand << up, 1 << down)
+    return significand << up, 1 << down
 
 
 def _nearest(numerator: int, denominator: int) -> int:
@@ -101,8 +116,8 @@ def _nearest(numerator: int, denominator: int) -> int:
 
 # CPython refuses to convert more than 4300 digits at once, as a guard against quadratic time.
 # Here both ends are bounded: a text to 5 KiB, a number to 2**16384 (4933 digits).
-_CHUNK_DIGITS = 4000
-_CHUNK_END = 10**_CHUNK_DIGITS
+_CHUNK_DIGITS: Final = 4000
+_CHUNK_END: Final[int] = 10**_CHUNK_DIGITS
 
 
 def _integer(digits: bytes, base: int) -> int:
@@ -113,6 +128,8 @@ def _integer(digits: bytes, base: int) -> int:
     return value
 
 
-def _decimal(whole: int) -> str:
+def _decimal(whole: int) -> bytes:
+    if whole < _CHUNK_END:
+        return b"%d" % whole
     head, tail = divmod(whole, _CHUNK_END)
-    return f"{head}{tail:0{_CHUNK_DIGITS}d}" if head else str(tail)
+    return b"%d" % head + (b"%d" % tail).zfill(_CHUNK_DIGITS)

@@ -1,6 +1,6 @@
 """BITFIELD: integers of 1 to 64 bits at any offset in a string."""
 
-from typing import Final, NamedTuple
+from typing import Final
 
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
@@ -21,15 +21,15 @@ _PER_STEP: Final = "O(1) for each subcommand."
 command: Final = data_commands(group="bitmap")
 
 
-class _Step(NamedTuple):
+class _Step:
     """One subcommand. `amount` is the argument of SET or INCRBY."""
 
-    name: bytes
-    is_signed: bool
-    width: int
-    offset: int
-    amount: int
-    overflow: bytes
+    __slots__ = ("amount", "is_signed", "name", "offset", "overflow", "width")
+
+    def __init__(self, name: bytes, kind: bytes, overflow: bytes) -> None:
+        self.name, self.overflow = name, overflow
+        self.is_signed, self.width = _parse_type(kind)
+        self.offset = self.amount = 0
 
 
 def _parse(arguments: Arguments, bytes_max: int) -> list[_Step]:
@@ -48,12 +48,13 @@ def _parse(arguments: Arguments, bytes_max: int) -> list[_Step]:
         is_read = name == b"GET"
         if left < (2 if is_read else 3) or name not in (b"GET", b"SET", b"INCRBY"):
             raise CommandError(SYNTAX_ERROR)
-        is_signed, width = _parse_type(arguments[at + 1])
-        offset = parse_bit_offset(arguments[at + 2], bytes_max, width)
+        step = _Step(name, arguments[at + 1], overflow)
+        step.offset = parse_bit_offset(arguments[at + 2], bytes_max, step.width)
         amount = 0 if is_read else parse_integer(arguments[at + 3])
         if amount is None:
             raise CommandError(NOT_AN_INTEGER)
-        steps.append(_Step(name, is_signed, width, offset, amount, overflow))
+        step.amount = amount
+        steps.append(step)
         at += 3 if is_read else 4
     return steps
 
@@ -127,7 +128,7 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if not writes:
         value = keyspace.read_text(key, now_ms) or b""
         return [_read(value, step) for step in steps]
-    end = max(step.offset + step.width for step in writes)
+    end = max([step.offset + step.width for step in writes])
     if end > 8 * write_limit(keyspace):
         return BAD_BIT_OFFSET
     text = keyspace.take_text(key, now_ms)

@@ -238,9 +238,11 @@ def _bits_between(length: int, first: int, last: int, unit: int) -> tuple[int, i
 
 def _numbers(value: Text, begin: int, end: int) -> Iterator[tuple[int, int, int]]:
     """Yield the bits from `begin` up to `end` as numbers: (first bit, how many, number)."""
+    size_bytes = 8  # a search often ends at once
     while begin < end:
         first = begin >> 3
-        part = part_of(value, first, min(first + _STEP_BYTES, (end + 7) >> 3))
+        part = part_of(value, first, min(first + size_bytes, (end + 7) >> 3))
+        size_bytes = min(32 * size_bytes, _STEP_BYTES)
         above, below = begin & 7, max(0, 8 * (first + len(part)) - end)
         width = 8 * len(part) - above - below
         number = _number(part) >> below & (1 << width) - 1 if above or below else _number(part)

@@ -79,7 +79,7 @@ def _float_sum(augend: bytes, addend: bytes) -> bytes | str:
     parsed = []
     for text in (augend, addend):
         try:
-            number = long_double.parse(text)
+            number = long_double.parse_ratio(text)
         except long_double.NotFiniteError:
             infinite = True
             continue
@@ -89,6 +89,6 @@ def _float_sum(augend: bytes, addend: bytes) -> bytes | str:
     if infinite:
         return INCREMENT_NOT_FINITE
     try:
-        return long_double.render(long_double.add(*parsed))
+        return long_double.render(long_double.add(parsed[0], parsed[1]))
     except long_double.NotFiniteError:
         return INCREMENT_NOT_FINITE

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
@@ -23,10 +24,9 @@ from rafter_kv.data_commands.plain_values import (
     with_moved_deadlines,
 )
 from rafter_kv.data_commands.stream_access import has_new_options
-from rafter_kv.rdb.errors import RdbError
+from rafter_kv.rdb.errors import FooterError, RdbError
 from rafter_kv.rdb.inflation import inflated_bytes
 from rafter_kv.rdb.payload import (
-    FooterError,
     dump,
     dump_in_slices,
     dump_stream_in_slices,
@@ -34,6 +34,7 @@ from rafter_kv.rdb.payload import (
     load,
     load_in_slices,
 )
+from rafter_kv.rdb.values import Value as PlainValue
 from rafter_kv.rdb.values import before_redis_8
 from rafter_kv.results import (
     NOT_AN_INTEGER,
@@ -96,6 +97,8 @@ def dump_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def _dumped(value: Value) -> Result:
     if isinstance(value, bytes) and len(value) <= LONG_BYTES:
         return dump(value)
+    if not isinstance(value, bytes) and value.size_bytes <= _PART_BYTES:
+        return dump(plain_value(value))
     parts = plain_parts(value)
     assert parts is not None, "it is not a stream"
     earliest_ms = 0 if isinstance(value, bytes) else value.first_deadline_ms()
@@ -139,14 +142,7 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     if level_of(payload) >= NEWER_PAYLOADS_LEVEL and NEWER not in options:
         return _BAD_FOOTER
     try:
-        if len(payload) > _WHOLE_BYTES_MAX:
-            parts = yield from load_in_slices(payload, _PART_BYTES)
-        else:
-            parts = iter([load(payload.removeprefix(_CONVERTED))])
-        parts = map(partial(with_moved_deadlines, by_ms=options.get(AHEAD, 0)), parts)
-        if not has_new_options(keyspace):
-            parts = map(before_redis_8, parts)
-        value = yield from keep_parts(parts, is_converted=payload.startswith(_CONVERTED))
+        value = yield from _loaded(payload, options.get(AHEAD, 0), has_new_options(keyspace))
     except RdbError as error:
         return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA
     # Only decompression is bound by the setting: a longer string may be moving between groups.
@@ -165,6 +161,20 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     if deadline_ms:
         keyspace.set_deadline(key, deadline_ms, b"")
     return OK
+
+
+def _loaded(payload: bytes, ahead_ms: int, has_stream_options: bool) -> Incremental[Value]:
+    """Return the value of a payload. Raises RdbError."""
+    parts: Iterator[PlainValue]
+    if len(payload) > _WHOLE_BYTES_MAX:
+        parts = yield from load_in_slices(payload, _PART_BYTES)
+    else:
+        parts = iter([load(payload.removeprefix(_CONVERTED))])
+    if ahead_ms:
+        parts = map(partial(with_moved_deadlines, by_ms=ahead_ms), parts)
+    if not has_stream_options:
+        parts = map(before_redis_8, parts)
+    return (yield from keep_parts(parts, is_converted=payload.startswith(_CONVERTED)))
 
 
 def _options(arguments: Arguments) -> dict[bytes, int]:

@@ -58,7 +58,7 @@ def expire(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         deadline_ms += now_ms
     if deadline_ms > INTEGER_MAX:
         return invalid_expire(name)
-    if keyspace.take(key, now_ms) is None:
+    if keyspace.take(key, now_ms, is_whole=True) is None:
         return 0
     if options and not _allows(options, keyspace.deadline_ms(key), deadline_ms):
         return 0
@@ -96,7 +96,7 @@ def ttl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          access=Access.WRITE, traits=Trait.SETS_LIFETIME)  # fmt: skip
 def persist(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """PERSIST key: 1 if it had a deadline."""
-    if keyspace.take(arguments[1], now_ms) is None:
+    if keyspace.take(arguments[1], now_ms, is_whole=True) is None:
         return 0
     return int(keyspace.clear_deadline(arguments[1]))
 

@@ -28,7 +28,7 @@ from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import GROW, LISTED, MOVABLE, READ, TWO, data_commands
 from rafter_kv.data_commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data_commands.sorted_set_keys import gather, read_sorted_set, store
-from rafter_kv.data_commands.sorted_sets import add_members
+from rafter_kv.data_commands.sorted_sets import add_member, add_members
 from rafter_kv.results import (
     NO_ARRAY,
     NOT_A_FLOAT,
@@ -154,6 +154,9 @@ def _first_place(arguments: Arguments) -> int:
 def geoadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]."""
     first = _first_place(arguments)
+    if first == 2 and len(arguments) == 5:
+        score = score_of(_parse_place(arguments[2], arguments[3]))
+        return add_member(keyspace, arguments[1], arguments[4], score, now_ms)
     options = {option.upper() for option in arguments[2:first]}
     words = arguments[first:]
     if len(words) % 3 or options >= {b"NX", b"XX"}:
@@ -394,14 +397,19 @@ class _Search:
 
 def _entries_near(members: SortedSet, shape: Shape) -> Iterator[list[Any]]:
     """Yield the entries in the cells around a shape, in pages."""
-    order = members.order()
+    order = members.order_for_many()
     size = PAGE_VALUES if shape.functions is QUICK else CHANGES_PER_PAGE  # exact ones are slow
+    entries: list[Any] = []
     for low, high in score_ranges(shape):
+        if low == high:
+            continue
         end = order.position((float(high), b""))
         for first in range(order.position((float(low), b"")), end, PAGE_VALUES):
-            page = order.between(first, min(first + PAGE_VALUES, end))
-            for at in range(0, len(page), size):
-                yield page[at : at + size]
+            entries += order.between(first, min(first + PAGE_VALUES, end))
+            while len(entries) >= size:
+                yield entries[:size]
+                del entries[:size]
+    yield entries
 
 
 def _first_as_in_redis(distances: Sequence[float], count: int) -> Incremental[list[list[int]]]:

@@ -217,7 +217,7 @@ def hincrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
     """HINCRBYFLOAT key field increment. The sum has 80-bit extended precision."""
     key, field, text = arguments[1:]
     try:
-        amount = long_double.parse(text)
+        amount = long_double.parse_ratio(text)
     except long_double.NotFiniteError:
         return "-ERR value is NaN or Infinity"
     if amount is None:
@@ -225,7 +225,7 @@ def hincrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
     fields = take_hash(keyspace, key, arguments, now_ms) or HashValue()
     old = fields.get(field)
     try:
-        value = long_double.parse(b"0" if old is None else old)
+        value = long_double.parse_ratio(b"0" if old is None else old)
         if value is None:
             return "-ERR hash value is not a float"
         total = long_double.render(long_double.add(value, amount))

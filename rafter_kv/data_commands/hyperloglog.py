@@ -20,6 +20,9 @@ from rafter_kv.values.registers import (
     place_of,
     raised,
     registers_of,
+    sparse_estimate,
+    sparse_merged,
+    sparse_union,
 )
 from rafter_kv.values.sparse_registers import REGISTERS, CorruptError
 
@@ -87,6 +90,9 @@ def pfcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     try:
         if len(arguments) == 2 and values:
             return count_of(values[0])
+        few = sparse_union(values)
+        if few is not None:
+            return sparse_estimate(few)
         union = yield from _union(values)
         return estimate(union)
     except CorruptError:
@@ -107,8 +113,11 @@ def pfmerge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
             values.append(value)
             yield len(value) // BYTES_PER_STEP
     try:
-        union = yield from _union(values)
-        value = yield from merged(old, union, any(map(is_dense, values)))
+        few = sparse_union(values)
+        value = None if few is None else sparse_merged(old, few)
+        if value is None:
+            union = yield from _union(values)
+            value = yield from merged(old, union, any(map(is_dense, values)))
     except CorruptError:
         return _CORRUPT
     keyspace.replace(key, value, b"pfadd")

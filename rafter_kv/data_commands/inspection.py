@@ -151,7 +151,7 @@ def _encoding(value: Value) -> bytes:
 
 
 def _are_short(table: Table) -> bool:
-    return table.longest_string() <= LISTPACK_MEMBER_BYTES_MAX
+    return not table.has_longer(LISTPACK_MEMBER_BYTES_MAX)
 
 
 def _list_encoding(value: ListValue) -> Incremental[Result]:

@@ -57,7 +57,7 @@ def delete(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DEL key [key ...], and UNLINK."""
     removed = 0
     for key in arguments[1:]:
-        removed += keyspace.take(key, now_ms) is not None and keyspace.remove(key)
+        removed += keyspace.take(key, now_ms, is_whole=True) is not None and keyspace.remove(key)
     return removed
 
 

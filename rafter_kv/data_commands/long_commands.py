@@ -107,7 +107,7 @@ def _changed(
 
 def remove_members(value: Members, arguments: Arguments, begin: int, end: int) -> int:
     """Remove members: the `Change` of HDEL, SREM and ZREM."""
-    return sum(value.remove(arguments[at]) for at in range(begin, end))
+    return sum([value.remove(arguments[at]) for at in range(begin, end)])
 
 
 def count_pages(pages: Iterator[list[Any]], limit: int) -> Incremental[Result]:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import chain
+from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import Incremental, pages_of
@@ -20,7 +22,11 @@ from rafter_kv.values.long_string import BLOCK_BYTES, LongString
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 from rafter_kv.values.stream import Stream
-from rafter_kv.values.table import Table
+
+_INVALID: Final = "it has no members, or one of them twice"
+_KINDS: Final[dict[str, Callable[[], Collection]]] = {
+    "hash": HashValue, "list": ListValue, "set": SetValue, "zset": SortedSet,
+}  # fmt: skip
 
 
 def plain_value(value: Value) -> plain.Value:
@@ -80,13 +86,13 @@ def plain_parts(value: Value) -> Iterator[plain.Value] | None:
     """
     match value:
         case bytes():
-            return (value[at : at + BLOCK_BYTES] for at in range(0, len(value), BLOCK_BYTES))
+            return _blocks(value)
         case LongString():
             return iter(value.blocks())
         case HashValue():
-            return (_plain_hash(value, dict(items)) for items in pages_of(value.table.items()))
+            return map(partial(_plain_hash, value), map(dict, pages_of(value.table.items())))
         case SortedSet():
-            return (plain.SortedSetData(dict(items)) for items in pages_of(value.table.items()))
+            return map(plain.SortedSetData, map(dict, pages_of(value.table.items())))
         case ListValue():
             return map(plain.ListData, pages_of(value.between(0, len(value))))
         case SetValue():
@@ -95,41 +101,57 @@ def plain_parts(value: Value) -> Iterator[plain.Value] | None:
             return None
 
 
+def _blocks(text: bytes) -> Iterator[bytes]:
+    for at in range(0, len(text), BLOCK_BYTES):
+        yield text[at : at + BLOCK_BYTES]
+
+
 def keep_parts(parts: Iterator[plain.Value], *, is_converted: bool = False) -> Incremental[Value]:
     """Build a value from pages of plain data. Equal data give the same order of members.
 
     With `is_converted` a sorted set is not compact. Raises RdbError if a member comes twice.
     """
-    fields, scores, members, elements = HashValue(), Table(), SetValue(), ListValue()
-    is_valid = True
-    for part in parts:
-        match part:
-            case plain.HashData(texts):
-                for field, text in texts.items():
-                    is_valid &= fields.put(field, text)
-                fields = _with_deadlines(fields, part.deadlines)
-            case plain.SortedSetData(numbers):
-                for member, score in numbers.items():
-                    is_valid &= scores.put(member, score)
-            case plain.SetData(each):
-                for member in each:
-                    is_valid &= members.add(member)
-            case plain.ListData(each):
-                for member in each:
-                    elements.push(member, at_left=False)
-            case plain.StreamData():
-                return (yield from keep_stream(chain((part,), _streams(parts))))
-            case bytes():
-                return part
+    first = next(parts, None)
+    if first is None:
+        raise RdbError(_INVALID)
+    if isinstance(first, bytes):
+        return first
+    if isinstance(first, plain.StreamData):
+        return (yield from keep_stream(chain((first,), _streams(parts))))
+    value: Collection = _KINDS[plain.type_name(first)]()
+    count = 0
+    for part in chain((first,), parts):
+        if isinstance(part, plain.HashData) and isinstance(value, HashValue):
+            for field, text in part.fields.items():
+                value.put(field, text)
+            value, count = _with_deadlines(value, part.deadlines), count + len(part.fields)
+        else:
+            count += _add_members(value, part)
         yield STEPS_PER_SLICE
-    ordered = SortedSet()
-    ordered.is_compact = not is_converted
-    yield from ordered.adopt(scores)
-    ordered.settle_zeros()
-    found: list[Collection] = [each for each in (fields, ordered, members, elements) if len(each)]
-    if not found or not is_valid:
-        raise RdbError("it has no members, or one of them twice")
-    return found[0]
+    if isinstance(value, SortedSet):
+        value.is_compact = not is_converted
+        yield from value.adopt(value.table)
+        value.settle_zeros()
+    if not 0 < count == len(value):
+        raise RdbError(_INVALID)
+    return value
+
+
+def _add_members(value: Collection, part: plain.Value) -> int:
+    """Return how many members a part has. A sorted set gets them only in its table."""
+    if isinstance(part, plain.SortedSetData) and isinstance(value, SortedSet):
+        for member, score in part.scores.items():
+            value.table.put(member, score)
+        return len(part.scores)
+    if isinstance(part, plain.SetData) and isinstance(value, SetValue):
+        for member in part.members:
+            value.add(member)
+        return len(part.members)
+    assert isinstance(part, plain.ListData), "all parts are of one type"
+    assert isinstance(value, ListValue), "all parts are of one type"
+    for element in part.elements:
+        value.push(element, at_left=False)
+    return len(part.elements)
 
 
 def _streams(parts: Iterator[plain.Value]) -> Iterator[plain.StreamData]:

@@ -26,6 +26,7 @@ from rafter_kv.results import (
 from rafter_kv.state.databases import DATABASES
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection, Value
+from rafter_kv.values.packed_collection import PackedCollection
 
 _SAME: Final = "-ERR source and destination objects are the same"
 _OUT_OF_RANGE: Final = "-ERR DB index is out of range"
@@ -41,13 +42,13 @@ command: Final = data_commands(group="generic")
 def rename(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """RENAME key newkey, and RENAMENX, which overwrites nothing."""
     name, source, destination = arguments
-    value = keyspace.take(source, now_ms)
+    value = keyspace.take(source, now_ms, is_whole=True)
     if value is None:
         return NO_SUCH_KEY
     only_new = name == b"RENAMENX"
     if source == destination:
         return 0 if only_new else OK
-    if only_new and keyspace.take(destination, now_ms) is not None:
+    if only_new and keyspace.take(destination, now_ms, is_whole=True) is not None:
         return 0
     _move(keyspace, source, value, keyspace, destination)
     return 1 if only_new else OK
@@ -61,8 +62,8 @@ def move(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     target = keyspace.databases.open(parse_database(arguments[2]))
     if target is keyspace:
         return _SAME
-    value = keyspace.take(key, now_ms)
-    if value is None or target.take(key, now_ms) is not None:
+    value = keyspace.take(key, now_ms, is_whole=True)
+    if value is None or target.take(key, now_ms, is_whole=True) is not None:
         return 0
     _move(keyspace, key, value, target, key)
     return 1
@@ -88,12 +89,14 @@ def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
                 return SYNTAX_ERROR
     if target is keyspace and source == destination:
         return _SAME
-    value = keyspace.take(source, now_ms)
-    if value is None or (not replaces and target.take(destination, now_ms) is not None):
+    value = keyspace.take(source, now_ms, is_whole=True)
+    if value is None or (
+        not replaces and target.take(destination, now_ms, is_whole=True) is not None
+    ):
         return 0
     target.look_at(destination, now_ms)  # an overlay learns of the key, in whichever database
     copied, deadline_ms = value, keyspace.deadline_ms(source)
-    if isinstance(value, Collection):
+    if isinstance(value, Collection) and not isinstance(value, PackedCollection):
         # Both keys share the value, copy-on-write.
         value.readers += 1  # so that no clone claims exclusive ownership
         copied = value.fork()

@@ -90,7 +90,7 @@ def sadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _add(members: SetValue, arguments: Arguments, begin: int, end: int) -> int:
-    return sum(members.add(arguments[at]) for at in range(begin, end))
+    return sum([members.add(arguments[at]) for at in range(begin, end)])
 
 
 @command(b"SREM", -3, WRITE_FAST, "1.0.0",
@@ -258,6 +258,7 @@ def _combined(name: bytes, sets: list[SetValue]) -> Iterator[list[bytes]]:
     for page in pages_of(sets[0].table.members(), len(sets)):
         kept = page
         for other in sets[1:]:
+            other.table.expect(len(kept))
             kept = [member for member in kept if other.has(member) == is_shared]
         yield kept
 

@@ -1,6 +1,7 @@
 """Unions, intersections and differences of sorted sets, and of sets."""
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import repeat
 from math import isnan
 from typing import Final
 
@@ -65,10 +66,8 @@ class _Source:
 
     def items(self) -> Iterator[tuple[bytes, float]]:
         if self._has_scores:
-            yield from self.table.items()
-        else:
-            for member in self.table.members():
-                yield member, 1.0
+            return self.table.items()
+        return zip(self.table.members(), repeat(1.0))
 
     def score(self, member: bytes) -> float | None:
         """Return the score of a member, None if it is not there."""
@@ -171,6 +170,8 @@ def _union(request: _Request) -> Incremental[Table]:
 def _intersection(request: _Request) -> Iterator[list[Entry]]:
     sources, aggregate = _smallest_first(request.sources), request.aggregate
     first, others = sources[0], sources[1:]
+    for other in others:
+        other.table.expect(len(first.table))
     for items in pages_of(first.items(), len(sources)):
         page: list[Entry] = []
         for member, score in items:
@@ -189,6 +190,7 @@ def _difference(sources: list[_Source]) -> Iterator[list[Entry]]:
     for items in pages_of(sources[0].items(), len(sources)):
         page: list[Entry] = [(score, member) for member, score in items]
         for other in sources[1:]:
+            other.table.expect(len(page))
             page = [entry for entry in page if other.table.get(entry[1]) is None]
         yield page
 

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 from rafter_kv.algorithms.doubles import parse_bound
 from rafter_kv.command_spec import Access, Stores, Trait
-from rafter_kv.costs import CHANGES_PER_PAGE, Incremental, pages_of
+from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import GROW, READ, READ_FAST, TWO, WRITE, data_commands
 from rafter_kv.data_commands.long_commands import incremental, run_inline
@@ -145,15 +145,15 @@ class LexRange(Range):
     def span(self, order: Order, is_reverse: bool) -> Span:  # noqa: ARG002 - see `Range`
         if self._above >= self._below:
             return 0, 0
-        first = self._position(order, self._above, order.at(0)[0])
-        return first, max(first, self._position(order, self._below, order.at(len(order) - 1)[0]))
+        first = self._position(order, self._above, False)
+        return first, max(first, self._position(order, self._below, True))
 
     @staticmethod
-    def _position(order: Order, bound: tuple[int, bytes], score: float) -> int:
+    def _position(order: Order, bound: tuple[int, bytes], is_end: bool) -> int:
         side, member = bound
         if side:
             return 0 if side < 0 else len(order)
-        return order.position((score, member))
+        return order.position((order.end_score(is_end), member))
 
 
 def parse_range(kind: bytes, low: bytes, high: bytes) -> Range:
@@ -310,10 +310,7 @@ def zremrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
     if end - first == len(members):
         keyspace.changed(key, SortedSet(), name.lower())  # which frees the members incrementally
         return end
-    for done in range(first, end, CHANGES_PER_PAGE):
-        count = min(end - done, CHANGES_PER_PAGE)
-        members.remove_between(first, first + count)
-        yield count * members.table.change_cost
+    yield from members.discard_between(first, end)
     if first < end:
         keyspace.changed(key, members, name.lower())
     return end - first

@@ -91,15 +91,7 @@ def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
     score = parse_double(arguments[2]) if len(arguments) == 4 else None
     if score is not None:
-        # The common case: one member and no options.
-        key, member = arguments[1], arguments[3]
-        members = take_sorted_set(keyspace, key, now_ms)
-        if members is None:
-            members = SortedSet()
-        old = members.put(member, score)
-        if old is None or old != score:
-            keyspace.changed(key, members, b"zadd")
-        return int(old is None)
+        return add_member(keyspace, arguments[1], arguments[3], score, now_ms)
     first = _first_score(arguments)
     options = {option.upper() for option in arguments[2:first]}
     return add_members(keyspace, arguments[1], options, arguments[first:], now_ms)
@@ -110,7 +102,20 @@ def zincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZINCRBY key increment member."""
     if arguments[2].upper() in _ADD_OPTIONS:
         return SYNTAX_ERROR  # as Redis reads it, one argument is missing
-    return add_members(keyspace, arguments[1], {b"INCR"}, arguments[2:], now_ms)
+    key, amount = arguments[1], _parse_score(arguments[2])
+    members = take_sorted_set(keyspace, key, now_ms) or SortedSet()
+    return _increment(keyspace, key, members, arguments[3], amount, set())
+
+
+def add_member(keyspace: KeySpace, key: bytes, member: bytes, score: float, now_ms: int) -> int:
+    """Execute the most common ZADD: with one member and no options."""
+    members = take_sorted_set(keyspace, key, now_ms)
+    if members is None:
+        members = SortedSet()
+    old = members.put(member, score)
+    if old is None or old != score:
+        keyspace.changed(key, members, b"zadd")
+    return int(old is None)
 
 
 def add_members(
@@ -401,7 +406,10 @@ def zscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _scanned(table: Table, members: list[bytes]) -> list[Result]:
-    entries: list[Entry] = [(table.get(member), member) for member in members]
+    if len(members) == len(table) <= WHOLE_MAX:
+        entries: list[Entry] = [(score, member) for member, score in table.items()]
+    else:
+        entries = [(table.get(member), member) for member in members]
     if len(table) <= WHOLE_MAX:
         entries.sort()  # few members come at once, in the order that Redis keeps them in
     result: list[Result] = []

@@ -11,7 +11,12 @@ from mypy_extensions import mypyc_attr
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.errors import InvariantError
-from rafter_core.features import FEATURE_LEVEL, PACKED_LEVEL, STREAM_CHUNKS_LEVEL
+from rafter_core.features import (
+    DENSE_ARRAYS_LEVEL,
+    FEATURE_LEVEL,
+    PACKED_LEVEL,
+    STREAM_CHUNKS_LEVEL,
+)
 from rafter_core.sessions.session import Sessions
 from rafter_core.slices import Slices
 from rafter_kv.data_commands.long_strings import whole_text
@@ -196,6 +201,7 @@ class MachineState(KeyedMachine):
         used = self._databases.used()
         for keyspace in used:
             keyspace.live_bytes_max = live_bytes_max // len(used)
+            keyspace.may_pack_densely = self.feature_level() >= DENSE_ARRAYS_LEVEL
         left = [keyspace.rest() for keyspace in used]
         return any(left)
 

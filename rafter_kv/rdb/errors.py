@@ -15,3 +15,7 @@ class RdbFileError(RdbError):
         self.reason = reason
         self.offset = offset
         self.key = key
+
+
+class FooterError(RdbError):
+    """A payload is of an unknown version, or was altered."""

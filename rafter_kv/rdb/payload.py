@@ -9,7 +9,7 @@ from typing import Final
 from rafter_core.long_bytes import views_of
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.rdb.checksum import crc64
-from rafter_kv.rdb.errors import RdbError
+from rafter_kv.rdb.errors import FooterError, RdbError
 from rafter_kv.rdb.expiring_hashes import redis_fields, redis_head
 from rafter_kv.rdb.primitives import write_length
 from rafter_kv.rdb.source import Source
@@ -18,7 +18,7 @@ from rafter_kv.rdb.types import REDIS_7_2, REDIS_7_4, REDIS_NEWEST, VALKEY_9, Va
 from rafter_kv.rdb.value_reader import check_dialect, read_value, unread_kind
 from rafter_kv.rdb.value_writer import write_value
 from rafter_kv.rdb.values import HashData, StreamData, Value, is_empty
-from rafter_kv.results import finish, joining
+from rafter_kv.results import joining
 
 INFLATED_BYTES_MAX: Final = 256 << 20
 """The total decompressed size of a payload's strings. All replicas must agree on it."""
@@ -27,7 +27,7 @@ _FOOTER_BYTES: Final = 10
 _CHECKED_BYTES: Final = 256 << 10
 _CHUNKS_PER_SLICE: Final = 16
 """Chunks of a stream, of some kilobytes each, at most 64."""
-_VERSIONS: Final = {
+_VERSIONS: Final[dict[int, int]] = {
     ValueType.SORTED_SET_2: 8,
     ValueType.STREAM: 9,
     ValueType.STREAM_2: 10,
@@ -38,10 +38,6 @@ _VERSIONS: Final = {
 _JOINED_BYTES_MAX: Final = 1 << 20
 _VERSION_OLDEST: Final = 6
 """The version of Redis 2.6, which introduced RESTORE."""
-
-
-class FooterError(RdbError):
-    """The payload is of an unknown version, or was altered."""
 
 
 def version_of(payload: bytes) -> int:
@@ -68,7 +64,7 @@ def dump(value: Value) -> bytes:
     The state of XADD IDMP needs 8.6, and entries that XNACK has released need 8.8.
     """
     kind, chunks = write_value(value)
-    version = _VERSIONS.get(ValueType(kind), _VERSION_OLDEST)
+    version = _VERSIONS.get(kind, _VERSION_OLDEST)
     payload = b"".join([bytes((kind,)), *chunks, version.to_bytes(2, "little")])
     return payload + crc64(payload).to_bytes(8, "little")
 
@@ -98,7 +94,7 @@ def dump_in_slices(
             for view in views_of(chunk):
                 checksum = crc64(view, checksum)
                 yield STEPS_PER_SLICE
-    version = _VERSIONS.get(ValueType(kind), _VERSION_OLDEST).to_bytes(2, "little")
+    version = _VERSIONS.get(kind, _VERSION_OLDEST).to_bytes(2, "little")
     chunks += (version, crc64(version, checksum).to_bytes(8, "little"))
     return (yield from joining(chunks))
 
@@ -107,7 +103,7 @@ def dump_stream_in_slices(parts: Iterator[StreamData]) -> Generator[int, None, b
     """Like `dump`, for a stream in parts: see `write_stream`."""
     kind, chunks = yield from write_stream(parts)
     chunks.insert(0, bytes((kind,)))
-    chunks.append(_VERSIONS[ValueType(kind)].to_bytes(2, "little"))
+    chunks.append(_VERSIONS[kind].to_bytes(2, "little"))
     checksum = 0
     for begin in range(0, len(chunks), _CHUNKS_PER_SLICE):
         checksum = crc64(b"".join(chunks[begin : begin + _CHUNKS_PER_SLICE]), checksum)
@@ -121,7 +117,8 @@ def load(payload: bytes) -> Value:
 
     Raises FooterError, or RdbError for a checksum that is right on data that are not.
     """
-    value = next(finish(load_in_slices(payload, sys.maxsize)))
+    _check_version(payload)
+    value = next(_read(payload, crc64(payload[:-8]), sys.maxsize))
     if is_empty(value):
         raise RdbError("it has no members")
     return value
@@ -132,17 +129,24 @@ def load_in_slices(payload: bytes, part_bytes: int) -> Generator[int, None, Iter
 
     Raises FooterError, or RdbError for a type that the version of the payload does not have.
     """
-    body_bytes = len(payload) - _FOOTER_BYTES
-    if body_bytes < 0:
-        raise FooterError("it is too short")
-    version = version_of(payload)
-    if not is_known(version):
-        raise FooterError("it is of a newer version")
+    _check_version(payload)
     checksum = 0
     checked = memoryview(payload)[:-8]
     for begin in range(0, len(checked), _CHECKED_BYTES):
         checksum = crc64(checked[begin : begin + _CHECKED_BYTES], checksum)
         yield STEPS_PER_SLICE
+    return _read(payload, checksum, part_bytes)
+
+
+def _check_version(payload: bytes) -> None:
+    if len(payload) < _FOOTER_BYTES:
+        raise FooterError("it is too short")
+    if not is_known(version_of(payload)):
+        raise FooterError("it is of a newer version")
+
+
+def _read(payload: bytes, checksum: int, part_bytes: int) -> Iterator[Value]:
+    body_bytes, version = len(payload) - _FOOTER_BYTES, version_of(payload)
     if checksum != int.from_bytes(payload[-8:], "little"):
         raise FooterError("its checksum is wrong")
     source = Source(payload, size_bytes=body_bytes, inflated_bytes_max=INFLATED_BYTES_MAX)

@@ -41,5 +41,6 @@ def write_value(value: Value) -> tuple[int, list[bytes]]:
 def _strings(count: int, members: Iterable[bytes]) -> list[bytes]:
     chunks = [write_length(count)]
     for member in members:
-        chunks += (write_length(len(member)), member)
+        chunks.append(write_length(len(member)))
+        chunks.append(member)
     return chunks

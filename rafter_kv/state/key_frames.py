@@ -12,6 +12,7 @@ from rafter_kv.state.image_frames import CHUNK_BYTES, Body, FrameKind
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.kinds import NUMBERS
 from rafter_kv.values.long_string import LongString
+from rafter_kv.values.packed_array import as_plain
 from rafter_kv.values.packed_collection import PackedCollection
 from rafter_kv.values.stream import Stream
 
@@ -86,7 +87,7 @@ def _collection_bodies(
     fields = (FrameKind.CHUNKED if is_chunked else FrameKind.COLLECTION, number, key, deadline_ms)
     head = _ARRAY_OF_6 + b"".join(map(_encode, fields))
     if isinstance(value, PackedCollection):
-        yield [head, value.data, _encode(True)]
+        yield [head, as_plain(value.data), _encode(True)]
         return
     # Encode each part at once, while its members are in the CPU cache.
     parts = map(

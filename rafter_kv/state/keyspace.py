@@ -31,6 +31,7 @@ from rafter_kv.state.table.key_table import KEEP, KeyTable
 from rafter_kv.state.table.records import keys_in
 from rafter_kv.state.unpacked_keys import TINY_BYTES, UnpackedKeys
 from rafter_kv.values.collection import Collection, Value
+from rafter_kv.values.kinds import EXPIRING_HASH
 from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
 
@@ -46,6 +47,9 @@ LARGE_BYTES: Final = 1 << 20
 """The total size of collections that one entry may free at once."""
 _SMALL_BYTES: Final = 8 << 10
 """A collection of this size is freed in one step in any case."""
+_READ: Final = 0
+_WRITE: Final = 1
+_WHOLE: Final = 2
 
 
 class _Epoch:
@@ -152,6 +156,7 @@ class KeySpace:
         "journal",
         "lazy_free",
         "live_bytes_max",
+        "may_pack_densely",
         "misses",
         "moving",
         "moving_counts",
@@ -190,6 +195,8 @@ class KeySpace:
         """The awaited keys whose members have changed."""
         self._unpacked = UnpackedKeys()
         self.live_bytes_max = LIVE_BYTES_MAX
+        self.may_pack_densely = False
+        """Whether all nodes can read dense arrays, which then reach snapshots and migrations."""
         self.entry = 0
         """The index of the log entry that is being applied."""
         self._draws = self._dropped_bytes = 0
@@ -386,21 +393,24 @@ class KeySpace:
 
     def look_at(self, key: bytes, now_ms: int) -> Value | None:
         """Like `read`, without updating statistics."""
-        return self._look_up(key, now_ms, False)
+        return self._look_up(key, now_ms, _READ)
 
-    def _look_up(self, key: bytes, now_ms: int, is_write: bool) -> Value | None:
+    def _look_up(self, key: bytes, now_ms: int, purpose: int) -> Value | None:
         value = self.table.get(key)
         if value is None:
             is_fetched = self.on_miss is not None and self.on_miss(self, key)
-            return self._look_up(key, now_ms, is_write) if is_fetched else None
+            return self._look_up(key, now_ms, purpose) if is_fetched else None
         if 0 < self.table.found_ms <= now_ms:
             self.seen_expiry_ms = max(self.seen_expiry_ms, self.table.found_ms)
             return None
         if isinstance(value, bytes):
             return value
         if isinstance(value, PackedCollection):
-            is_tiny, value = len(value.data) <= TINY_BYTES, value.unpack()
-            if is_write or not self._unpacked.stays_packed(is_tiny or value.is_in_place):
+            if purpose == _WHOLE and value.number != EXPIRING_HASH:
+                return value
+            value = value.unpack()
+            is_cheap = value.is_in_place or value.is_packable
+            if purpose != _READ or not self._unpacked.stays_packed(is_cheap):
                 value.epoch = -1
                 self._exchange(key, value)
                 self._use(key)
@@ -451,7 +461,7 @@ class KeySpace:
         value = self.table.get_object(key)
         if isinstance(value, Collection) and not isinstance(value, PackedCollection):
             # The running command may have emptied it, and will then remove the key.
-            packed = pack(value) if value.is_to_stay else None
+            packed = pack(value, self.may_pack_densely) if value.is_to_stay else None
             if packed is not None:
                 self._exchange(key, packed)
             else:
@@ -462,13 +472,13 @@ class KeySpace:
         """Store another representation of the same collection."""
         self._put(key, value, KEEP)
 
-    def take(self, key: bytes, now_ms: int) -> Value | None:
+    def take(self, key: bytes, now_ms: int, is_whole: bool = False) -> Value | None:
         """Return a value of any type for a write: a key past its deadline is removed.
 
         So a new value does not inherit the old deadline. A collection may be changed in place; then
-        call `changed`.
+        call `changed`. With `is_whole`, for a write that looks at no member, it may stay packed.
         """
-        value = self._look_up(key, now_ms, True)
+        value = self._look_up(key, now_ms, _WHOLE if is_whole else _WRITE)
         is_expired = value is None and (self.table.found_ms > 0 or self.field_deadlines is not None)
         if self.moving is not None and value is not None:
             self._moving_touched(key, False)
@@ -483,7 +493,7 @@ class KeySpace:
                 if is_by_fields:
                     self.notify(b"del", key)
         elif isinstance(value, Collection) and (value.epoch != _EPOCH.number or value.readers):
-            return self._fork(key, value)
+            return value if isinstance(value, PackedCollection) else self._fork(key, value)
         return value
 
     def take_tiny(self, key: bytes, empty: PackedCollection, now_ms: int) -> bytes | None:

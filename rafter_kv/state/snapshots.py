@@ -61,6 +61,7 @@ from rafter_kv.state.transactions import Transactions
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.kinds import KINDS, NUMBERS
 from rafter_kv.values.long_string import LongString
+from rafter_kv.values.packed_array import as_plain
 from rafter_kv.values.packed_collection import PackedCollection, pack
 
 FORMAT_NAME: Final = "rafter-kv"
@@ -228,7 +229,8 @@ def collection_digest(value: Collection, seed: int) -> int:
     if isinstance(value, LongString):
         return value.digest(seed)
     if isinstance(value, PackedCollection):
-        return xxh3_64_intdigest(_ARRAY_OF_2 + msgpack.packb(value.number) + value.data, seed=seed)
+        data = _ARRAY_OF_2 + msgpack.packb(value.number) + as_plain(value.data)
+        return xxh3_64_intdigest(data, seed=seed)
     digest = seed
     for part in value.image_parts():
         digest = xxh3_64_intdigest(msgpack.packb([NUMBERS[type(value)], part]), seed=digest)

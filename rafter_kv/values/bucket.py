@@ -9,10 +9,10 @@ from typing import Any, Final
 from xxhash import xxh3_64_digest
 
 from rafter_kv.values import packed_array
-from rafter_kv.values.packed_array import PACKED_BYTES_MAX, decode, encode
+from rafter_kv.values.packed_array import PACKED_BYTES_MAX, decode, item_for, spliced
 
 PLACE_BITS: Final = 32
-IN_PLACE_BYTES_MAX: Final = PACKED_BYTES_MAX + (4 << 10)
+IN_PLACE_BYTES_MAX: Final = PACKED_BYTES_MAX + (8 << 10)
 """The longest array of a `PackedBucket`. It leaves room for the headers of the items."""
 USES_MAX: Final = 16
 """After this many searches in one array, decoding it pays off."""
@@ -40,6 +40,13 @@ def place_of(member: bytes) -> int:
 def sector_of(digest: bytes, depth: int) -> int:
     """Return the eight bits of a place that follow the `depth` bits of its bucket."""
     return _REVERSED[low_bits(digest) >> depth & 255]
+
+
+def _sectors_of(members: list[bytes], depth: int) -> bytes:
+    digests = [*map(digest_of, members)]
+    if not depth:
+        return b"".join(digests)[7::8].translate(_REVERSED)
+    return bytes([sector_of(each, depth) for each in digests])
 
 
 class Bucket:
@@ -90,7 +97,7 @@ class Bucket:
         raise NotImplementedError
 
     def copy(self) -> Bucket:
-        """Return an independent copy."""
+        """Return a copy. This one must not change while the copy is in use."""
         raise NotImplementedError
 
     def allocations(self) -> list[Sized]:
@@ -108,11 +115,13 @@ class Bucket:
         """
         members = self.listed()
         if not self._sectors or self._depth != depth:
-            digests = [digest_of(each) for each in (self.keys() if members is None else members)]
-            self._sectors, self._depth = bytes([sector_of(each, depth) for each in digests]), depth
+            self._sectors = _sectors_of(self.keys() if members is None else members, depth)
+            self._depth = depth
         sectors = self._sectors
         found: list[Any] = []
         for sector in range(first >> PLACE_BITS - 8 - depth & 255, 256):
+            if sector not in sectors:
+                continue
             begin, index = len(found), sectors.find(sector)
             while index >= 0:
                 member = self.member_at(index) if members is None else members[index]
@@ -174,6 +183,10 @@ class DictBucket(Bucket):
         return [self.entries]
 
 
+def _length_of(value: object) -> int:
+    return len(value) if isinstance(value, bytes) else 0
+
+
 class PackedBucket(Bucket):
     """The smallest form: the array `[head, member, value, …]` of `Table.image_parts`, in place.
 
@@ -201,8 +214,7 @@ class PackedBucket(Bucket):
 
     def has_room(self, member: bytes, value: Any) -> bool:  # noqa: ANN401
         """Return whether `exchange` may be called."""
-        size_bytes = len(self.data) + len(member) + (len(value) if isinstance(value, bytes) else 0)
-        return size_bytes < IN_PLACE_BYTES_MAX
+        return len(self.data) + len(member) + _length_of(value) < IN_PLACE_BYTES_MAX
 
     def _find(self, name: bytes) -> int:
         self.use(1)
@@ -211,40 +223,43 @@ class PackedBucket(Bucket):
     def get(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401, ARG002
         if len(member) > len(self.data):
             return None
-        name = encode(member)
+        name = item_for(self.data, member)
         at = self._find(name)
         if at < 0:
             return None
-        return packed_array.item_at(self.data, at + len(name)) if self.has_values else True
+        return packed_array.value_at(self.data, at + len(name)) if self.has_values else True
 
     def exchange(self, member: bytes, digest: bytes, value: Any) -> Any:  # noqa: ANN401, ARG002
-        data, name = self.data, encode(member)
-        at, item = self._find(name), encode(value) if self.has_values else b""
+        data = self.data
+        name, item = item_for(data, member), item_for(data, value) if self.has_values else b""
+        at = self._find(name)
         if at < 0:
-            growth = 2 if self.has_values else 1
-            self.data = packed_array.spliced(data, len(data), len(data), name + item, growth)
+            growth, length = 2 if self.has_values else 1, len(member) + _length_of(value)
+            self.data = spliced(data, len(data), len(data), name + item, growth, length)
             self._resized(1)
             return None
         if not self.has_values:
             return True
         at += len(name)
-        self.data = packed_array.spliced(data, at, packed_array.end_of(data, at), item, 0)
-        return packed_array.item_at(data, at)
+        old, end = packed_array.value_at(data, at), packed_array.end_of(data, at)
+        self.data = spliced(data, at, end, item, 0, _length_of(value) - _length_of(old))
+        return old
 
     def pop(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401, ARG002
         if len(member) > len(self.data):
             return None
-        data, name = self.data, encode(member)
+        data, name = self.data, item_for(self.data, member)
         at = self._find(name)
         if at < 0:
             return None
         self._resized(-1)
         after = at + len(name)
         if not self.has_values:
-            self.data = packed_array.spliced(data, at, after, b"", -1)
+            self.data = spliced(data, at, after, b"", -1, -len(member))
             return True
-        self.data = packed_array.spliced(data, at, packed_array.end_of(data, after), b"", -2)
-        return packed_array.item_at(data, after)
+        old, end = packed_array.value_at(data, after), packed_array.end_of(data, after)
+        self.data = spliced(data, at, end, b"", -2, -len(member) - _length_of(old))
+        return old
 
     def keys(self) -> list[bytes]:
         items: list[bytes] = decode(self.data)
@@ -256,11 +271,14 @@ class PackedBucket(Bucket):
 
     def member_at(self, index: int) -> bytes:
         at = packed_array.skip(self.data, self.begin, 2 * index if self.has_values else index)
-        member: bytes = packed_array.item_at(self.data, at)
-        return member
+        return packed_array.string_at(self.data, at)
 
     def copy(self) -> PackedBucket:
         return PackedBucket(self.data, self.has_values)
+
+    def rest(self, extra_uses: int) -> None:
+        """Forget its uses, and allow some more than USES_MAX."""
+        self.uses, self.is_outgrown = -extra_uses, False
 
     def decoded(self) -> DictBucket:
         """Return the same members as a dict."""

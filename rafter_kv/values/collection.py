@@ -72,7 +72,7 @@ class Collection:
         return len(self) <= PACKED_MEMBERS_MAX and self.size_bytes <= _PACKED_NOMINAL_BYTES_MAX
 
     def as_array(self) -> bytes | None:
-        """Return the only one of `image_parts` in msgpack, if there is a shortcut to that."""
+        """Return the only one of `image_parts` as a `packed_array`, if there is a shortcut."""
         return None
 
     def take_array(self, data: bytes) -> bool:  # noqa: ARG002 - overridden

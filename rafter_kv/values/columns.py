@@ -21,6 +21,7 @@ REPEATED_BYTES_MAX: Final = 64
 LONG_PART: Final = "long"
 """Begins a part with long strings, which belong to the next column that is loaded."""
 _SLACK_BYTES: Final = 512
+_array: Final[Any] = array
 _LONG_GARBAGE_BYTES: Final = 8
 
 
@@ -49,18 +50,20 @@ class Strings:
     """A list of bytes.
 
     `_data` holds each short string after its length, in any order and with gaps. A negative offset
-    is the complement of an index in `_long`.
+    is the complement of an index in `_long`. A copy shares `_data` until it writes to it.
     """
 
-    __slots__ = ("_data", "_garbage_bytes", "_long", "_offsets", "short_bytes_max")
+    __slots__ = ("_data", "_garbage_bytes", "_is_shared", "_long", "_offsets", "short_bytes_max")
 
     def __init__(self, strings: list[bytes], short_bytes_max: int = SHORT_BYTES_MAX) -> None:
         self.short_bytes_max = short_bytes_max
         self._data = bytearray()
         self._long: list[bytes] = []
         self._garbage_bytes = 0
-        self._offsets: Any = array("i")
-        self.extend(strings)
+        self._is_shared = False
+        self._offsets: Any = _array("i")
+        if strings:
+            self.extend(strings)
 
     def __len__(self) -> int:
         return len(self._offsets)
@@ -72,9 +75,10 @@ class Strings:
 
     def between(self, start: int, stop: int) -> list[bytes]:
         """Return a slice."""
+        stop = min(stop, len(self._offsets))
+        if 512 * (stop - start) < len(self._data):
+            return [self.get(index) for index in range(start, stop)]
         offsets: list[int] = self._offsets[start:stop].tolist()
-        if 512 * len(offsets) < len(self._data):
-            return [self.get(start + index) for index in range(len(offsets))]
         data = bytes(self._data)
         return [self._long[~at] if at < 0 else data[at + 1 : at + 1 + data[at]] for at in offsets]
 
@@ -84,13 +88,13 @@ class Strings:
             self._offsets.insert(index, self._add_long(string))
         else:
             self._offsets.insert(index, len(self._data))
-            self._data.extend(_LENGTHS[len(string)] + string)
+            self._own().extend(_LENGTHS[len(string)] + string)
 
     def replace(self, index: int, string: bytes) -> None:
         """Replace one string."""
         at: int = self._offsets[index]
         if at >= 0 and self._data[at] == len(string):
-            self._data[at + 1 : at + 1 + len(string)] = string
+            self._own()[at + 1 : at + 1 + len(string)] = string
         else:
             self.delete(index, index + 1)
             self.insert(index, string)
@@ -107,13 +111,14 @@ class Strings:
         if self._garbage_bytes > size_bytes // 3 + _SLACK_BYTES:
             fresh = Strings(self.between(0, len(self)), self.short_bytes_max)
             self._data, self._offsets, self._long = fresh._data, fresh._offsets, fresh._long
-            self._garbage_bytes = 0
+            self._garbage_bytes, self._is_shared = 0, False
 
     def copy(self) -> Strings:
-        """Return an independent copy."""
+        """Return a copy. This one must not change while the copy is in use."""
         other = Strings([], self.short_bytes_max)
-        other._data, other._offsets = self._data.copy(), self._offsets[:]
-        other._long = untracked(self._long.copy()) if self._long else []
+        other._data, other._is_shared, other._offsets = self._data, True, self._offsets[:]
+        if self._long:
+            other._long = untracked(self._long.copy())
         other._garbage_bytes = self._garbage_bytes
         return other
 
@@ -134,6 +139,11 @@ class Strings:
         """Return the arguments of `load_strings`."""
         return [bytes(self._data), dump_array(self._offsets), self._garbage_bytes, len(self._long)]
 
+    def _own(self) -> bytearray:
+        if self._is_shared:
+            self._data, self._is_shared = self._data.copy(), False
+        return self._data
+
     def _add_long(self, string: bytes) -> int:
         if not self._long:
             untracked(self._long)
@@ -153,7 +163,7 @@ class Strings:
                 chunks.append(_LENGTHS[len(string)])
                 chunks.append(string)
                 at += 1 + len(string)
-        self._data.extend(b"".join(chunks))
+        self._own().extend(b"".join(chunks))
         self._offsets.fromlist(offsets)
 
 

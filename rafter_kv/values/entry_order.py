@@ -17,6 +17,7 @@ _TUPLES_MAX: Final = 2048
 _CHUNK_MAX: Final = 1024
 _CACHED_MAX: Final = 128
 _CHUNK_MIN: Final = 128
+_left: Final[Any] = bisect_left
 
 
 class Order:
@@ -42,6 +43,10 @@ class Order:
         """Return the entries in the half-open range from `start` to `stop`, clamped."""
         raise NotImplementedError
 
+    def end_score(self, is_last: bool) -> float:
+        """Return the score of the first or the last entry."""
+        return float(self.at(-1 if is_last else 0)[0])
+
 
 class EntryOrder(Order):
     """An order that is stored, and follows changes."""
@@ -49,7 +54,7 @@ class EntryOrder(Order):
     __slots__ = ("_cached", "_cached_start", "_chunks", "_count", "_index", "_lasts", "_shared")
 
     def __init__(self, entries: Iterable[Any] = ()) -> None:
-        first = sorted(entries)
+        first = sorted(entries) if entries else []
         self._chunks: list[OrderChunk] = [TupleChunk(first)] if first else []  # none is empty
         self._lasts = first[-1:]  # the last entry of each chunk
         self._shared = [False] if first else []  # whether a clone has the chunk too
@@ -68,7 +73,7 @@ class EntryOrder(Order):
 
     def add(self, entry: Any) -> None:  # noqa: ANN401
         """Insert an entry that is not present."""
-        number = bisect_left(self._lasts, entry)
+        number: int = _left(self._lasts, entry)
         if number == len(self._chunks):
             self.append_sorted([entry])
         else:
@@ -88,14 +93,14 @@ class EntryOrder(Order):
 
     def remove(self, entry: Any) -> None:  # noqa: ANN401
         """Remove an entry that is present."""
-        number = bisect_left(self._lasts, entry)
+        number: int = _left(self._lasts, entry)
         chunk = self._own(number)
         index = chunk.position(entry)
         chunk.delete(index, index + 1)
         self._resized(number, -1, index == chunk.count)
 
     def position(self, entry: Any) -> int:  # noqa: ANN401
-        number = bisect_left(self._lasts, entry)
+        number: int = _left(self._lasts, entry)
         if number == len(self._chunks):
             return self._count
         position = self._chunks[number].position(entry)
@@ -107,6 +112,9 @@ class EntryOrder(Order):
     def at(self, position: int) -> Any:  # noqa: ANN401
         number, offset = self._locate(position % self._count)
         return self._chunks[number].at(offset)
+
+    def end_score(self, is_last: bool) -> float:
+        return float((self._lasts[-1] if is_last else self._chunks[0].at(0))[0])
 
     def between(self, start: int, stop: int) -> list[Any]:
         count = min(stop, self._count) - start
@@ -126,15 +134,21 @@ class EntryOrder(Order):
     def cut(self, start: int, stop: int) -> list[Any]:
         """Remove and return what `between` returns."""
         found = self.between(start, stop)
-        left = len(found)
-        while left:
-            number, offset = self._locate(start)
-            chunk = self._own(number)
-            count = min(left, len(chunk) - offset)
-            chunk.delete(offset, offset + count)
-            self._resized(number, -count, True)
-            left -= count
+        self.delete(start, len(found))
         return found
+
+    def delete(self, start: int, count: int) -> None:
+        """Remove some entries from a position on."""
+        while count:
+            number, offset = self._locate(start)
+            size = min(count, self._chunks[number].count - offset)
+            count -= size
+            if size == self._chunks[number].count:
+                self._replace(number, number + 1, [])
+                self._count, self._cached = self._count - size, None
+            else:
+                self._own(number).delete(offset, offset + size)
+                self._resized(number, -size, offset == self._chunks[number].count)
 
     @property
     def is_compact(self) -> bool:

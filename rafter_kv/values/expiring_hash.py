@@ -6,9 +6,13 @@ from collections.abc import Iterator, Sized
 from typing import Any, Final
 
 from rafter_kv.costs import CHANGES_PER_PAGE, Incremental
+from rafter_kv.values.bucket import DictBucket
 from rafter_kv.values.collection import packed_memory
+from rafter_kv.values.columns import encode_exactly
 from rafter_kv.values.hash_value import EMPTY_BYTES, FIELD_BYTES, HashValue
+from rafter_kv.values.packed_array import decode
 from rafter_kv.values.sorted_set import SortedSet
+from rafter_kv.values.table import Table
 
 DEADLINE_MAX: Final = (1 << 46) - 1
 """The latest deadline of a field, as in Redis."""
@@ -29,9 +33,9 @@ class ExpiringHash(HashValue):
 
     __slots__ = ("_deadlines", "_first_ms")
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._deadlines = SortedSet()
+    def __init__(self, table: Table | None = None, deadlines: SortedSet | None = None) -> None:
+        super().__init__(table)
+        self._deadlines = SortedSet() if deadlines is None else deadlines
         self._first_ms = 0  # or _UNKNOWN
 
     def adopt(self, source: HashValue) -> None:
@@ -49,7 +53,7 @@ class ExpiringHash(HashValue):
         if array is None and not self.table.has_columns:
             return self.size_bytes
         index = deadlines.table.array
-        index_bytes = deadlines.memory_bytes if index is None else len(index.data)
+        index_bytes = deadlines.memory_bytes if index is None else len(index.data) + 2 * len(index)
         if array is not None:
             return _ARRAYS_BYTES + len(array.data) + index_bytes
         own_bytes = packed_memory(self._bytes, 13 * len(self)) + self.table.overhead_bytes
@@ -64,10 +68,30 @@ class ExpiringHash(HashValue):
         return super().needs_rest or self._deadlines.needs_rest
 
     def as_array(self) -> bytes | None:
-        return None
+        items: list[Any] = [1]
+        for field, value in self.table.items():
+            items += (field, value, self.deadline_ms(field))
+        return encode_exactly(items)
 
-    def take_array(self, data: bytes) -> bool:  # noqa: ARG002 - see `Collection`
-        return False
+    def take_array(self, data: bytes) -> bool:
+        """See `Collection`. It decodes the data, but sorts no deadlines."""
+        items = decode(data)
+        if items[0] != 1:
+            return False
+        fields: dict[bytes, Any] = {}
+        deadlines: dict[bytes, Any] = {}
+        for at in range(1, len(items), 3):
+            field: bytes = items[at]
+            value: bytes = items[at + 1]
+            deadline_ms: int = items[at + 2]
+            fields[field] = value
+            self._bytes += len(field) + len(value)
+            if deadline_ms:
+                deadlines[field] = float(deadline_ms)
+                self._first_ms = min(self._first_ms or deadline_ms, deadline_ms)
+        self.table = Table(DictBucket(fields))
+        self._deadlines.take_table(Table(DictBucket(deadlines)))
+        return True
 
     def compact(self) -> None:
         super().compact()
@@ -75,12 +99,13 @@ class ExpiringHash(HashValue):
 
     def first_deadline_ms(self) -> int:
         if self._first_ms == _UNKNOWN:
-            self._first_ms = int(self._deadlines.order().at(0)[0]) if len(self._deadlines) else 0
+            deadlines = self._deadlines
+            self._first_ms = int(deadlines.order().end_score(False)) if len(deadlines) else 0
         return self._first_ms
 
     def is_expired(self, now_ms: int) -> bool:
         deadlines = self._deadlines
-        return 0 < len(deadlines) == len(self.table) and deadlines.order().at(-1)[0] <= now_ms
+        return 0 < len(deadlines) == len(self.table) and deadlines.order().end_score(True) <= now_ms
 
     def expired_count(self, now_ms: int) -> int:
         is_due = 0 < self.first_deadline_ms() <= now_ms
@@ -128,11 +153,9 @@ class ExpiringHash(HashValue):
 
     def fork(self) -> ExpiringHash:
         """See `Collection`. Both may be changed: fields expire while a script has a clone."""
-        other = ExpiringHash()
+        other = ExpiringHash(self.table.fork(), self._deadlines.fork())
         other._bytes, other._first_ms = self._bytes, self._first_ms
-        table, deadlines = self.table, self._deadlines
-        for each in (other, self):
-            each.table, each._deadlines = table.fork(), deadlines.fork()
+        self.table, self._deadlines = self.table.fork(), self._deadlines.fork()
         return other
 
     def image_parts(self) -> Iterator[list[Any]]:

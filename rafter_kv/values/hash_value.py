@@ -11,7 +11,7 @@ from rafter_kv.values.collection import (
     is_packed_part,
     packed_memory,
 )
-from rafter_kv.values.packed_array import string_bytes
+from rafter_kv.values.packed_array import OF_TABLE, string_bytes
 from rafter_kv.values.table import Table
 
 _COLUMN_BYTES: Final = 13
@@ -26,9 +26,9 @@ class HashValue(Collection):
 
     __slots__ = ("_bytes", "table")
 
-    def __init__(self) -> None:
+    def __init__(self, table: Table | None = None) -> None:
         super().__init__()
-        self.table = Table()
+        self.table = Table() if table is None else table
         self._bytes = 0
 
     def __len__(self) -> int:
@@ -72,7 +72,7 @@ class HashValue(Collection):
         return bucket is not None
 
     def compact(self) -> None:
-        self.table.compact(self._bytes, PACKED_MEMBERS_MAX)
+        self.table.compact(self._bytes, OF_TABLE)
 
     def get(self, field: bytes) -> bytes | None:
         """Return the value of a field, None if it is not there."""
@@ -111,8 +111,7 @@ class HashValue(Collection):
         return True
 
     def fork(self) -> HashValue:
-        other = HashValue()
-        other.table = self.table.fork()
+        other = HashValue(self.table.fork())
         other._bytes = self._bytes
         return other
 

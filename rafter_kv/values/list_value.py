@@ -1,7 +1,7 @@
 """A list: elements in their order, quick at both ends.
 
 The elements lie in chunks of some CHUNK_MEMBERS. Only the first and the last chunk are lists; those
-between are tuples or, if their elements are short, one msgpack array. So a fork shares nearly all.
+between are tuples or, if their elements are short, one `packed_array`. So a fork shares nearly all.
 The ends of an idle list are arrays too, which the first few commands change in place.
 
 Chunk boundaries are not replicated state: they may differ between replicas.
@@ -23,12 +23,20 @@ from rafter_kv.values.collection import (
     is_packed_part,
 )
 from rafter_kv.values.columns import encode_exactly
-from rafter_kv.values.packed_array import PACKED_BYTES_MAX, decode, encode
+from rafter_kv.values.packed_array import (
+    OF_LIST,
+    PACKED_BYTES_MAX,
+    as_dense,
+    as_plain,
+    decode,
+    item_for,
+    spliced,
+)
 from rafter_kv.values.untracked import untracked
 
 
 class PackedChunk:
-    """`count` elements of `size_bytes` in all, as a msgpack array."""
+    """`count` elements of `size_bytes` in all, as a `packed_array`."""
 
     __slots__ = ("count", "data", "size_bytes")
 
@@ -51,13 +59,14 @@ class PackedChunk:
         """Return a slice."""
         count, begin = min(stop, self.count) - start, self.offset(start)
         end = len(self.data) if stop >= self.count else packed_array.skip(self.data, begin, count)
-        return packed_array.items_between(self.data, begin, end, count)
+        return packed_array.strings_between(self.data, begin, end, count)
 
     def indexes(self, value: bytes) -> list[int]:
         """Return the indexes of the elements that equal `value`."""
         data, found = self.data, list[int]()
-        if value in data:
-            item, at, index = encode(value), self.offset(0), 0
+        item = item_for(data, value) if len(value) <= self.size_bytes else b""
+        if item and item in data:
+            at, index = self.offset(0), 0
             while (match := packed_array.find(data, at, item, False)) >= 0:
                 index += packed_array.count_between(data, at, match)
                 found.append(index)
@@ -72,25 +81,25 @@ class PackedChunk:
     def inserted(self, index: int, value: bytes) -> PackedChunk:
         """Return a chunk with an element before an index."""
         at = self.offset(index)
-        data = packed_array.spliced(self.data, at, at, encode(value), 1)
+        data = spliced(self.data, at, at, item_for(self.data, value), 1, len(value))
         return PackedChunk(self.count + 1, self.size_bytes + len(value), data)
 
     def replaced(self, index: int, value: bytes) -> PackedChunk:
         """Return a chunk with another element at an index."""
         at = self.offset(index)
-        old: bytes = packed_array.item_at(self.data, at)
+        growth = len(value) - len(packed_array.string_at(self.data, at))
         end = packed_array.end_of(self.data, at)
-        data = packed_array.spliced(self.data, at, end, encode(value), 0)
-        return PackedChunk(self.count, self.size_bytes + len(value) - len(old), data)
+        data = spliced(self.data, at, end, item_for(self.data, value), 0, growth)
+        return PackedChunk(self.count, self.size_bytes + growth, data)
 
     def without(self, start: int, count: int) -> tuple[PackedChunk, list[bytes]]:
         """Return a chunk without some elements, and those."""
         begin = self.offset(start)
         end = packed_array.skip(self.data, begin, count)
-        removed: list[bytes] = packed_array.items_between(self.data, begin, end, count)
-        size_bytes = self.size_bytes - sum([len(element) for element in removed])
-        data = packed_array.spliced(self.data, begin, end, b"", -count)
-        return PackedChunk(self.count - count, size_bytes, data), removed
+        removed: list[bytes] = packed_array.strings_between(self.data, begin, end, count)
+        length = _length_of(removed)
+        data = spliced(self.data, begin, end, b"", -count, -length)
+        return PackedChunk(self.count - count, self.size_bytes - length, data), removed
 
 
 Chunk: TypeAlias = list[bytes] | tuple[bytes, ...] | PackedChunk
@@ -213,8 +222,13 @@ class ListValue(Collection):
 
     def pop(self, at_left: bool) -> bytes:
         """Remove the first or the last element. The list must not be empty."""
-        if self._packed_end(at_left) is not None:
-            return _elements(self.cut(1, at_left)[0])[0]
+        packed = self._packed_end(at_left)
+        if packed is not None and packed.count > 1:
+            kept, (value,) = packed.without(0 if at_left else packed.count - 1, 1)
+            self._chunks[0 if at_left else -1] = kept
+            self._count -= 1
+            self._bytes -= len(value)
+            return value
         chunk = self._end(at_left)
         value = chunk.pop(0) if at_left else chunk.pop()
         self._count -= 1
@@ -399,7 +413,7 @@ class ListValue(Collection):
                 if part:
                     yield part
                     part, size_bytes = [], 0
-                yield [_CHUNK_PART, chunk.count, chunk.size_bytes, chunk.data]
+                yield [_CHUNK_PART, chunk.count, chunk.size_bytes, as_plain(chunk.data)]
                 continue
             for element in _elements(chunk):
                 part.append(element)
@@ -414,7 +428,8 @@ class ListValue(Collection):
         if not is_packed_part(part):
             self.take_part(part)
             return
-        chunk, last = PackedChunk(*part[1:]), self._chunks.pop()
+        _, count, size_bytes, data = part
+        chunk, last = PackedChunk(count, size_bytes, as_dense(data, OF_LIST)), self._chunks.pop()
         if len(last):
             self._chunks.append(_sealed(last) if isinstance(last, list) else last)
         self._chunks.append(chunk)
@@ -472,10 +487,17 @@ def _frozen(elements: Sequence[bytes]) -> tuple[bytes, ...]:
 
 def _sealed(elements: list[bytes]) -> Chunk:
     """Return an immutable chunk. A short list is not worth packing."""
-    size_bytes = sum([len(element) for element in elements])
+    size_bytes = _length_of(elements)
     if len(elements) < _TRACKED_MAX or size_bytes > _SHORT_BYTES_MAX * len(elements):
         return _frozen(elements)
-    return PackedChunk(len(elements), size_bytes, encode_exactly(elements))
+    return PackedChunk(len(elements), size_bytes, as_dense(encode_exactly(elements), OF_LIST))
+
+
+def _length_of(elements: list[bytes]) -> int:
+    length = 0
+    for element in elements:
+        length += len(element)
+    return length
 
 
 def _elements(chunk: Chunk) -> Sequence[bytes]:

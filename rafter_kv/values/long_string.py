@@ -13,7 +13,7 @@ from xxhash import xxh3_64
 
 from rafter_kv.values.collection import Collection
 
-LONG_BYTES: Final = 256 << 10
+LONG_BYTES: Final = 32 << 10
 """A string that is longer than this may be kept in blocks."""
 BLOCK_BYTES: Final = 16 << 10
 _ZEROS: Final = bytes(BLOCK_BYTES)

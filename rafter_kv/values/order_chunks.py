@@ -13,6 +13,7 @@ from typing import Any, Final
 from rafter_kv.values.columns import REPEATED_BYTES_MAX, Strings
 
 _left: Final[Any] = bisect_left
+_right: Final[Any] = bisect_right
 
 
 class OrderChunk:
@@ -47,7 +48,7 @@ class OrderChunk:
         raise NotImplementedError
 
     def copy(self) -> OrderChunk:
-        """Return an independent copy."""
+        """Return a copy. This one must not change while the copy is in use."""
         raise NotImplementedError
 
     def packed(self, start: int, stop: int) -> ColumnChunk:
@@ -110,12 +111,13 @@ class ColumnChunk(OrderChunk):
         low: int = _left(scores, score)
         if low == self.count or scores[low] != score:
             return low
-        high = low + 1
+        high: int = low + 1
+        member: bytes = entry[1]
         if high < self.count and scores[high] == score:
-            high = bisect_right(scores, score, high)
+            high = _right(scores, score, high)
         while low < high:
             middle = (low + high) >> 1
-            if self.members.get(middle) < entry[1]:
+            if self.members.get(middle) < member:
                 low = middle + 1
             else:
                 high = middle
@@ -125,7 +127,8 @@ class ColumnChunk(OrderChunk):
         return self.scores[index], self.members.get(index)
 
     def between(self, start: int, stop: int) -> list[Any]:
-        return [*zip(self.scores[start:stop], self.members.between(start, stop), strict=True)]
+        scores, members = self.scores, self.members.between(start, stop)
+        return [(scores[start + at], members[at]) for at in range(len(members))]
 
     def insert(self, index: int, entry: Any) -> None:  # noqa: ANN401
         self.scores.insert(index, entry[0])

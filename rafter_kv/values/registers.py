@@ -26,12 +26,14 @@ from rafter_kv.values.sparse_registers import (
     SparseRegisters,
     expand,
     nonzero,
+    power_sum,
 )
 
 SPARSE_BYTES_MAX: Final = 3000
 """The default of Redis' `hll-sparse-max-bytes`. Part of the state machine."""
 _CACHED_MAX: Final = 256
 """Values whose estimates a process remembers. They take 3 MiB if they are dense."""
+_SHORT_BYTES_MAX: Final = 1024
 _HEADER_BYTES: Final = 16
 _DENSE_BYTES: Final = _HEADER_BYTES + REGISTERS * 6 // 8
 _MAGIC: Final = b"HYLL"
@@ -118,7 +120,14 @@ def raised(value: bytes, places: list[tuple[int, int]]) -> bytes:
     return _raised_dense(header, value, places)
 
 
+def _register(value: bytes, index: int) -> int:
+    at, shift = _HEADER_BYTES + (6 * index >> 3), 6 * index & 7
+    return (value[at] | (value[at + 1] << 8 if shift > 2 else 0)) >> shift & 63
+
+
 def _raised_dense(header: bytes, value: bytes, places: list[tuple[int, int]]) -> bytes:
+    if len(places) == 1 and _register(value, places[0][0]) >= places[0][1]:
+        return value  # without a copy
     packed = bytearray(value)
     grown = False
     for index, count in places:
@@ -133,7 +142,37 @@ def _raised_dense(header: bytes, value: bytes, places: list[tuple[int, int]]) ->
             packed[at + 1] = pair >> 8
     if not grown:
         return value
-    return header[:4] + bytes([_DENSE]) + header[5:] + bytes(packed[_HEADER_BYTES:])
+    packed[:_HEADER_BYTES] = header[:4] + bytes([_DENSE]) + header[5:]
+    return bytes(packed)
+
+
+def sparse_union(values: list[bytes]) -> dict[int, int] | None:
+    """Return the merged registers above 0 by index; None unless the values are short.
+
+    Raises CorruptError.
+    """
+    if sum([len(value) for value in values]) > _SHORT_BYTES_MAX:
+        return None
+    union: dict[int, int] = {}
+    for value in values:
+        for index, count in nonzero(value[_HEADER_BYTES:]):
+            union[index] = max(count, union.get(index, 0))
+    return union
+
+
+def sparse_estimate(union: dict[int, int]) -> int:
+    """Like `estimate`, for a `sparse_union`."""
+    total = sum([_SCALE >> count for count in union.values()])
+    return _estimate(total / _SCALE, REGISTERS - len(union))
+
+
+def sparse_merged(value: bytes, union: dict[int, int]) -> bytes | None:
+    """Like `merged`, for a `sparse_union`. Returns None if the result is dense."""
+    sparse = SparseRegisters(value[_HEADER_BYTES:])
+    for index in sorted(union):
+        if sparse.raise_to(index, union[index], SPARSE_BYTES_MAX - _HEADER_BYTES) < 0:
+            return None
+    return value[: _HEADER_BYTES - 1] + bytes([value[_HEADER_BYTES - 1] | _STALE]) + sparse.runs
 
 
 def merged(value: bytes, registers: bytes, is_dense_wanted: bool) -> Incremental[bytes]:
@@ -171,8 +210,8 @@ def count_of(value: bytes) -> int:
 def _cached_estimate(value: bytes) -> int:
     """Stand in for the estimate that Redis keeps in the value. A string caches its own hash."""
     if not is_dense(value):
-        counts = [_SCALE >> count for _, count in nonzero(value[_HEADER_BYTES:])]
-        return _estimate(sum(counts) / _SCALE, REGISTERS - len(counts))
+        powers, count = power_sum(value[_HEADER_BYTES:], _SCALE)
+        return _estimate(powers / _SCALE, REGISTERS - count)
     # Three bytes hold four registers.
     total: i64 = 0
     zeros: i64 = 0
@@ -214,8 +253,8 @@ def estimate(registers: bytes) -> int:
     return _estimate(_power_sum(registers), registers.count(0))
 
 
-def _estimate(power_sum: float, zeros: int) -> int:
-    total = power_sum + REGISTERS * _sigma(zeros / REGISTERS)
+def _estimate(powers: float, zeros: int) -> int:
+    total = powers + REGISTERS * _sigma(zeros / REGISTERS)
     exact = _ALPHA * REGISTERS * REGISTERS / total if total else math.inf
     if exact >= _TOO_MANY:
         return -_TOO_MANY  # as in Redis: only a crafted string gets here

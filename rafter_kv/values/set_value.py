@@ -11,7 +11,7 @@ from rafter_kv.values.collection import (
     is_packed_part,
     packed_memory,
 )
-from rafter_kv.values.packed_array import string_bytes
+from rafter_kv.values.packed_array import OF_TABLE, string_bytes
 from rafter_kv.values.table import Table
 
 _COLUMN_BYTES: Final = 8
@@ -76,7 +76,7 @@ class SetValue(Collection):
         return bucket is not None
 
     def compact(self) -> None:
-        self.table.compact(self._bytes, PACKED_MEMBERS_MAX)
+        self.table.compact(self._bytes, OF_TABLE)
 
     def has(self, member: bytes) -> bool:
         return self.table.get(member) is not None

@@ -143,6 +143,27 @@ def nonzero(runs: bytes) -> list[tuple[int, int]]:
     return found
 
 
+def power_sum(runs: bytes, scale: int) -> tuple[int, int]:
+    """Return the sum of `scale >> value` for `nonzero`, and their number. Raises CorruptError."""
+    total = count = register = at = 0
+    while at < len(runs) and register <= REGISTERS:
+        head = runs[at]
+        at += 1
+        if head >= 0x80:
+            for _ in range((head & 3) + 1):
+                total += scale >> (head >> 2 & 31) + 1
+                count += 1
+                register += 1
+        elif head < 0x40:
+            register += head + 1
+        else:
+            register += ((head & 0x3F) << 8 | (runs[at] if at < len(runs) else 0)) + 1
+            at += 1
+    if register != REGISTERS:
+        raise CorruptError(f"{register} registers, and not {REGISTERS}")
+    return total, count
+
+
 def expand(runs: bytes) -> bytes:
     """Return the registers, a byte for each. Raises CorruptError."""
     registers = bytearray(REGISTERS)

@@ -14,13 +14,14 @@ from collections.abc import Callable, Iterator, Sized
 from itertools import chain
 from typing import Any, Final
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import CHANGE_COST, COPIED_PER_STEP, COPIES, SHARED_COST, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
+from rafter_kv.costs import CHANGE_COST, COPIED_PER_STEP, COPIES, SHARED_COST, Incremental, pages_of
 from rafter_kv.values import crowded_bucket, packed_array
 from rafter_kv.values.bucket import (
     IN_PLACE_BYTES_MAX,
     NO_DIGEST,
     PLACE_BITS,
+    USES_MAX,
     Bucket,
     DictBucket,
     PackedBucket,
@@ -28,7 +29,7 @@ from rafter_kv.values.bucket import (
     low_bits,
     reversed_bits,
 )
-from rafter_kv.values.collection import PART_BYTES, PART_ITEMS
+from rafter_kv.values.collection import PACKED_MEMBERS_MAX, PART_BYTES, PART_ITEMS
 from rafter_kv.values.columns import LONG_PART, encode_exactly
 from rafter_kv.values.crowded_bucket import CrowdedBucket
 from rafter_kv.values.member_bucket import (
@@ -58,9 +59,9 @@ class Table:
 
     __slots__ = ("_buckets", "_count", "_crowded", "_long", "_owned", "_round")
 
-    def __init__(self) -> None:
-        self._buckets: list[Bucket] = [DictBucket({})]
-        self._count = 0
+    def __init__(self, first: Bucket | None = None) -> None:
+        self._buckets: list[Bucket] = [DictBucket({}) if first is None else first]
+        self._count = self._buckets[0].count
         # The members of crowded buckets.
         self._crowded = 0
         # The largest power of two that is not above the number of buckets.
@@ -99,6 +100,11 @@ class Table:
         number = self._number_for(digest)
         return self._bucket(number).get(member, digest)
 
+    def expect(self, count: int) -> None:
+        """Prepare for some calls that each search for a member."""
+        if count > USES_MAX and self.array is not None:
+            self._replace(0)
+
     def stored(self, member: bytes) -> bytes:
         """Return an equal string: the table's own object, if it has one in a column."""
         digest = self._digest(member)
@@ -135,9 +141,43 @@ class Table:
         if value is not None:
             self._count -= 1
             self._crowded -= isinstance(bucket, CrowdedBucket)
-            if len(self._buckets) > 1 and self._count < _BUCKET_MEMBERS_MIN * len(self._buckets):
+            if self._is_sparse():
                 self._merge()
         return value
+
+    def _is_sparse(self) -> bool:
+        return len(self._buckets) > 1 and self._count < _BUCKET_MEMBERS_MIN * len(self._buckets)
+
+    @property
+    def can_filter(self) -> bool:
+        """Whether `filter` may be used: no bucket is a dict, an array, or of unbounded size."""
+        return self.has_columns and not self._crowded
+
+    def filter(self, is_kept: Callable[[bytes, Any], bool]) -> Incremental[int]:
+        """Remove members bucket by bucket, with the effect of `pop`; return their total length."""
+        removed_bytes = 0
+        for number in range(len(self._buckets)):
+            bucket = self._buckets[number]
+            members, values = bucket.keys(), bucket.values()
+            kept: list[int] = []
+            for at in range(len(members)):
+                if is_kept(members[at], values[at]):
+                    kept.append(at)
+                else:
+                    removed_bytes += len(members[at])
+            assert isinstance(bucket, MemberBucket), "see `can_filter`"
+            tags = "".join([bucket.tags[at] for at in kept])
+            self._buckets[number] = MemberBucket(
+                tags, [members[at] for at in kept], [values[at] for at in kept]
+            )
+            self._count -= len(members) - len(kept)
+            yield len(members) // 4  # without a search
+        self._owned = None
+        while self._is_sparse():
+            cost = CHANGE_COST * (1 + self._buckets[-1].count)
+            self._merge()
+            yield min(cost, STEPS_PER_TURN)
+        return removed_bytes
 
     def members(self) -> Iterator[bytes]:
         """Iterate over the members in their order. The table must not change meanwhile."""
@@ -162,20 +202,20 @@ class Table:
             return zip(items, items, strict=True)
         return zip(self.members(), self.values(), strict=True)
 
-    def longest_string(self) -> int:
-        """Return the greatest length of a member or a value. Takes linear time."""
+    def has_longer(self, length: int) -> bool:
+        """Return whether a member or a value exceeds a length of 20 to 255. Takes linear time."""
         bucket = self._buckets[0]
         if isinstance(bucket, PackedBucket):
-            return packed_array.longest_string(bucket.data, bucket.begin)
-        longest = 0
+            return packed_array.has_longer(bucket.data, bucket.begin, length)
         for bucket in self._buckets:
             values = bucket.values()
             strings = bucket.keys()
             if values and isinstance(values[0], bytes):
                 strings += values
             for string in strings:
-                longest = max(longest, len(string))
-        return longest
+                if len(string) > length:
+                    return True
+        return False
 
     def pick(self, below: Callable[[int], int]) -> bytes:
         """Return a uniformly random member. `below(n)` returns an int from 0 to n - 1.
@@ -286,7 +326,7 @@ class Table:
 
     def fork(self) -> Table:
         """Return a table with the same members, to be changed instead of this one."""
-        other = Table()
+        other = Table(self._buckets[0])
         other._buckets = self._buckets.copy()
         other._count, other._crowded = self._count, self._crowded
         other._round = self._round
@@ -315,7 +355,7 @@ class Table:
         return bucket
 
     def as_array(self, head: int) -> bytes:
-        """Return the only part of `image_parts` in msgpack. The table is not empty."""
+        """Return the only part of `image_parts` as an array. The table is not empty."""
         bucket = self._buckets[0]
         if isinstance(bucket, PackedBucket) and bucket.data[bucket.begin - 1] == head & 0xFF:
             return bucket.data
@@ -326,12 +366,16 @@ class Table:
         items[1::2], items[2::2] = bucket.keys(), values
         return encode_exactly(items)
 
-    def compact(self, payload_bytes: int, members_max: int) -> None:
-        """Store an idle table in one array, or else in columns. Its values are no objects."""
+    def compact(self, payload_bytes: int, form: int) -> None:
+        """Store an idle table in one array of a form, or else in columns. It holds no objects."""
         bucket = self._buckets[0]
-        if self._count and self.fits_array(payload_bytes, members_max):
-            has_values = bucket.get(bucket.member_at(0), NO_DIGEST) is not True
-            self._buckets[0], self._crowded = PackedBucket(self.as_array(1), has_values), 0
+        if self._count and self.fits_array(payload_bytes, PACKED_MEMBERS_MAX):
+            data = packed_array.as_dense(self.as_array(1), form)
+            if isinstance(bucket, PackedBucket) and bucket.data is data:
+                bucket.rest(0)
+            else:
+                has_values = packed_array.count_of(data) > self._count + 1
+                self._buckets[0], self._crowded = PackedBucket(data, has_values), 0
         elif self._count and not self.has_columns:
             self._buckets[0] = columns_of(bucket.keys(), bucket.values())
 

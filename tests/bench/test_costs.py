@@ -37,7 +37,9 @@ class LinearMatrix(Matrix):
     def __init__(self) -> None:
         pass
 
-    def cells(self, samples: list[Sample], size: int, is_plain: bool = False) -> Iterator[Cell]:
+    def cells(
+        self, samples: list[Sample], size: int, is_plain: bool = False, repetitions: int = 1
+    ) -> Iterator[Cell]:
         return (Cell(sample, size, not is_plain, False, size / 100, 1) for sample in samples)
 
 
@@ -50,3 +52,29 @@ def test_linear_growth_and_high_ratios_are_reported() -> None:
     assert [cell.is_too_slow for cell in cells] == [False, False, True, False, True, False]
     assert "| HLEN | hash | 3,000 | scattered | 30.0 | 1.0 | 30 |" in summary(cells)
     assert "2,000" not in summary(cells)
+
+
+class PacedServer(Server):
+    """Its first pipelines are disturbed, and take a hundred times as long."""
+
+    def __init__(self, disturbed: int) -> None:
+        self.disturbed = disturbed
+
+    def fill(self, kind: str, size: int, key_count: int) -> None:
+        pass
+
+    def seconds(self, sample: Sample, calls: list[dict[str, object]], is_script: bool) -> float:
+        self.disturbed -= 1
+        return len(calls) * (1e-2 if self.disturbed >= 0 else 1e-4)
+
+
+@pytest.mark.parametrize(
+    ("work", "size", "disturbed", "fails"),
+    [(Work.FEW, 400, 3, False), (Work.FEW, 400, 999, True), (Work.BULK, 10, 999, True),
+     (Work.BULK, 400, 999, False)],
+)  # fmt: skip
+def test_a_cell_fails_if_it_stays_slow_and_touches_few_members(
+    work: Work, size: int, disturbed: int, fails: bool
+) -> None:
+    matrix = Matrix(PacedServer(disturbed), PacedServer(0), 0.006, 1000)
+    assert next(matrix.cells([Sample("hash", work, "HLEN {k}")], size)).is_too_slow is fails

@@ -1,7 +1,6 @@
 """80-bit arithmetic, against known answers and against a real redis-server's."""
 
 from collections.abc import Iterator
-from fractions import Fraction
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -20,7 +19,7 @@ def redis(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealRedis]:
 
 
 def add(left: bytes, right: bytes) -> bytes:
-    augend, addend = long_double.parse(left), long_double.parse(right)
+    augend, addend = long_double.parse_ratio(left), long_double.parse_ratio(right)
     assert augend is not None
     assert addend is not None
     return long_double.render(long_double.add(augend, addend))
@@ -63,7 +62,7 @@ def test_infinities_are_distinguished_from_invalid_input(text: bytes) -> None:
 
 
 def test_a_sum_beyond_the_largest_number_is_not_finite() -> None:
-    largest = Fraction((1 << 64) - 1) * Fraction(2) ** (16384 - 64)
+    largest = (1 << 64) - 1 << 16384 - 64, 1
     with pytest.raises(long_double.NotFiniteError):
         long_double.add(largest, largest)
     assert len(long_double.render(largest)) == 4933

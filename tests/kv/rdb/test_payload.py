@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafter_kv.rdb.checksum import crc64
-from rafter_kv.rdb.errors import RdbError
-from rafter_kv.rdb.payload import INFLATED_BYTES_MAX, FooterError, dump, dump_in_slices, load
+from rafter_kv.rdb.errors import FooterError, RdbError
+from rafter_kv.rdb.payload import INFLATED_BYTES_MAX, dump, dump_in_slices, load
 from rafter_kv.rdb.primitives import write_length
 from rafter_kv.rdb.types import ValueType
 from rafter_kv.rdb.values import (

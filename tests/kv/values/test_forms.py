@@ -12,13 +12,15 @@ from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.kinds import NUMBERS
 from rafter_kv.values.list_value import ListValue
+from rafter_kv.values.packed_array import as_plain, is_dense
 from rafter_kv.values.packed_collection import PackedCollection, pack
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 from tests.support.scale import scaled
 
 KINDS = [HashValue, SetValue, SortedSet, ListValue, ExpiringHash]
-SCORES = (0.0, -0.0, 1.0, 1.0, -2.5, float("inf"), 1e-300, 10752.0)  # the last has the byte 0xC5
+SCORES = (0.0, -0.0, 1.0, 1.0, -2.5, float("inf"), 1e-300, 10752.0, -7.0, 2e12)
+"""10752 has the byte 0xC5."""
 
 
 def text(random: Random, size: int) -> bytes:
@@ -69,21 +71,22 @@ def look(value: Any, random: Random, size: int) -> object:
         return value.get(index), value.range(index, min(index + 3, len(value))), places
     table, below = value.table, SeededRandom(index).below
     seen = [table.get(member), table.pick(below), table.scan(random.randrange(1 << 32), 5)]
-    seen += [[*table.sample(2, below)], table.longest_string()]
+    seen += [[*table.sample(2, below)], table.has_longer(64)]
     if isinstance(value, SortedSet):
         order, entry = value.order(), (random.choice(SCORES), member)
         seen += [order.position(entry), order.between(index, index + 4), order.at(0), order.at(-1)]
+        seen += [order.end_score(False) + 0.0, order.end_score(True) + 0.0]
     if isinstance(value, ExpiringHash):
         seen += [value.first_deadline_ms(), value.expired_count(index), value.get_at(member, index)]
     return seen
 
 
 def rested(value: Any) -> Any:
-    packed = pack(value)
+    packed = pack(value, may_be_dense=len(value) % 5 > 0)
     if packed is None:
         value.compact()
         return value
-    assert [packed.data] == [msgpack.packb(part) for part in value.image_parts()]
+    assert [as_plain(packed.data)] == [msgpack.packb(part) for part in value.image_parts()]
     return packed.unpack()
 
 
@@ -138,3 +141,51 @@ def test_what_only_older_versions_packed_is_still_read(kind: Any, items: list[An
     expected.take_part(items)
     assert [*rested(value).image_parts()] == [*expected.image_parts()]
     assert value.size_bytes == expected.size_bytes
+
+
+NUMBERS_AND_NOT = [
+    *(b"%d" % (sign * (2**bits + more)) for bits in (0, 6, 15, 32, 59, 63) for more in (-1, 0)
+      for sign in (1, -1)),
+    b"-0", b"007", b"+1", b"-", b"", b" 1", b"1.5", b"9" * 19, b"9" * 20,
+]  # fmt: skip
+DENSE_LIST = bytes.fromhex("c1 0005 000011 87 012c d3989680 e101 c403303037")
+"""A sample of the format of feature level 4."""
+
+
+def test_a_dense_array_has_numbers_in_binary() -> None:
+    elements = [b"7", b"300", b"10000000", b"-1", b"007"]
+    packed = pack(ListValue(elements), may_be_dense=True)
+    assert packed is not None
+    assert packed.data == DENSE_LIST
+    assert [*packed.image_parts()] == [elements]
+
+
+@pytest.mark.parametrize("kind", [ListValue, SetValue])
+def test_a_dense_array_keeps_each_string_as_it_was_written(kind: Any) -> None:
+    value = kind([b"1234567", b"2345678", b"3456789", *NUMBERS_AND_NOT])
+    dense, plain = pack(value, may_be_dense=True), pack(value)
+    assert dense is not None
+    assert plain is not None
+    assert (is_dense(dense.data), is_dense(plain.data)) == (True, False)
+    assert [*dense.image_parts()] == [*value.image_parts()]
+    assert dense.unpack().size_bytes == value.size_bytes
+    again = pack(dense.unpack())
+    assert again is not None
+    assert again.data == plain.data
+
+
+@pytest.mark.parametrize(("start", "stop"), [(1, 2599), (300, 1200), (0, 2000), (2300, 2600)])
+def test_removing_a_long_range_leaves_the_table_that_single_removals_leave(
+    start: int, stop: int
+) -> None:
+    one = SortedSet()
+    for number in range(2600):
+        one.put(b"%d" % number, float(number % 7))
+    before, filtered, popped = [*one.image_parts()], one.fork(), one.fork()
+    finish(filtered.discard_between(start, stop))
+    for _, member in one.order().between(start, stop):
+        popped.remove(member)
+    assert [*filtered.image_parts()] == [*popped.image_parts()]
+    assert [*filtered.order()] == [*popped.order()]
+    assert filtered.size_bytes == popped.size_bytes
+    assert [*one.image_parts()] == before
