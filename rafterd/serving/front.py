@@ -137,12 +137,10 @@ class ClientFront:
         self.tracked_keys = tracked_keys
         self._log = PeerLog(logger)
         self.counts = ClientCounts(shared, shard, self.clients, messages)
-        self.slices = slices
-        self.key_waits = key_waits
-        self.lanes = lanes
+        self.slices, self.key_waits, self.lanes = slices, key_waits, lanes
         scripts = self._make_scripts(config, now_seconds, log_script)
-        timeout_seconds = config.client.request_timeout_seconds
-        self.coordinator = rerouter.coordinator = Coordinator(scripts, timeout_seconds, call_later)
+        self.coordinator = Coordinator(scripts, config.client.request_timeout_seconds, call_later)
+        rerouter.coordinator = self.coordinator
         self.coordinator.keep_deadline = rerouter.keep_deadline
         self.messages = messages
         self.request_status = status.request

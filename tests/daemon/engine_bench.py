@@ -32,11 +32,11 @@ from rafter_storage.errors import CorruptionError
 from rafter_storage.file_system import Buffer, RealFileSystem
 from rafter_storage.group_log import GroupLog
 from rafter_storage.group_state import FoundedGroup, GroupChange, GroupWrite
+from rafter_storage.portable import elapsed_seconds
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.write_job import WriteJob
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.library.engine.engine import Engine
-from rafterd.library.engine.environment import elapsed_seconds
 from rafterd.library.engine.interfaces import EngineOwner
 from rafterd.library.engine.raft_sender import GroupMessage, JoinMessages, decode_items
 from rafterd.library.engine.replica import LOG_START, Proposal, Replica, ReplicaListener

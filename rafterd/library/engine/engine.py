@@ -42,9 +42,10 @@ from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices, Work
 from rafter_storage.errors import CorruptionError
 from rafter_storage.group_state import GroupChange
+from rafter_storage.portable import elapsed_seconds
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.library.counters import Counter
-from rafterd.library.engine.environment import MakeFlusher, elapsed_seconds
+from rafterd.library.engine.environment import MakeFlusher
 from rafterd.library.engine.farewells import Farewells
 from rafterd.library.engine.flusher import Job, make_flusher
 from rafterd.library.engine.interfaces import (

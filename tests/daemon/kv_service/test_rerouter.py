@@ -123,9 +123,13 @@ def test_writes_that_waited_for_a_handover_share_a_batch_and_keep_their_deadline
 def test_a_script_that_waited_for_a_handover_takes_no_locks(tmp_path: Path) -> None:
     async def test(shard: Shard) -> None:
         await shard.move(UPPER, 2)
-        front, kept = shard.services.front, []
-        keep = front.coordinator.keep_deadline
-        front.coordinator.keep_deadline = lambda *call: (kept.append(call[2]), keep(*call))
+        front, kept = shard.services.front, list[float]()
+
+        def keep_deadline(group, source, deadline_seconds):
+            kept.append(deadline_seconds)
+            shard.host.rerouter.keep_deadline(group, source, deadline_seconds)
+
+        front.coordinator.keep_deadline = keep_deadline
         source = FakeConnection()
         slot = source.slot(1)
         command = [b"EVAL", b"return redis.call('incr',KEYS[1])", b"1", b"a"]

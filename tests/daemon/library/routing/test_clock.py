@@ -1,6 +1,6 @@
 import time
 
-from rafterd.library.engine.environment import elapsed_seconds
+from rafter_storage.portable import elapsed_seconds
 from rafterd.library.routing.clock import BELIEVED_MILLISECONDS, Clock
 
 HOUR = 3_600_000
