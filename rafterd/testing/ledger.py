@@ -95,6 +95,8 @@ class Ledger:
         self.differ = differ
         self._places: dict[int, int] = {}
         self._next_look = 0
+        self._firsts: list[tuple[str, int]] = []
+        """For each result: the machine that gave it first, and the snapshot that it began with."""
 
     def executed(
         self, machine: WatchedMachine, entry: int, numbers: list[int], commands: list[bytes],
@@ -110,12 +112,12 @@ class Ledger:
         for at, result in enumerate(results, begin):
             if result != self.results[at]:
                 state = state_of(machine.machine)
-                self.differ(
-                    Difference(
-                        at + 1, (machine.name, "the others"), (result, self.results[at]),
-                        (state, state), machine.begun_at,
-                    )
-                )  # fmt: skip
+                names, both = (machine.name, "the others"), (result, self.results[at])
+                first, begun_at = self._firsts[at]
+                if begun_at and not machine.begun_at:  # the restored machine is the suspect
+                    names, both = (first, machine.name), (both[1], both[0])
+                begun_at = machine.begun_at or begun_at
+                self.differ(Difference(at + 1, names, both, (state, state), begun_at))
                 return
         self.compare(machine)
 
@@ -134,6 +136,7 @@ class Ledger:
         self.commands += step.commands
         self.numbers += numbers
         self.results += results
+        self._firsts += [(machine.name, machine.begun_at)] * len(results)
         if step.position >= self._next_look:
             state = state_of(machine.machine)
             self.states[step.position] = _Seen(kept(state), machine.name)

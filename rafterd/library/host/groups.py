@@ -136,6 +136,9 @@ class Groups:
         if group in self._engine.replicas or group in self._opening or group in self._closing:
             raise ValueError(f"group {group} is open already, or about to be")
         self.introduce(group, initial)
+        store = self._surroundings.store
+        if store.damage_of(group) is None:
+            store.group_log(group, initial)  # here, since the loop iterates over the groups
         recovering = self._loop.run_in_executor(
             None, self.recover, group, make_machine, initial, own_id
         )

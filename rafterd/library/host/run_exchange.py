@@ -52,7 +52,7 @@ class RunExchange:
         self._shards: set[tuple[int, int]] = set()
         self._storing: asyncio.Task[None] | None = None
         self._is_dirty = False
-        self._logged_bytes = 0
+        self._logged_bytes = self._refusals = 0
         self._next_step_seconds = 0.0
 
     @property
@@ -77,7 +77,9 @@ class RunExchange:
 
     def tick(self) -> None:
         """Stop the node if a peer has refused its directory."""
-        if self._keeps_file and not self.is_old_copy:
+        refusals = self._exchanger.counters.handshakes_refused_total
+        if refusals != self._refusals and self._keeps_file and not self.is_old_copy:
+            self._refusals = refusals
             self._runs.refused_by = min(self._exchanger.nodes_calling_us_old(), default=0)
             if self.is_old_copy:
                 self._store_soon()

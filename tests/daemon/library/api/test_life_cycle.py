@@ -255,3 +255,18 @@ async def test_concurrent_creations_share_writes_and_idle_groups_share_a_cache(n
     assert len(writes) < 50
     await asyncio.gather(*(group.propose(b"0" * 4000) for group in groups))
     await until(lambda: node.runtime.host.store.statistics().tail_bytes <= 50_000)
+
+
+@with_nodes
+async def test_a_group_enters_the_log_on_the_loop_that_iterates_over_it(nodes, monkeypatch):
+    node, is_known = await nodes.start(1, [1]), []
+    host = node.runtime.host
+    recover = host.groups.recover
+
+    def watched(group, *others):
+        is_known.append(group in host.store.groups())
+        return recover(group, *others)
+
+    monkeypatch.setattr(host.groups, "recover", watched)
+    await node.open_group(1, Counter)
+    assert is_known == [True]
