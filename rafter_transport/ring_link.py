@@ -232,11 +232,11 @@ class RingLink:
                     return False
                 if clock() >= until_seconds:
                     break
-        except Exception as error:  # noqa: BLE001 - as a loop handles errors of a protocol
+        except Exception as failure:  # noqa: BLE001 - as a loop handles errors of a protocol
             self._loop.call_exception_handler(
-                {"message": "on_frame of a ring link failed", "exception": error}
+                {"message": "on_frame of a ring link failed", "exception": failure}
             )
-            self.abort(error)
+            self.abort(failure)
             return False
         return True
 

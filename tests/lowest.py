@@ -23,7 +23,7 @@ def lowest(project: dict[str, Any]) -> list[str]:
     named = [tool for tool in tools if re.split(r"[^a-z0-9-]", tool)[0] in OF_TESTS]
     pinned = []
     for requirement in project["dependencies"] + extras["server"] + extras["s3"] + named:
-        bounded = BOUNDED.fullmatch(requirement)
+        bounded = BOUNDED.fullmatch(requirement.partition(";")[0])  # tests run where markers hold
         if bounded is None:
             raise ValueError(f"{requirement!r}: write NAME>=VERSION, the lowest that works")
         pinned.append(f"{bounded[1]}=={bounded[2]}")

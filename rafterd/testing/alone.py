@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from rafterd.library.api.machine import Capture
+from rafterd.library.api.machine import is_capture
 from rafterd.library.api.values import pack_value, unpack_value
 from rafterd.testing.causes import described, explained, lost_in_snapshot
 from rafterd.testing.ledger import Difference, Ledger, changed_while_written
@@ -70,7 +70,7 @@ def moved_snapshot(make: MachineFactory, ledger: Ledger) -> Finding | None:
 
 
 def _is_capture(state: Any) -> bool:
-    if isinstance(state, Capture):
+    if is_capture(state):
         state.close()
         return True
     return False

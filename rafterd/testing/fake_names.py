@@ -120,10 +120,9 @@ class Tree:
         for name in _names_on(path):
             if not isinstance(node, Directory):
                 return errno.ENOTDIR
-            child = node.entries.get(name)
-            if child is None:
+            if name not in node.entries:
                 return errno.ENAMETOOLONG if _is_too_long(name) else errno.ENOENT
-            node = child
+            node = node.entries[name]
         return node
 
     def file(self, path: Path) -> File:

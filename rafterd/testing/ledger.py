@@ -13,7 +13,7 @@ from itertools import chain, count
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
-from rafterd.library.api.machine import Capture
+from rafterd.library.api.machine import Capture, is_capture
 from rafterd.library.api.values import pack_value, unpack_value
 from rafterd.testing.replaying import (
     KEPT_BYTES_MAX,
@@ -230,7 +230,7 @@ class WatchedMachine:
         header = self.position.to_bytes(NUMBER_BYTES, "big")
         with self._blamed("snapshot", lambda: f"the state after command {self.position}"):
             state = self.machine.snapshot()
-            if isinstance(state, Capture):
+            if is_capture(state):
                 return _WatchedCapture(header, state, snapshot_of(self.machine), self)
             return [header, *state]
 

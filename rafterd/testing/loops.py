@@ -41,6 +41,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self.network = network
         self.host = host
         self.clock = clock
+        self.time = clock.seconds  # type: ignore[method-assign]
         self.is_dead = False
         self.unsent: list[SimTransport] = []
         """Connections that were written to in this turn."""
@@ -118,7 +119,9 @@ class SimLoop(asyncio.AbstractEventLoop):
             due = self.clock.world_seconds(self._timers[0][0])
         else:
             return
-        due = max(due, self._free_at, self._paused_until, self.world.now)
+        free_at = max(self._free_at, self._paused_until)
+        if due < free_at or due < self.world.now:
+            due = max(self.world.now, free_at)
         if due != self._next_turn:
             self._generation += 1
             self._next_turn = due
@@ -136,7 +139,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             self._plan()
             return
         ready, timers = self._ready, self._timers
-        now = self.time() + 1e-9
+        now = self.clock.seconds() + 1e-9
         while timers and timers[0][0] <= now:
             _, _, timer = heapq.heappop(timers)
             ready.append(timer)
@@ -145,7 +148,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         try:
             for _ in range(len(ready)):
                 handle = ready.popleft()
-                if not handle.cancelled():
+                if not handle._cancelled:
                     handle._run()
                 if self.is_dead:
                     return
@@ -159,14 +162,11 @@ class SimLoop(asyncio.AbstractEventLoop):
             unsent, self.unsent = self.unsent, []
             for transport in unsent:
                 transport.flush()
-        self._free_at = self.world.now + self.world.draw.uniform(*TURN_SECONDS)
+        least, most = TURN_SECONDS
+        self._free_at = self.world.now + (least + (most - least) * self.world.draw.random())
         self._plan()
 
     # ---- callbacks and timers -----------------------------------------------------------------
-
-    def time(self) -> float:
-        """Return the monotonic clock of the host."""
-        return self.clock.seconds()
 
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
@@ -174,8 +174,9 @@ class SimLoop(asyncio.AbstractEventLoop):
         """Run a callback in the next turn."""
         handle = asyncio.Handle(callback, args, self, context)
         if not self.is_dead:
+            is_first = not self._ready
             self._ready.append(handle)
-            if len(self._ready) == 1:
+            if is_first:
                 self._plan()
         return handle
 
@@ -193,7 +194,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
         """Run a callback after some seconds of the host's clock."""
-        return self.call_at(self.time() + delay, callback, *args, context=context)
+        return self.call_at(self.clock.seconds() + delay, callback, *args, context=context)
 
     def call_at(  # type: ignore[override]
         self,
@@ -229,9 +230,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._tasks.append(task)
         return task
 
-    def get_debug(self) -> bool:
-        """Return False: asyncio's own checks are off."""
-        return False
+    get_debug = bool  # type: ignore[assignment]
+    """Returns False: asyncio's own checks are off. Each callback asks, so it has no frame."""
 
     def is_running(self) -> bool:
         """Return whether the process lives."""

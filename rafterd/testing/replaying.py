@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from xxhash import xxh3_128_digest
 
-from rafterd.library.api.machine import Capture
+from rafterd.library.api.machine import is_capture
 from rafterd.library.api.values import pack_value
 
 KEPT_BYTES_MAX: Final = 64 << 10
@@ -62,7 +62,7 @@ def has_own_comparison(machine: Any) -> bool:
 def snapshot_of(machine: Any) -> bytes:
     """Return the snapshot of a machine."""
     state = machine.snapshot()
-    if not isinstance(state, Capture):
+    if not is_capture(state):
         return b"".join(state)
     try:
         return b"".join(state.chunks())

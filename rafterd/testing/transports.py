@@ -216,7 +216,7 @@ class SimTransport(asyncio.Transport):
             self.flush()
 
     def _mind_the_mark(self) -> None:
-        if self._is_closing or self.protocol is None:
+        if self._is_closing or self.protocol is None or not (self._out or self._is_writing_paused):
             return
         if not self._is_writing_paused and len(self._out) > self._high:
             self._is_writing_paused = True

@@ -86,7 +86,8 @@ class World:
         if self._is_over:
             return
         self._planned += 1
-        heapq.heappush(self._events, (max(seconds, self.now), self._planned, action, arguments))
+        due = max(seconds, self.now)
+        heapq.heappush(self._events, (due, self._planned, action, arguments))
 
     def after(self, seconds: float, action: Callable[..., None], *arguments: Any) -> None:
         """Plan an event some time from now."""
@@ -98,7 +99,8 @@ class World:
         while events and events[0][0] <= seconds:
             self.now, _, action, arguments = heapq.heappop(events)
             action(*arguments)
-            self.raise_violation()
+            if self._is_failed is not None:
+                raise self._is_failed
         self.now = seconds
 
     def wait(self, seconds: float, is_over: Callable[[], bool]) -> None:

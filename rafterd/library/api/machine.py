@@ -8,7 +8,10 @@ environment or set iteration order.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Protocol, TypeAlias, runtime_checkable
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, runtime_checkable
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeIs
 
 Result: TypeAlias = (
     bytes | str | int | float | bool | list[Any] | tuple[Any, ...] | dict[Any, Any] | None
@@ -122,3 +125,8 @@ class PlanningMachine(Protocol):
 
 
 MakeMachine: TypeAlias = Callable[[], Machine | DurableMachine]
+
+
+def is_capture(state: object) -> TypeIs[Capture]:
+    """Do as `isinstance`, which takes hundreds of calls for a protocol."""
+    return getattr(state, "chunks", None) is not None and getattr(state, "close", None) is not None

@@ -38,7 +38,7 @@ from rafter_core.sessions.served_machine import ServedMachine, SnapshotError
 from rafter_core.sessions.session import BatchStatus, Session, Sessions
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError, Damage
-from rafterd.library.api.machine import Capture, DurableMachine, Machine
+from rafterd.library.api.machine import Capture, DurableMachine, Machine, is_capture
 from rafterd.library.api.members import NOTHING, VOTER
 from rafterd.library.api.values import ValueRefused, pack_value, unpack_value
 
@@ -389,7 +389,7 @@ class SessionMachine(ServedMachine):
         try:
             with contained():
                 state = self.machine.snapshot()
-                if isinstance(state, Capture):
+                if is_capture(state):
                     return _Prepared(header, state)
                 return _Prepared(header, [*map(_copied, state)])
         except Exception as error:  # noqa: BLE001 - it costs a snapshot, and not the node
@@ -463,9 +463,9 @@ def _copied(chunk: object) -> bytes:
 def _chunks(state: Capture | list[bytes]) -> Generator[bytes, None, None]:
     """Yield the machine's snapshot data, then free it."""
     try:
-        yield from map(_copied, state.chunks()) if isinstance(state, Capture) else state
+        yield from map(_copied, state.chunks()) if is_capture(state) else state
     finally:
-        if isinstance(state, Capture):
+        if is_capture(state):
             state.close()
 
 

@@ -25,7 +25,7 @@ from tests.daemon.testing import faulty
 from tests.daemon.testing.faulty import AnswersByNumber, Notes, Store, commands, questions
 
 ROOT = Path(__file__).parents[3]
-CALLS_MAX = 1_150_000
+CALLS_MAX = 1_000_000
 """The function call budget for three seeds with fixed members."""
 
 
