@@ -29,7 +29,7 @@ LINE_SECONDS: Final = 10.0
 """Between two lines of progress."""
 _TAKE: Final = "take"
 _VERBS: Final = ("check", "help", "info", "ls", "prune", "restore", "show", "status")
-"""Mistaken subcommands, which would otherwise name a file."""
+"""Likely mistakes for a subcommand. They name a file, as in earlier releases."""
 _DAMAGES_SHOWN: Final = 10
 
 
@@ -39,9 +39,7 @@ class _BackupGroup(PrintingGroup):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Insert the default subcommand if none is given."""
         if args and args[0] in _VERBS:
-            raise click.UsageError(
-                f"No such command {args[0]!r}. For a file of that name, write ./{args[0]}", ctx
-            )
+            complain(f"Warning: {args[0]!r} is not a command, so the backup goes to ./{args[0]}")
         if args and args[0] not in (*self.commands, *self.get_help_option_names(ctx)):
             args = [_TAKE, *args]
         return super().parse_args(ctx, args)

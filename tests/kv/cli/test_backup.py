@@ -14,7 +14,8 @@ from rafter_kv.version import RAFTER_VERSION
 from tests.kv.backup.test_backup_entries import filled, image
 from tests.kv.backup.test_backup_source import ClusterServer
 from tests.kv.backup.test_retention import put_backup
-from tests.kv.cli.test_commands import run, run_on_terminal
+from tests.kv.cli.test_commands import environment, run, run_on_terminal
+from tests.support import warm
 
 
 @pytest.fixture(scope="module")
@@ -80,7 +81,7 @@ def test_a_directory_keeps_the_newest_backups(server: ClusterServer, tmp_path: P
         assert run(server, "backup", *arguments).returncode == 2
 
 
-def test_list_lists_a_folder_and_no_verb_becomes_a_file(
+def test_list_lists_a_folder_and_does_not_become_a_file(
     server: ClusterServer, tmp_path: Path
 ) -> None:
     put_backup(file_store(str(tmp_path)), "rafter-20200101T000000Z.backup", "aa")
@@ -91,8 +92,16 @@ def test_list_lists_a_folder_and_no_verb_becomes_a_file(
         ("2020-01-01 00:00:00 UTC", "2020-01-01 00:00:00 UTC", "rafter-20200101T000000Z.backup"),
         ("2021-01-01 00:00:01 UTC", "2021-01-01 00:00:02 UTC", "2 restore points of a full copy"),
     ]
-    for verb in ("list", "ls"):
-        assert (run(server, "backup", verb).returncode, server.commands) == (2, [])
+    assert (run(server, "backup", "list").returncode, server.commands) == (2, [])
+
+
+def test_a_file_named_like_a_verb_is_still_written_with_a_warning(
+    server: ClusterServer, tmp_path: Path
+) -> None:
+    variables = environment(str(server.endpoint))
+    done = warm.run("rafter_kv.cli", "backup", "check", environment=variables, directory=tmp_path)
+    assert (done.returncode, os.listdir(tmp_path)) == (0, ["check"])
+    assert b"'check' is not a command" in done.stderr
 
 
 def test_a_device_or_a_pipe_keeps_its_name_and_a_link_too(
