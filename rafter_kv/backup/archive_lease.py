@@ -97,8 +97,16 @@ class ArchiveLease:
 
     def check_folder(self) -> None:
         """Make sure that the storage answers, and is still the archive. Raises as `acquire`."""
-        if name_of(self._unfenced) != self._name:
+        if (name := name_of(self._unfenced)) != self._name:
+            if name is not None:
+                self._end("forget")  # else the former name would stay, as a late archive
             raise NotHolder("the folder was emptied or replaced")
+
+    def fence(self) -> None:
+        """Prove that a file may be completed. Raises as `acquire`."""
+        self.renew()
+        if self._name != NEW_ARCHIVE:
+            self.check_folder()  # under another name, it has another lease
 
     def renew(self, restorable_ms: int = 0, positions: dict[int, int] | None = None) -> None:
         """Prove that the lease is still held, and report progress. Raises NotHolder."""
@@ -132,7 +140,8 @@ class ArchiveLease:
             self._name, self._token, self._renewed_seconds = name, token, time.monotonic()
         self.show_life()
         # Only the own kind: an archiver that is late to name the folder must not disturb it.
-        remove_unfinished(self._unfenced, _is_name_file if name == NEW_ARCHIVE else is_archive_name)
+        is_own = _is_name_file if name == NEW_ARCHIVE else is_archive_name
+        remove_unfinished(self._unfenced, is_own, is_fence=True)
 
     def _ask_for(self, name: str, replaces: str) -> int:
         request = LeaseRequest(
@@ -268,7 +277,7 @@ class _FencedStore(FileStore):
 
     def write(self, name: str, fence: Fence | None = None) -> AbstractContextManager[BinaryIO]:
         assert fence is None, "the lease is the fence"
-        return self._store.write(name, self._lease.renew)
+        return self._store.write(name, self._lease.fence)
 
     def read(self, name: str) -> BinaryIO:
         self._lease.show_life()

@@ -96,7 +96,7 @@ class ArchiveSource:
     def __init__(self, client: Client, on_request: Callable[[], None] = lambda: None) -> None:
         """`on_request` is called before each request, as a sign of life."""
         self._client = client
-        self._on_request = on_request
+        self.show_life = on_request
         # By group, the node and index of a snapshot that waits to be read.
         self._waiting: dict[int, tuple[int, int]] = {}
         self._kept_seconds = time.monotonic()
@@ -190,7 +190,7 @@ class ArchiveSource:
         self._waiting = {}
 
     def _patiently(self, ask: Callable[[], Value]) -> Value:
-        self._on_request()
+        self.show_life()
         if time.monotonic() - self._kept_seconds > KEEP_SECONDS:
             silent = set()
             for group, (node, index) in self._waiting.items():

@@ -157,8 +157,9 @@ class Archiver:
 
     def _take_chunk(self, file: BinaryIO) -> None:
         reader = ArchiveReader(file, ChunkHeader)
-        for _ in reader.sections():
-            pass
+        for section in reader.sections():
+            for _ in section.parts:
+                self._source.show_life()  # the download may outlast a lease
         self._history, self._nodes = reader.header.history, reader.header.nodes
         self._users_digest, self._settings = reader.header.users_digest, reader.header.settings
         self._take_ends(reader.ends)

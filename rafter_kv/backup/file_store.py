@@ -49,7 +49,7 @@ class FileStore(ABC):
         """Return whether a file exists. A missing folder is an error."""
         try:
             self.read(name).close()
-        except FileNotFoundError:
+        except (FileNotFoundError, PermissionError):  # S3 may deny access to a missing object
             return any(file.name == name for file in self.names(name))
         return True
 

@@ -6,6 +6,7 @@ removed only if its header proves that it belongs to the cluster that was just b
 
 from __future__ import annotations
 
+import errno
 import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -52,13 +53,20 @@ def unused_name(store: FileStore, moment_ms: int) -> str:
     return dated_name(moment_ms)
 
 
-def remove_unfinished(store: FileStore, is_abandoned: Callable[[str], bool]) -> None:
-    """Remove the leftovers of killed processes. A failure is only a warning."""
+def remove_unfinished(
+    store: FileStore, is_abandoned: Callable[[str], bool], *, is_fence: bool = False
+) -> None:
+    """Remove the leftovers of killed processes. A failure is only a warning.
+
+    With `is_fence`, their writers may be alive, so unreachable storage raises OSError.
+    """
     try:
         for name in filter(is_abandoned, store.unfinished()):
             with suppress(FileNotFoundError):  # its writer has just ended
                 store.remove_unfinished(name)
     except OSError as error:
+        if is_fence and error.errno == errno.EHOSTUNREACH:
+            raise
         complain(f"Warning: unfinished files cannot be removed: {error.strerror}")
 
 

@@ -6,15 +6,18 @@ import errno
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import BinaryIO
 
 import pytest
 
 from rafter_kv.backup import archive_lease
 from rafter_kv.backup.archive_check import ArchiveCheck
-from rafter_kv.backup.archive_folder import ArchiveFolder
+from rafter_kv.backup.archive_folder import NAME_FILE, ArchiveFolder
 from rafter_kv.backup.archive_lease import ArchiveLease, NotHolder
 from rafter_kv.backup.archive_service import ArchiveService, Schedule
+from rafter_kv.backup.archive_source import ArchiveSource, ClusterView
 from rafter_kv.backup.archive_table import ArchiveTable
+from rafter_kv.backup.archiver import Archiver
 from rafter_kv.backup.file_store import LocalFolder
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError, Unavailable
@@ -192,3 +195,65 @@ def test_the_lease_is_renewed_in_the_background_unless_the_archiver_is_stuck(
         monkeypatch.setattr(lease._is_closed, "wait", tick)
         wait_for(lambda: len(ticks) > 20, "a lease passes")
         assert len({*ticks}) == 1
+
+
+def test_a_folder_that_gets_another_name_has_one_writer_and_leaves_no_late_archive(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second = bench.archiver(), bench.archiver()
+    first.step()
+    bench.cluster.write(1, b"INCR n")
+    look = ArchiveSource.look
+
+    def expire_name(source: ArchiveSource) -> ClusterView:
+        monkeypatch.setattr(ArchiveSource, "look", look)
+        (bench.directory / NAME_FILE).unlink()  # as a lifecycle rule of a bucket does
+        bench.cluster.now_ms += 1000
+        second.step()
+        bench.cluster.write(1, b"INCR n")
+        return look(source)
+
+    monkeypatch.setattr(ArchiveSource, "look", expire_name)
+    with pytest.raises(NotHolder, match="emptied or replaced"):
+        first.step()
+    second.step()
+    bench.check(3)
+    assert len(bench.cluster.archives.rows()) == 1
+
+
+def test_a_successor_does_not_write_before_it_has_reached_the_unfinished_files(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.EHOSTUNREACH, "no answer")
+
+    bench.archiver().step()
+    bench.expire()
+    bench.cluster.write(1, b"INCR n")
+    monkeypatch.setattr(LocalFolder, "unfinished", fail)
+    with pytest.raises(OSError, match="no answer"):
+        bench.archiver().step()
+    assert len(opened(bench.directory).chunks) == 1
+
+
+def test_a_successor_that_reads_a_long_log_chunk_does_not_count_as_stuck(bench: Bench) -> None:
+    bench.archiver().step()
+    signs: list[None] = []
+    source = ArchiveSource(bench.client, lambda: signs.append(None))
+    Archiver(source, opened(bench.directory), copy_milliseconds=HOUR_MS, tell=print)
+    assert len(signs) >= len(bench.cluster.groups)
+
+
+def test_storage_that_denies_reading_a_missing_file_gets_an_archive(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    read = LocalFolder.read
+
+    def deny_missing(store: LocalFolder, name: str) -> BinaryIO:
+        if not (bench.directory / name).exists():
+            raise OSError(errno.EACCES, "access denied")
+        return read(store, name)
+
+    monkeypatch.setattr(LocalFolder, "read", deny_missing)
+    bench.archiver().step()
+    bench.check(1)
