@@ -206,7 +206,9 @@ class Admission:
             return self._waiting_for(self._gossip.is_unheard, self._peers) if is_alone else ""
         others = {*record.identity.members} - {self._node}
         if record.replica == record.identity.founder:
-            if missing := others - {*same}:
+            # Only an open replica reports its program, from which the first version is chosen.
+            reports = self._gossip.reports(group)
+            if missing := others - {node for node in same if reports[node].is_open}:
                 return f"waiting for nodes {listed(missing)} {TO_OPEN}"
         elif record.replica != self._node:
             return ""
