@@ -29,6 +29,7 @@ Blocking: TypeAlias = SyncGroup | ClientGroup
 RETRY_SECONDS: Final = 0.02
 RETRY_SECONDS_MAX: Final = 0.5
 WAIT_SECONDS_MAX: Final = 10.0
+POLL_SECONDS: Final = 0.1
 
 
 def finish(coroutine: Coroutine[Any, Any, R]) -> R:
@@ -110,7 +111,10 @@ class Link:
     async def wait(
         self, method: Method[..., R], question: bytes, is_met: Callable[[R], object], seconds: float
     ) -> R | None:
-        """Return the local answer to a query once it meets a condition, or None after a while."""
+        """Return the answer to a query once it meets a condition, or None after a while.
+
+        A member's own replica answers. Other nodes ask the leader, as theirs may stay empty.
+        """
 
         def condition(reply: Any) -> object:
             try:
@@ -120,9 +124,13 @@ class Link:
             except method.raises:
                 return True
 
-        seconds = min(seconds, WAIT_SECONDS_MAX)
+        group, seconds = self.group, min(seconds, WAIT_SECONDS_MAX)
         try:
-            reply = await self._result(self.group.wait_for(question, condition, timeout=seconds))
+            if group.status().role != "non-member":
+                reply = await self._result(group.wait_for(question, condition, timeout=seconds))
+            elif not condition(reply := await self._result(group.read(question, timeout=seconds))):
+                await self.sleep(min(POLL_SECONDS, seconds))
+                return None
         except NotExecuted as error:
             if not is_transient(error):
                 raise
