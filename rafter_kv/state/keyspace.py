@@ -45,6 +45,8 @@ LIVE_BYTES_MAX: Final = 16 << 20
 """The default memory budget for a keyspace's unpacked small collections."""
 LARGE_BYTES: Final = 1 << 20
 """The total size of collections that one entry may free at once."""
+_UNPACKED_OVERLAY_BYTES: Final = 64 << 10
+"""A smaller overlay packs nothing, as it ends soon. A larger one must predict the memory needed."""
 _SMALL_BYTES: Final = 8 << 10
 """A collection of this size is freed in one step in any case."""
 _READ: Final = 0
@@ -443,8 +445,8 @@ class KeySpace:
 
     def _use(self, key: bytes) -> None:
         """Record that a collection is unpacked, and pack others if there are too many."""
-        if self.on_miss is not None and self.table.used_bytes < LARGE_BYTES:
-            return  # an overlay ends soon
+        if self.on_miss is not None and self.table.used_bytes < _UNPACKED_OVERLAY_BYTES:
+            return
         for other in self._unpacked.add(key, self.table, self.live_bytes_max):
             self._pack(other)
 

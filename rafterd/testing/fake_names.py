@@ -118,7 +118,7 @@ class Tree:
         """Return the node at a path, or an errno. This is the hot path of all tests."""
         node: Node = self.root
         for name in _names_on(path):
-            if not isinstance(node, Directory):
+            if type(node) is not Directory:
                 return errno.ENOTDIR
             if name not in node.entries:
                 return errno.ENAMETOOLONG if _is_too_long(name) else errno.ENOENT

@@ -1,5 +1,7 @@
 """Groups are created and slots move, as the map records it."""
 
+import itertools
+
 import pytest
 
 from rafter_core.state_machine import Update
@@ -136,7 +138,7 @@ def test_a_group_that_is_about_to_get_slots_is_in_use() -> None:
 def test_empty_groups_are_balanced_separately_from_groups_with_slots() -> None:
     members = [[2, 3, 1], [1, 2, 3], [1, 2, 3], [3, 1, 2], [3, 1, 2]]
     state = after(founded(), LabelNode(1, "a"), CreateGroups(2, members), ForceTable(SPLIT.pack()))
-    planner = Planner(0, lambda: 0.0)
+    planner = Planner(0, itertools.count().__next__)  # it waits for the zones of the others
     move = next(filter(None, (planner.next_change(state, {1, 2, 3}) for _ in range(100))))
     assert move.group in (1, 2)
     assert move.nodes[0] != 2

@@ -133,7 +133,8 @@ def test_all_wrong_keys_are_reported_at_once_with_their_lines(write: Write) -> N
             f"{path}:4: node.foo: unknown key; known: id, data_dir, shards, zone, maxmemory, "
             "maxmemory_clients, "
             "maxmemory_policy, maxmemory_samples, lfu_log_factor, lfu_decay_time, "
-            "idle_time_keys_max, shard_links, drain_seconds, watchdog_seconds, start_seconds_max"
+            "idle_time_keys_max, archive_log_bytes, shard_links, drain_seconds, watchdog_seconds, "
+            "start_seconds_max"
         ),
         f'{path}:8: log.level: found "loud"; allowed: "debug" or "error" or "info" or "warning"',
         (
