@@ -22,6 +22,7 @@ def test_a_node_names_itself_only_while_it_serves_with_a_quorum(tmp_path: Path, 
             for state in ShardState:
                 running.shared.set_counter(0, Counter.STATE, state)
                 running.services.publish()
+                running.services.keep_time()
                 is_usable = state == ShardState.SERVING and nodes == 1
                 assert running.services.front.clients.sentinel.is_down != is_usable
 
@@ -50,6 +51,7 @@ def test_a_switch_is_announced_once_after_the_new_master_has_lasted(tmp_path: Pa
             assert services.front.clients.sentinel == view
             for _ in range(ANNOUNCE_POLLS - 1):
                 services.publish()
+                services.keep_time()
         await running.__aexit__()
         assert subscriber.seen.count(b"mymaster") == 1
         assert b"mymaster host 1 host 3" in subscriber.seen

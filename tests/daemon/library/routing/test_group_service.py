@@ -742,7 +742,7 @@ def test_reads_that_span_iterations_see_one_point_in_time(
     bench = Bench().lead()
     bench.write("SET k v PX 1000")
     bench.machine.slices = slices_late_after(3)
-    bench.put("many", [[b"STRLEN", b"k"]] * 10, [], sequence=0)
+    bench.put("many", [[b"STRLEN", b"k"]] * 40, [], sequence=0)
     bench.put("next", [[b"STRLEN", b"k"]], [], sequence=0)
     bench.turn()
     take_reply = bench.take_reply
@@ -755,8 +755,9 @@ def test_reads_that_span_iterations_see_one_point_in_time(
     bench.echo()
     pieces = [(name, reply.start, reply.results, reply.is_last) for name, reply in bench.answers]
     assert pieces == [
-        ("many", 0, [1, 1, 1], False),
-        *[("many", start, [1], start == 9) for start in range(3, 10)],
+        ("many", 0, [1] * 19, False),
+        ("many", 19, [1] * 16, False),
+        ("many", 35, [1] * 5, True),
         ("next", 0, [1], True),
     ]
 
