@@ -1,3 +1,4 @@
+import re
 import tomllib
 
 import pytest
@@ -13,7 +14,7 @@ def test_every_dependency_and_every_tool_of_tests_is_tried_at_its_lower_bound() 
     assert len(pinned) == len(of_users) + len(OF_TESTS)
     for name, version in pinned.items():
         bound = f"{name}>={version}"
-        assert bound in [each.partition(",")[0] for each in of_users + extras["dev"]]
+        assert bound in [re.split("[,;]", each)[0] for each in of_users + extras["dev"]]
 
 
 @pytest.mark.parametrize("requirement", ["click", "click>8", "click<9", "click~=8.2"])

@@ -230,7 +230,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._tasks.append(task)
         return task
 
-    get_debug = bool  # type: ignore[assignment]
+    get_debug = bool
     """Returns False: asyncio's own checks are off. Each callback asks, so it has no frame."""
 
     def is_running(self) -> bool:

@@ -23,13 +23,13 @@ BUCKETS_AT: Final = 4
 BUCKETS: Final = 108
 ROW_WORDS: Final = BUCKETS_AT + BUCKETS
 
-ERRORS_MAX: Final = 32
+ERRORS_MAX: Final = 40
 """How many error codes the shared-memory counters can hold."""
 ERROR_CODES: Final = frozenset((
     "BUSY", "BUSYGROUP", "BUSYKEY", "CLUSTERDOWN", "CROSSSLOT", "ERR", "EXECABORT", "INVALIDOBJ",
     "MISCONF", "NOAUTH", "NOGROUP", "NOIMAGE", "NOLOG", "NOPERM", "NOPROTO", "NOSCRIPT",
     "NOSNAPSHOT", "NOTBUSY", "OOM", "READONLY", "TIMEOUT", "TRYAGAIN", "UNBLOCKED", "UNKILLABLE",
-    "WRONGPASS", "WRONGTYPE", "IOERR", "NOMASTERLINK", "NOQUORUM", "NOARCHIVE", "LEASED",
+    "WRONGPASS", "WRONGTYPE", "IOERR", "NOMASTERLINK", "NOQUORUM", "NOARCHIVE", "LEASED", "NOLEASE",
 ))  # fmt: skip
 """The server's own error codes. Only these become metric labels and INFO fields."""
 OTHER_ERROR: Final = "OTHER"
