@@ -119,9 +119,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             due = self.clock.world_seconds(self._timers[0][0])
         else:
             return
-        free_at = max(self._free_at, self._paused_until)
-        if due < free_at or due < self.world.now:
-            due = max(self.world.now, free_at)
+        due = max(due, self._free_at, self._paused_until, self.world.now)
         if due != self._next_turn:
             self._generation += 1
             self._next_turn = due
