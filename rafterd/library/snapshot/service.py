@@ -218,7 +218,10 @@ class SnapshotService:
             self._run(remove).add_done_callback(_log_failure)
 
     def request(self, group: int) -> None:
-        """Schedule a snapshot of a group."""
+        """Schedule a snapshot of a group, unless one is queued or in progress.
+
+        That one may be of an older state, or be aborted: repeat the call until the result suffices.
+        """
         self._taker.request(group)
 
     def compactable_index(self, group: int) -> int:

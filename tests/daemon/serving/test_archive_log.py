@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from rafter_storage.file_system import RealFileSystem
+from rafterd.library.snapshot import taker
 from tests.daemon.engine_bench import run
 from tests.daemon.serving.test_archive_parts import VALUE, Reader
 from tests.daemon.shard_kit import RunningServices, make_config
@@ -102,4 +105,24 @@ def test_the_log_gives_way_when_the_disk_fills(
             monkeypatch.setattr(RealFileSystem, "free_bytes", lambda *_: 11 * len(VALUE))
             await shard.poll_until_compacted(last)
 
+    run(main())
+
+
+def test_a_repeated_request_gets_a_snapshot_once_the_previous_one_has_ended(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    record, may_end = taker.record_snapshot, asyncio.Event()
+
+    async def record_slowly(*arguments: Any, **options: Any) -> None:
+        await record(*arguments, **options)
+        await may_end.wait()
+
+    async def main() -> None:
+        async with leading(tmp_path) as shard:
+            first = await shard.grow(1)
+            await shard.write(1)
+            asyncio.get_running_loop().call_soon(may_end.set)
+            assert await shard.take_snapshot() > first
+
+    monkeypatch.setattr(taker, "record_snapshot", record_slowly)
     run(main())

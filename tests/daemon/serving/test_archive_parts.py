@@ -43,8 +43,14 @@ class Reader:
         """Return its index, once the log names it."""
         host = self.running.services.host
         index = host.engine.replicas[1].applied.index
-        host.snapshots.request(1)
-        await until(lambda: host.store.metadata(1).snapshot_index >= index)
+
+        def is_taken() -> bool:
+            if host.store.metadata(1).snapshot_index >= index:
+                return True
+            host.snapshots.request(1)  # ignored until the previous one has removed older files
+            return False
+
+        await until(is_taken)
         return host.store.metadata(1).snapshot_index
 
     def log(self, index: int, term: int, last: int = ALL) -> Any:
