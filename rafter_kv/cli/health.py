@@ -51,14 +51,16 @@ _ALARMS: Final = {
 @click.option(
     "--certificate-days-min",
     type=click.IntRange(0, 36500),
-    default=0,
     metavar="DAYS",
-    help="Also fail if the TLS certificate of a node expires sooner.",
+    help="Also fail if a TLS certificate of a node expires sooner; with 0, if one has expired.",
 )
 @common_options(top=False)
 @click.pass_obj
 def health(
-    settings: Settings, backup_age_max: float | None, survive: str | None, certificate_days_min: int
+    settings: Settings,
+    backup_age_max: float | None,
+    survive: str | None,
+    certificate_days_min: int | None,
 ) -> None:
     """Check the health of the cluster.
 
@@ -104,13 +106,13 @@ def health(
         raise click.exceptions.Exit(1)
 
 
-def problems_of(status: ClusterStatus, certificate_days_min: int = 0) -> list[str]:
+def problems_of(status: ClusterStatus, certificate_days_min: int | None = None) -> list[str]:
     """Return a line for each problem of the cluster. The status page shows the same lines."""
     return [
         *_node_problems(status),
         *_group_problems(status),
         *archive_problems(status),
-        *_expiring(status, certificate_days_min),
+        *(() if certificate_days_min is None else _expiring(status, certificate_days_min)),
     ]
 
 

@@ -22,17 +22,28 @@ TLS_FILES: Final = (
 def expiry_times(config: Config) -> dict[str, int]:
     """Return the Unix time of expiry for each of `TLS_FILES`; 0 if it is unset or unreadable.
 
-    A chain expires with the first of its certificates. Of several authorities in a file, the issuer
-    of the chain counts, or else the one that lasts longest.
+    A chain expires with the first certificate on its path to an authority. Of several authorities
+    in a file, the issuer of the chain counts, or else the one that lasts longest.
     """
     times = []
     for section in (config.client, config.peer):
-        chain, authorities = _read(section.tls_certificate), _read(section.tls_ca)
+        authorities = _read(section.tls_ca)
+        chain = _path(_read(section.tls_certificate), authorities)
         names = [each.issuer for each in chain]
         issuers = [each for each in authorities if each.subject in names]
         times.append(min(map(_expiry, chain), default=0))
         times.append(max(map(_expiry, issuers or authorities), default=0))
     return dict(zip(TLS_FILES, times, strict=True))
+
+
+def _path(chain: list[Certificate], authorities: list[Certificate]) -> list[Certificate]:
+    """Return the certificates of a chain that are needed to verify its first."""
+    path, known = chain[:1], [each.subject for each in (*chain[:1], *authorities)]
+    while path and (name := path[-1].issuer) not in known:
+        known.append(name)
+        if issuers := [each for each in chain if each.subject == name]:
+            path.append(max(issuers, key=_expiry))
+    return path
 
 
 def _expiry(certificate: Certificate) -> int:

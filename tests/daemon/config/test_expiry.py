@@ -39,3 +39,18 @@ def test_of_several_authorities_the_issuer_counts(tmp_path: Path) -> None:
 def test_unreadable_files_are_left_to_the_start_check(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("no certificate")
     assert days_left(with_files(tmp_path / "text", tmp_path / "missing")) == [0, 0, 0, 0]
+
+
+def test_certificates_of_a_chain_count_only_if_they_are_needed(tmp_path: Path) -> None:
+    days = {"unrelated": 1, "issuer": 20}
+    files = [make_authority(tmp_path / name, name, days[name]).certificate for name in days]
+    leaf = open_authority(tmp_path / "issuer").issue_node("node-1", [], 15).certificate
+    renewed = make_authority(tmp_path / "renewed", "issuer", 10).certificate
+    chain, none = tmp_path / "chain", tmp_path / "none"
+    for rest, ca, left in (
+        ([*files, renewed], none, 15),
+        ([renewed], none, 10),
+        ([renewed], files[1], 15),
+    ):
+        chain.write_bytes(b"".join(map(Path.read_bytes, [leaf, *rest])))
+        assert days_left(with_files(chain, ca))[2] == left

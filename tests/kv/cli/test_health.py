@@ -76,13 +76,14 @@ def test_only_the_voters_count_for_the_quorum_of_group_0(server: RespServer) -> 
 
 
 @pytest.mark.parametrize(
-    ("days", "codes", "is_named"), [(30, [0, 0], False), (1, [0, 1], True), (-1, [1, 1], True)]
+    ("days", "codes", "is_named"), [(30, [0, 0], False), (1, [0, 1], True), (-1, [0, 1], True)]
 )
-def test_a_certificate_is_a_warning_before_it_expires_and_a_problem_afterwards(
+def test_a_certificate_that_expires_is_a_warning_and_a_problem_only_on_request(
     server: RespServer, days: int, codes: list[int], is_named: bool
 ) -> None:
     nodes = [node_row(1), node_row(2, certificate_expiry=int(time.time()) + days * 86400)]
     answer_status(server, {"nodes": nodes, "groups": [GROUP]})
     done, strict = run(server, "health"), run(server, "health", "--certificate-days-min", "7")
     assert [done.returncode, strict.returncode] == codes
+    assert run(server, "health", "--certificate-days-min", "0").returncode == (days < 0)
     assert (done.stdout + done.stderr).count(b"a certificate of node 2 expire") == is_named
