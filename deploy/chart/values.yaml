@@ -13,7 +13,7 @@ image:
 
 # One of the two is required.
 auth:
-  # Quote it if it looks like a number.
+  # Quote it unless it is a plain number: YAML reads 0123 as 83, and 1.50 as 1.5.
   password: ""
   # A Secret with the key `password`.
   existingSecret: ""

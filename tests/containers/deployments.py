@@ -120,8 +120,38 @@ def test_the_chart_refuses_unusable_values(value: str) -> None:
         render(*REQUIRED, value)
 
 
-@pytest.mark.parametrize("value", ["auth.password=48151623", "storage.sise=1Gi", "config.nod.id=1"])
-def test_the_schema_refuses_a_number_as_password_and_misspelt_keys(value: str) -> None:
+@pytest.mark.parametrize("text", ["48151623", "999999999999999", "1234", "1.5", "true", "a1"])
+def test_a_password_and_a_tag_are_taken_as_written(tmp_path: Path, text: str) -> None:
+    file = tmp_path / "values.yaml"
+    file.write_text(f"auth: {{password: {text}}}\nimage: {{tag: {text}}}")
+    for values in ([file], [f"auth.password={text}", f"image.tag={text}"]):
+        objects = render("image.repository=r", *values)
+        assert objects["Secret/rafter"]["stringData"] == {"password": text}
+        pod = objects["StatefulSet/rafter"]["spec"]["template"]["spec"]
+        assert pod["containers"][0]["image"] == f"r:{text}"
+
+
+def test_a_number_that_has_lost_digits_is_no_password(tmp_path: Path) -> None:
+    (file := tmp_path / "values.yaml").write_text("auth: {password: 9007199254740993}")
+    with pytest.raises(AssertionError, match="password has too many digits"):
+        render("image.repository=r", file)
+
+
+def test_the_schema_accepts_loosely_typed_values(tmp_path: Path) -> None:
+    values = {
+        "x-anchors": [1],
+        "networkPolicy": "true",
+        "maintenance": 0,
+        "image": {"pullPolicy": ""},
+        "config": {"raft": None},
+        "storage": {"size": 21474836480, "className": None},
+    }
+    (file := tmp_path / "values.yaml").write_text(json.dumps(values))
+    assert "NetworkPolicy/rafter" in render(*REQUIRED, file)
+
+
+@pytest.mark.parametrize("value", ["maintenance=off", "storage.sise=1Gi", "config.nod.id=1"])
+def test_the_schema_refuses_misspelt_keys_and_switches(value: str) -> None:
     with pytest.raises(AssertionError, match="specifications of the schema"):
         render(*REQUIRED, value)
 

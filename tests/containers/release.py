@@ -18,9 +18,10 @@ REQUIRED = "image.repository=rafter", "auth.password=it's: $ecret"
 WAIT_SECONDS = 120
 
 
-def render(*values: str) -> dict[str, Any]:
-    """Lint the chart, and return its objects by kind/name."""
-    options = [str(DEPLOY / "chart"), "--namespace=shop", *(f"--set={each}" for each in values)]
+def render(*values: str | Path) -> dict[str, Any]:
+    """Lint the chart with assignments or files of values, and return its objects by kind/name."""
+    options = [str(DEPLOY / "chart"), "--namespace=shop"]
+    options += [f"--{'values' if isinstance(each, Path) else 'set'}={each}" for each in values]
     objects = yaml.safe_load_all(run("helm", "template", "rafter", *options))
     run("helm", "lint", "--strict", *options)
     return {f"{each['kind']}/{each['metadata']['name']}": each for each in objects}

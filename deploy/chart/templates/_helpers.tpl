@@ -17,6 +17,18 @@ app.kubernetes.io/component: server
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/* Takes a name and a value. Helm reads numbers in files as floats, and prints 1000000 as 1e+06. */}}
+{{- define "rafter.text" -}}
+{{- $value := last . -}}
+{{- if not (kindIs "float64" $value) -}}
+{{ $value }}
+{{- else if or (ge $value 9007199254740992.0) (le $value -9007199254740992.0) -}}
+{{ fail (printf "%s has too many digits for a number: quote it" (first .)) }}
+{{- else -}}
+{{ toJson $value }}
+{{- end -}}
+{{- end }}
+
 {{- define "rafter.password" -}}
 valueFrom:
   secretKeyRef:
@@ -41,7 +53,7 @@ securityContext:
 {{- end }}
 
 {{- define "rafter.container" -}}
-image: {{ required "set image.repository" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+image: {{ required "set image.repository" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | list "image.tag" | include "rafter.text" }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false
