@@ -2,21 +2,24 @@
 
     python -m bench archives
 
-Clients write SETs in pipelines, of values that can be halved by compression. Then one log chunk is
-archived and replayed. Time is the CPU time of this process, which does both; MiB are those of the
-log's entries.
+A client writes SETs in one pipeline, of values that can be halved by compression. Then one log
+chunk is archived and replayed. MiB are those of the log's entries. Writing is timed by the CPU time
+of the shard, so no group is faster; the rest by that of this process.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
+import socket
 import tempfile
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 from bench.figures import Figure, show
+from bench.transactions import cpu_time
 from rafter_kv.backup.archive_check import open_restore_point
 from rafter_kv.backup.archive_file import ArchiveReader, ChunkHeader
 from rafter_kv.backup.archive_folder import ArchiveFolder
@@ -26,12 +29,11 @@ from rafter_kv.backup.blocks import unpacked
 from rafter_kv.backup.file_store import file_store
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
-from tests.cluster.kit import HOST, running_cluster
+from tests.cluster.kit import HOST, Node, running_cluster
 
-LOADS = ((64, 400_000), (1024, 60_000))
+LOADS = ((64, 400_000), (1024, 60_000), (16_384, 10_000), (262_144, 800))
 """Bytes of the values, and how many are written."""
 KEYS = 50_000
-PIPELINE = 500
 MIB = 1 << 20
 
 
@@ -59,26 +61,21 @@ def figures(value_bytes: int, count: int) -> Iterator[Figure]:
         # The log is to be there until it is archived.
         large = {"snapshot": "log_bytes = 1000000000"}
         with (
-            running_cluster(directory, 1, groups=2, extra=large) as cluster,
+            running_cluster(directory, 1, groups=1, extra=large) as cluster,
             Client([Endpoint(HOST, cluster[1].client_port)]) as client,
         ):
             archiver = Archiver(
                 ArchiveSource(client), folder, copy_milliseconds=1 << 40, tell=print
             )
             archiver.step()
-            for begin in range(0, count, PIPELINE):
-                client.call_many(
-                    [
-                        [b"SET", b"key:%d" % (number % KEYS), os.urandom(value_bytes // 2).hex()]
-                        for number in range(begin, begin + PIPELINE)
-                    ]
-                )
+            writing_seconds = _write(cluster[1], value_bytes, count)
             started = time.process_time()
             archiver.step()
             seconds = time.process_time() - started
         with folder.store.read(folder.chunks[folder.newest_chunk_ms]) as file:
             sections = ArchiveReader(file, ChunkHeader).sections()
             size = sum(len(chunk) for each in sections for chunk in unpacked(each.parts)) / MIB
+        yield Figure(f"written, SETs of {value_bytes} bytes", size / writing_seconds, "MiB/s", "")
         yield Figure(f"archived, SETs of {value_bytes} bytes", size / seconds, "MiB/s", "")
         started = time.process_time()
         with open_restore_point(folder, None) as moment:
@@ -88,6 +85,24 @@ def figures(value_bytes: int, count: int) -> Iterator[Figure]:
         seconds = time.process_time() - started
         yield Figure(f"applied, SETs of {value_bytes} bytes", size / seconds, "MiB/s", "")
         yield Figure(f"applied, SETs of {value_bytes} bytes", count / seconds, "commands/s", "")
+
+
+def _write(node: Node, value_bytes: int, count: int) -> float:
+    """Send SETs as fast as the node takes them, and return the CPU time of its shards."""
+    command = b"*3\r\n$3\r\nSET\r\n$9\r\nkey:%05d\r\n$%d\r\n%b\r\n"
+    commands = b"".join(
+        command % (number % KEYS, value_bytes, os.urandom(value_bytes // 2).hex().encode())
+        for number in range(count)
+    )
+    shards = node.shard_pids()
+    with (
+        socket.create_connection((HOST, node.client_port), 60) as link,
+        link.makefile("rb") as replies,
+    ):
+        started = cpu_time(shards)
+        threading.Thread(target=link.sendall, args=[commands], daemon=True).start()
+        assert replies.read(5 * count) == b"+OK\r\n" * count
+        return cpu_time(shards) - started
 
 
 if __name__ == "__main__":
