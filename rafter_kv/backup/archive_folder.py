@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Final
@@ -107,15 +108,19 @@ class ArchiveFolder:
                     self._identities[copies_ms] = {header.history, *header.nodes}
         return self._identities.get(copies_ms, set())
 
-    def remove(self, copies_ms: int) -> None:
-        """Remove a full copy and its log chunks, newest first, so the rest stays restorable."""
-        for point_ms in reversed(self.points()[copies_ms]):
+    def remove(self, copies_ms: int, is_time_up: Callable[[], bool] = lambda: False) -> None:
+        """Remove a full copy and its log chunks, newest first, so the rest stays restorable.
+
+        `is_time_up` is asked before each file, and leaves the rest to another call.
+        """
+        files = [(self.chunks, point_ms) for point_ms in reversed(self.points()[copies_ms])]
+        files += [(self.copies[copies_ms], group) for group in self.copies[copies_ms]]
+        for names, key in files:
+            if is_time_up():
+                return
             with suppress(FileNotFoundError):  # removed concurrently
-                self.store.remove(self.chunks[point_ms])
-            del self.chunks[point_ms]
-        for name in self.copies[copies_ms].values():
-            with suppress(FileNotFoundError):
-                self.store.remove(name)
+                self.store.remove(names[key])
+            del names[key]
         del self.copies[copies_ms]
         self._identities.pop(copies_ms, None)
 

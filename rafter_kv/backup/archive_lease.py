@@ -1,12 +1,13 @@
 """The right to write to an archive, which the cluster grants to one archiver at a time.
 
-The storage enforces it. A writer starts each file as an unfinished one, renews the lease, and only
-then completes the file. A successor removes all unfinished files before it lists the folder. So a
-file whose renewal preceded the takeover is either in that list or can never be completed.
+The storage enforces it. A writer starts each file as an unfinished one, records its handle with a
+renewal, and only then completes the file. A successor removes the recorded file before it lists the
+folder. So a file whose renewal preceded the takeover is in that list, or can never be completed.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 import socket
@@ -47,7 +48,6 @@ class ArchiveLease:
         spare_client: Client,
         store: FileStore,
         *,
-        location: str,
         seconds: float,
         age_max_seconds: float,
         warn: Callable[[str], None],
@@ -58,7 +58,7 @@ class ArchiveLease:
         self._client = client
         self._spare_client = spare_client
         self._unfenced = store
-        self._location = _fitted(location)
+        self._location = _fitted(store.location)
         self._seconds = seconds
         self._age_max_seconds = age_max_seconds
         self._warn = warn
@@ -68,6 +68,7 @@ class ArchiveLease:
         # Empty while this archiver may not write. The token is 0 if there are no leases.
         self._name = ""
         self._token = 0
+        self._files = 0
         self._renewed_seconds = 0.0
         self._stuck_seconds = 0.0
         self._lock = threading.RLock()
@@ -102,9 +103,11 @@ class ArchiveLease:
                 self._end("forget")  # else the former name would stay, as a late archive
             raise NotHolder("the folder was emptied or replaced")
 
-    def fence(self) -> None:
-        """Prove that a file may be completed. Raises as `acquire`."""
-        self.renew()
+    def fence(self, unfinished: str) -> None:
+        """Prove that a file may be completed, and record it for successors. Raises as `acquire`."""
+        self.show_life()
+        self._files += 1
+        patiently(lambda: self._renew(self._client, unfinished=unfinished))
         if self._name != NEW_ARCHIVE:
             self.check_folder()  # under another name, it has another lease
 
@@ -129,21 +132,38 @@ class ArchiveLease:
 
     def _take(self, name: str) -> None:
         try:
-            token = self._ask_for(name, "")
+            token, unfinished = self._ask_for(name, "")
         except _Leased as leased:
             # Only once: containers may share a host name, and not see each other's processes.
             if not (self._may_replace and _has_ended(leased.holder)):
                 raise
             self._may_replace = False
-            token = self._ask_for(name, leased.holder)
+            token, unfinished = self._ask_for(name, leased.holder)
         with self._lock:
             self._name, self._token, self._renewed_seconds = name, token, time.monotonic()
         self.show_life()
         # Only the own kind: an archiver that is late to name the folder must not disturb it.
         is_own = _is_name_file if name == NEW_ARCHIVE else is_archive_name
-        remove_unfinished(self._unfenced, is_own, is_fence=True)
+        if is_own(unfinished):
+            self._revoke(unfinished)
+        remove_unfinished(self._unfenced, is_own)
 
-    def _ask_for(self, name: str, replaces: str) -> int:
+    def _revoke(self, handle: str) -> None:
+        """Make sure that a predecessor cannot complete a file. Raises OSError."""
+        name = handle.partition("?")[0]
+        if "/" in name:
+            return  # no archiver has recorded this
+        try:
+            self._unfenced.remove_unfinished(handle)
+        except FileNotFoundError:
+            pass  # it is complete, or gone
+        except OSError as error:
+            if error.errno == errno.EHOSTUNREACH or not self._unfenced.has(name):
+                reason = f"the unfinished file of an earlier archiver stays: {error.strerror}"
+                raise OSError(error.errno, reason) from error
+
+    def _ask_for(self, name: str, replaces: str) -> tuple[int, str]:
+        """Return the token, and the handle of the last file of earlier holders."""
         request = LeaseRequest(
             "acquire",
             name,
@@ -154,7 +174,7 @@ class ArchiveLease:
             age_max_ms=round(self._age_max_seconds * 1000),
         )
         try:
-            token = patiently(lambda: send_request(self._client, request))
+            reply = patiently(lambda: send_request(self._client, request))
         except ServerError as error:
             if not _lacks_leases(error):
                 raise
@@ -165,10 +185,19 @@ class ArchiveLease:
                     "folder; the cluster neither monitors the archive nor keeps its log. A lease "
                     f"needs feature level 4 and +rafter.node|archive ({error})"
                 )
-            return 0
-        return token if isinstance(token, int) else 0
+            return 0, ""
+        match reply:
+            case [int(token), bytes(unfinished)]:
+                return token, unfinished.decode()
+        raise ServerError(f"ERR unexpected reply to a request for a lease: {reply!r:.100}")
 
-    def _renew(self, client: Client, restorable_ms: int, positions: dict[int, int] | None) -> None:
+    def _renew(
+        self,
+        client: Client,
+        restorable_ms: int = 0,
+        positions: dict[int, int] | None = None,
+        unfinished: str = "",
+    ) -> None:
         with self._lock:
             started_seconds = time.monotonic()
             request = LeaseRequest(
@@ -178,6 +207,8 @@ class ArchiveLease:
                 self._token,
                 restorable_ms=restorable_ms,
                 positions=positions,
+                unfinished=unfinished,
+                files=self._files if unfinished else 0,
             )
             try:
                 send_request(client, request)
@@ -208,7 +239,7 @@ class ArchiveLease:
                 is_held = self._name and self._token
                 if is_held and self._is_due and time.monotonic() < self._stuck_seconds:
                     with self._spare_client:
-                        self._renew(self._spare_client, 0, None)
+                        self._renew(self._spare_client)
 
 
 class _Leased(NotHolder):
@@ -271,6 +302,10 @@ class _FencedStore(FileStore):
     def __init__(self, store: FileStore, lease: ArchiveLease) -> None:
         self._store = store
         self._lease = lease
+
+    @property
+    def location(self) -> str:
+        return self._store.location
 
     def names(self, prefix: str = "") -> list[StoredFile]:
         return self._store.names(prefix)

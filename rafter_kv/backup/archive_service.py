@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import count
 from typing import Final, NamedTuple, NoReturn
 
 from rafter_kv.backup.archive_folder import ArchiveFolder
@@ -18,6 +19,8 @@ from rafter_kv.client.connection import RafterError, Unavailable
 _RETRY_SECONDS_MAX: Final = 60.0
 _TRIES_PER_LEASE: Final = 10
 """How often an archiver that stands by asks for the lease within its duration."""
+_REMOVALS_MIN: Final = 8
+"""Pruning gets this far in each step, however slow the storage, so that it outpaces archiving."""
 
 
 class Schedule(NamedTuple):
@@ -26,11 +29,12 @@ class Schedule(NamedTuple):
     every_seconds: float
     lease_seconds: float
     copy_milliseconds: int
-    prune: Callable[[ArchiveFolder], None]
+    prune: Callable[[ArchiveFolder, Callable[[], bool]], None]
+    """Removes old files, until the function says that the time is up."""
 
 
 class ArchiveService:
-    """Any failure gives up the lease, so that an archiver with better luck can take over."""
+    """A failure to archive gives up the lease, so that one with better luck can take over."""
 
     def __init__(
         self, client: Client, lease: ArchiveLease, schedule: Schedule, tell: Callable[[str], None]
@@ -41,6 +45,7 @@ class ArchiveService:
         self._lease = lease
         self._schedule = schedule
         self._tell = tell
+        self._prune_warning = ""
         self._term: tuple[ArchiveFolder, Archiver] | None = None
 
     def step(self, *, is_last: bool = False) -> Written | None:
@@ -55,9 +60,9 @@ class ArchiveService:
             except (RafterError, OSError):
                 # Pruning may be what it takes to continue.
                 with suppress(RafterError, OSError):
-                    self._schedule.prune(folder)
+                    self._prune(folder, is_last)
                 raise
-            self._schedule.prune(folder)
+            self._prune(folder, is_last)
         except (NotHolder, RafterError, OSError) as error:
             self._term = None
             lease.release(_reason(error))
@@ -101,6 +106,22 @@ class ArchiveService:
                 told = trouble
             self._lease.show_life(pause_seconds)
             time.sleep(max(0.0, started + pause_seconds - time.monotonic()))
+
+    def _prune(self, folder: ArchiveFolder, is_last: bool) -> None:
+        """Unless this is the last step, take half an interval at most, and only warn of errors."""
+        end, turns = time.monotonic() + self._schedule.every_seconds / 2, count()
+        try:
+            self._schedule.prune(
+                folder,
+                lambda: not is_last and next(turns) >= _REMOVALS_MIN and time.monotonic() > end,
+            )
+        except OSError as error:
+            if is_last:
+                raise
+            warning = f"Warning: old restore points cannot be removed: {_reason(error)}"
+            if warning != self._prune_warning:
+                self._prune_warning = warning
+                self._tell(warning)
 
     def _take_over(self) -> tuple[ArchiveFolder, Archiver]:
         lease = self._lease

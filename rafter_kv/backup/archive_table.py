@@ -22,6 +22,7 @@ NEW_ARCHIVE: Final = "new"
 
 _Word = Annotated[str, Meta(pattern=r"\A[!-~]{0,300}\Z")]
 _Text = Annotated[str, Meta(max_length=TEXT_LENGTH_MAX)]
+_Handle = Annotated[str, Meta(max_length=2048)]
 _Number = Annotated[int, Meta(ge=0, le=1 << 62)]
 
 
@@ -44,6 +45,10 @@ class ArchiveRecord(msgspec.Struct, frozen=True):
     """By group, the log index after which the archiver needs the entries."""
     fault: str = ""
     """Why the last archiver has given up."""
+    unfinished: str = ""
+    """The handle of the last file that a holder was allowed to complete."""
+    files: int = 0
+    """The holder's count of files at that one, by which a delayed request is recognized."""
 
     @property
     def dated_ms(self) -> int:
@@ -66,6 +71,8 @@ class LeaseRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     restorable_ms: _Number = 0
     positions: Annotated[dict[_Number, _Number], Meta(max_length=1 << 16)] | None = None
     fault: _Text = ""
+    unfinished: _Handle = ""
+    files: _Number = 0
 
 
 class ArchiveTable:
@@ -96,7 +103,8 @@ class ArchiveTable:
     def answer(self, text: str | bytes) -> tuple[dict[str, ArchiveRecord], Result]:
         """Return the records after a request, and the reply. Raises CommandError.
 
-        Both count only if they replace exactly the current records.
+        Both count only if they replace exactly the current records. A grant is answered with the
+        token and `unfinished`.
         """
         try:
             request = msgspec.json.decode(text, type=LeaseRequest)
@@ -110,7 +118,7 @@ class ArchiveTable:
                 raise CommandError(f"-LEASED {records[name].holder}")
             if request.action == "acquire":
                 records = self._granted(request)
-                return records, records[name].token
+                return records, [records[name].token, records[name].unfinished.encode()]
             if records.pop(name, None) is None:
                 raise CommandError(f"-NOARCHIVE There is no archive {name}; see rafter-cli status")
             return records, OK
@@ -123,6 +131,8 @@ class ArchiveTable:
             restorable_ms=request.restorable_ms or record.restorable_ms,
             positions=record.positions if request.positions is None else request.positions,
             fault=request.fault or ("" if request.restorable_ms else record.fault),
+            unfinished=request.unfinished if request.files > record.files else record.unfinished,
+            files=max(request.files, record.files),
         )
         return records, OK
 
@@ -144,6 +154,7 @@ class ArchiveTable:
             location=request.location,
             holder=request.holder,
             token=record.token + 1,
+            files=0,
             lease_ms=request.lease_ms,
             age_max_ms=request.age_max_ms or record.age_max_ms,
         )

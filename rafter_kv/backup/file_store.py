@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import secrets
+import socket
 import stat
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
@@ -18,9 +19,10 @@ if TYPE_CHECKING:
 
 _PARTIAL: Final = ".partial"
 _S3: Final = "s3://"
+_UPLOAD: Final = "?uploadId="
 
-Fence: TypeAlias = Callable[[], None]
-"""Raises if a file must not be completed."""
+Fence: TypeAlias = Callable[[str], None]
+"""Takes the handle of an unfinished file, and raises if it must not be completed."""
 
 
 class StoredFile(NamedTuple):
@@ -37,6 +39,11 @@ class FileStore(ABC):
     folder must exist. Methods and opened files block, and raise OSError with the cause in
     `strerror`.
     """
+
+    @property
+    @abstractmethod
+    def location(self) -> str:
+        """Where it is, including the machine or endpoint."""
 
     @abstractmethod
     def names(self, prefix: str = "") -> list[StoredFile]:
@@ -60,8 +67,8 @@ class FileStore(ABC):
         When the block ends, it durably replaces any older file. If the block raises, nothing
         changes. A killed process may leave an unfinished file.
 
-        `fence` is called after the block, while the file is among the `unfinished`, under a name
-        that begins with `name`. If it is removed from there, it cannot be completed.
+        `fence` is called after the block, with a handle that begins with `name`. Once any process
+        has passed that to `remove_unfinished`, the file cannot be completed.
         """
 
     @abstractmethod
@@ -81,7 +88,7 @@ class FileStore(ABC):
 
     @abstractmethod
     def remove_unfinished(self, name: str) -> None:
-        """Remove an abandoned unfinished file. A complete file of that name stays."""
+        """Remove an unfinished file, by name or handle. A complete file of that name stays."""
 
 
 class LocalFolder(FileStore):
@@ -89,6 +96,10 @@ class LocalFolder(FileStore):
 
     def __init__(self, path: str) -> None:
         self._path = path
+
+    @property
+    def location(self) -> str:
+        return f"{socket.gethostname()}:{os.path.abspath(self._path)}"
 
     def names(self, prefix: str = "") -> list[StoredFile]:
         return [found for found in self._list(prefix) if not found.name.endswith(_PARTIAL)]
@@ -103,7 +114,7 @@ class LocalFolder(FileStore):
         with written_whole(path, path + own + _PARTIAL) as file:
             yield file
             if fence is not None:
-                fence()
+                fence(name + own)
 
     def read(self, name: str) -> BinaryIO:
         return open(self._path_of(name), "rb")
@@ -155,6 +166,10 @@ class S3Folder(FileStore):
         self._bucket = bucket
         self._prefix = prefix.rstrip("/") + "/" if prefix else ""
 
+    @property
+    def location(self) -> str:
+        return f"{_S3}{self._bucket.name}/{self._prefix.rstrip('/')} at {self._bucket.host}"
+
     def names(self, prefix: str = "") -> list[StoredFile]:
         return sorted(
             StoredFile(key.removeprefix(self._prefix), size_bytes)
@@ -174,7 +189,9 @@ class S3Folder(FileStore):
             return False
 
     def write(self, name: str, fence: Fence | None = None) -> AbstractContextManager[BinaryIO]:
-        return self._bucket.upload(self._prefix + name, fence)
+        if fence is None:
+            return self._bucket.upload(self._prefix + name)
+        return self._bucket.upload(self._prefix + name, lambda id_: fence(name + _UPLOAD + id_))
 
     def read(self, name: str) -> BinaryIO:
         return self._bucket.download(self._prefix + name)
@@ -188,6 +205,11 @@ class S3Folder(FileStore):
         return sorted(key.removeprefix(self._prefix) for key in keys)
 
     def remove_unfinished(self, name: str) -> None:
+        """See `FileStore`. A handle needs no permission to list uploads."""
+        name, _, upload = name.partition(_UPLOAD)
+        if upload:
+            self._bucket.abort(self._prefix + name, upload)
+            return
         for key, upload in self._bucket.unfinished(self._prefix + name):
             if key == self._prefix + name:
                 self._bucket.abort(key, upload)

@@ -6,7 +6,6 @@ removed only if its header proves that it belongs to the cluster that was just b
 
 from __future__ import annotations
 
-import errno
 import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -20,8 +19,10 @@ from rafter_kv.backup.file_store import FileStore, StoredFile
 from rafter_kv.terminal.printing import complain, printable
 
 _DATED_NAME: Final = re.compile(r"rafter-\d{8}T\d{6}Z\.backup")
-_EXTRA: Final = ".extra"
-"""An empty file with this suffix marks a backup that does not count: its command has failed."""
+_UNPRUNED: Final = ".unpruned"
+"""An empty file with this suffix marks a complete backup whose command failed to prune."""
+_RETRY_MILLISECONDS: Final = 20 * 3_600_000
+"""While commands fail, only one backup in this time counts as scheduled."""
 _ABANDONED_MILLISECONDS: Final = 20 * 3_600_000
 """A younger unfinished backup may be that of another cluster, and still in progress."""
 
@@ -33,13 +34,15 @@ def dated_name(moment_ms: int) -> str:
 
 def dated_backups(store: FileStore) -> dict[int, StoredFile]:
     """Return the backups in a folder by the time in their names, in order. Raises OSError."""
-    backups = {}
-    for file in store.names():
-        if _DATED_NAME.fullmatch(file.name):
-            with suppress(ValueError):
-                moment = datetime.strptime(file.name, "rafter-%Y%m%dT%H%M%S%z.backup")
-                backups[round(moment.timestamp() * 1000)] = file
-    return backups
+    files = (file for file in store.names() if _DATED_NAME.fullmatch(file.name))
+    return {ms: file for file in files if (ms := _moment_of(file.name)) is not None}
+
+
+def _moment_of(name: str) -> int | None:
+    try:
+        return round(datetime.strptime(name, "rafter-%Y%m%dT%H%M%S%z.backup").timestamp() * 1000)
+    except ValueError:
+        return None
 
 
 def unused_name(store: FileStore, moment_ms: int) -> str:
@@ -53,20 +56,13 @@ def unused_name(store: FileStore, moment_ms: int) -> str:
     return dated_name(moment_ms)
 
 
-def remove_unfinished(
-    store: FileStore, is_abandoned: Callable[[str], bool], *, is_fence: bool = False
-) -> None:
-    """Remove the leftovers of killed processes. A failure is only a warning.
-
-    With `is_fence`, their writers may be alive, so unreachable storage raises OSError.
-    """
+def remove_unfinished(store: FileStore, is_abandoned: Callable[[str], bool]) -> None:
+    """Remove the leftovers of killed processes. A failure is only a warning."""
     try:
         for name in filter(is_abandoned, store.unfinished()):
             with suppress(FileNotFoundError):  # its writer has just ended
                 store.remove_unfinished(name)
     except OSError as error:
-        if is_fence and error.errno == errno.EHOSTUNREACH:
-            raise
         complain(f"Warning: unfinished files cannot be removed: {error.strerror}")
 
 
@@ -76,13 +72,13 @@ def prune_backups(
     """Keep `keep` backups of the cluster with these node incarnations, including `written`.
 
     Returns whether that succeeded; failures are printed. The command is then likely to be
-    repeated, so `written` is marked as an extra, which never displaces another backup.
+    repeated. Such retries displace no scheduled backup, so up to twice as many may stay.
     """
     abandoned = dated_name(moment_ms - _ABANDONED_MILLISECONDS)
     remove_unfinished(store, lambda name: bool(_DATED_NAME.fullmatch(name)) and name < abandoned)
     if _remove_backups(store, keep, written, {*nodes}):
         return True
-    with suppress(OSError), store.write(written + _EXTRA):
+    with suppress(OSError), store.write(written + _UNPRUNED):
         pass
     return False
 
@@ -93,18 +89,18 @@ def _remove_backups(store: FileStore, keep: int, written: str, known: set[str]) 
     except OSError as error:
         complain(f"Older backups cannot be listed: {error.strerror}")
         return False
-    counted, others, is_done = 1, 0, True
+    own, others, is_done = [written], 0, True
     for name in sorted(filter(_DATED_NAME.fullmatch, names - {written}), reverse=True):
         found = _nodes_of(store, name)
         if known.isdisjoint(found):
             others += 1
-            continue
-        known.update(found)  # nodes are replaced over time
-        if counted < keep:
-            counted += name + _EXTRA not in names
-            continue
+        else:
+            known.update(found)  # nodes are replaced over time
+            own.append(name)
+    scheduled = _without_retries(own[::-1], names)[-keep:]
+    for name in (name for name in own[keep:] if name not in scheduled):
         try:
-            for each in sorted(names & {name, name + _EXTRA}):
+            for each in sorted(names & {name, name + _UNPRUNED}):
                 store.remove(each)
         except OSError as error:
             complain(f"{printable(name)} cannot be removed: {error.strerror}")
@@ -112,6 +108,18 @@ def _remove_backups(store: FileStore, keep: int, written: str, known: set[str]) 
     if others:
         complain(f"{others:,} backups of another or an unknown cluster stay until you remove them")
     return is_done
+
+
+def _without_retries(backups: list[str], names: set[str]) -> list[str]:
+    """Return the backups, oldest first, except those that soon followed a failed command."""
+    scheduled, due_ms, has_failed = [], 0, False
+    for name in backups:
+        moment_ms = _moment_of(name) or 0
+        if not has_failed or moment_ms >= due_ms:
+            scheduled.append(name)
+            due_ms = moment_ms + _RETRY_MILLISECONDS
+        has_failed = name + _UNPRUNED in names
+    return scheduled
 
 
 def _nodes_of(store: FileStore, name: str) -> list[str]:
@@ -123,11 +131,14 @@ def _nodes_of(store: FileStore, name: str) -> list[str]:
     return []
 
 
-def prune_archive(folder: ArchiveFolder, keep: int, age_ms: int) -> None:
+def prune_archive(
+    folder: ArchiveFolder, keep: int, age_ms: int, is_time_up: Callable[[], bool] = lambda: False
+) -> None:
     """Remove old restore points of the cluster that was archived last. Raises OSError.
 
     The newest `keep` full copies that a log chunk follows stay, and so does all that is needed to
-    restore any time within `age_ms` before the newest restore point.
+    restore any time within `age_ms` before the newest restore point. What is left when
+    `is_time_up` is removed by the next call. A file that cannot be removed keeps only its own copy.
     """
     if len(folder.copies) <= keep:
         return
@@ -135,8 +146,14 @@ def prune_archive(folder: ArchiveFolder, keep: int, age_ms: int) -> None:
     points = folder.points()
     used = [each for each in own if points[each]]
     old = [each for each in used if points[each][0] <= folder.newest_chunk_ms - age_ms]
-    if len(used) > keep and old:
-        first_ms = min(used[-keep], old[-1])
-        for copies_ms in reversed(own):
-            if copies_ms < first_ms:
-                folder.remove(copies_ms)
+    if len(used) < keep or not old:
+        return
+    first_ms, errors = min(used[-keep], old[-1]), []
+    for copies_ms in reversed(own):
+        if copies_ms < first_ms and not is_time_up():
+            try:
+                folder.remove(copies_ms, is_time_up)
+            except OSError as error:
+                errors.append(error)
+    if errors:
+        raise errors[0]

@@ -68,7 +68,7 @@ class Bucket:
     """The objects of a bucket. Thread-safe. Methods raise OSError with the cause."""
 
     def __init__(self, name: str) -> None:
-        self._name = name
+        self.name = name
         # MD5 is the checksum that every storage knows; `_Upload` adds it.
         config = Config(
             connect_timeout=_CONNECT_SECONDS,
@@ -83,12 +83,12 @@ class Bucket:
             raise OSError(
                 errno.EINVAL, "AWS_ENDPOINT_URL is not a URL such as http://HOST:PORT"
             ) from None
-        self._host = urlsplit(self._client.meta.endpoint_url).netloc.rpartition("@")[2]
+        self.host = urlsplit(self._client.meta.endpoint_url).netloc.rpartition("@")[2]
 
     def ask(self, operation: str, **arguments: Any) -> Any:  # noqa: ANN401 - as in boto3
         """Return the answer to a request."""
         with self._explained(operation):
-            return getattr(self._client, operation)(Bucket=self._name, **arguments)
+            return getattr(self._client, operation)(Bucket=self.name, **arguments)
 
     def objects(self, prefix: str) -> Iterator[tuple[str, int]]:
         """Yield the key and size of each object with a prefix, excluding subfolders."""
@@ -103,7 +103,7 @@ class Bucket:
     def _list(self, operation: str, field: str, prefix: str) -> Iterator[dict[str, Any]]:
         pages = self._client.get_paginator(operation)
         with self._explained(operation):
-            for page in pages.paginate(Bucket=self._name, Prefix=prefix, Delimiter="/"):
+            for page in pages.paginate(Bucket=self.name, Prefix=prefix, Delimiter="/"):
                 for found in page.get(field, ()):
                     # Some stores also list nested objects. A trailing slash marks a folder
                     # placeholder.
@@ -112,11 +112,11 @@ class Bucket:
                         yield found
 
     @contextmanager
-    def upload(self, key: str, fence: Callable[[], None] | None = None) -> Iterator[BinaryIO]:
+    def upload(self, key: str, fence: Callable[[str], None] | None = None) -> Iterator[BinaryIO]:
         """Open an object that appears when the block ends. If the block raises, nothing changes.
 
-        Buffers two parts, one of which is in flight. `fence` is called after the block, while
-        others can list and abort the upload.
+        Buffers two parts, one of which is in flight. `fence` is called after the block, with the id
+        by which others can still abort the upload.
         """
         upload = _Upload(self, key)
         try:
@@ -159,9 +159,9 @@ class Bucket:
         else:
             return
         shown = operation.title().replace("_", "")
-        text = text.replace("{host}", self._host).replace("{operation}", shown)
+        text = text.replace("{host}", self.host).replace("{operation}", shown)
         # Not chained: the original may show headers and addresses with credentials.
-        raise OSError(number, printable(text.replace("{bucket}", self._name))) from None
+        raise OSError(number, printable(text.replace("{bucket}", self.name))) from None
 
 
 class _Upload(io.BufferedIOBase):
@@ -185,7 +185,7 @@ class _Upload(io.BufferedIOBase):
             self._send_part()
         return memoryview(data).nbytes
 
-    def finish(self, fence: Callable[[], None] | None) -> None:
+    def finish(self, fence: Callable[[str], None] | None) -> None:
         """Complete the upload. With a fence it is multipart, since only those can be aborted."""
         if not self._id and fence is None:
             self._bucket.ask("put_object", Key=self._key, **_with_checksum(self._gathered))
@@ -194,7 +194,7 @@ class _Upload(io.BufferedIOBase):
                 self._send_part()
             parts = [part.result() for part in self._parts]
             if fence is not None:
-                fence()
+                fence(self._id)
             self._bucket.ask(
                 "complete_multipart_upload",
                 Key=self._key,

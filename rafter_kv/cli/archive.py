@@ -5,13 +5,12 @@ Slow imports are deferred until the command runs.
 
 from __future__ import annotations
 
-import os
-import socket
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 import click
 
-from rafter_kv.backup.file_store import file_store, is_remote
+from rafter_kv.backup.file_store import file_store
 from rafter_kv.backup.timestamps import exact_text
 from rafter_kv.cli.opened_files import Location, fail
 from rafter_kv.cli.options import SECONDS, Settings, common_options
@@ -117,9 +116,9 @@ def archive(
     if age_seconds_max is None:
         age_seconds_max = 0.0 if once else max(AGE_SECONDS_MAX, 3 * every_seconds)
 
-    def prune(folder: ArchiveFolder) -> None:
+    def prune(folder: ArchiveFolder, is_time_up: Callable[[], bool]) -> None:
         if keep_hours is not None:
-            prune_archive(folder, keep or 1, round(keep_hours * _HOUR_MILLISECONDS))
+            prune_archive(folder, keep or 1, round(keep_hours * _HOUR_MILLISECONDS), is_time_up)
 
     schedule = Schedule(every_seconds, lease_seconds, round(full_hours * _HOUR_MILLISECONDS), prune)
     connect = settings.connector()
@@ -131,9 +130,6 @@ def archive(
                 client,
                 connect(0),
                 store,
-                location=name
-                if is_remote(name)
-                else f"{socket.gethostname()}:{os.path.abspath(name)}",
                 seconds=lease_seconds,
                 age_max_seconds=age_seconds_max,
                 warn=_tell,

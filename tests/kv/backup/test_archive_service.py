@@ -18,12 +18,17 @@ from rafter_kv.backup.archive_service import ArchiveService, Schedule
 from rafter_kv.backup.archive_source import ArchiveSource, ClusterView
 from rafter_kv.backup.archive_table import ArchiveTable
 from rafter_kv.backup.archiver import Archiver
-from rafter_kv.backup.file_store import LocalFolder
+from rafter_kv.backup.file_store import FileStore, LocalFolder
+from rafter_kv.backup.retention import prune_archive
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError, Unavailable
 from tests.kv.backup.test_archiver import HOUR_MS, names_of_marks, restored
 from tests.kv.cli.logged_cluster import LoggedCluster, opened
 from tests.support.waiting import wait_for
+
+
+def deny(*_: object) -> None:
+    raise OSError(errno.EACCES, "access denied")
 
 
 class Bench:
@@ -33,18 +38,20 @@ class Bench:
         self.cluster, self.client, self.directory = cluster, client, directory
         self.told: list[str] = []
         self.pruned: list[ArchiveFolder] = []
+        self.prune: Callable[[ArchiveFolder, Callable[[], bool]], None] = lambda folder, _: (
+            self.pruned.append(folder)
+        )
         self._seconds = 0.0
         cluster.archives = ArchiveTable(lambda: self._seconds, lambda: cluster.now_ms / 1000)
 
-    def lease(self, seconds: float = 30, directory: Path | None = None) -> ArchiveLease:
-        path = str(directory or self.directory)
+    def lease(self, seconds: float = 30, store: FileStore | None = None) -> ArchiveLease:
         return ArchiveLease(
-            self.client, Client([self.cluster.endpoint]), LocalFolder(path),
-            location=path, seconds=seconds, age_max_seconds=60, warn=self.told.append,
+            self.client, Client([self.cluster.endpoint]), store or LocalFolder(str(self.directory)),
+            seconds=seconds, age_max_seconds=60, warn=self.told.append,
         )  # fmt: skip
 
     def archiver(self, lease: ArchiveLease | None = None) -> ArchiveService:
-        schedule = Schedule(1, 0.01, HOUR_MS, self.pruned.append)
+        schedule = Schedule(0, 0.01, HOUR_MS, self.prune)
         return ArchiveService(self.client, lease or self.lease(), schedule, self.told.append)
 
     def expire(self) -> None:
@@ -95,10 +102,12 @@ def test_an_archiver_that_is_paused_after_its_last_check_cannot_write_after_its_
             bench.expire()
             bench.cluster.write(1, b"INCR n")
             second.step()
-            files.update((path, path.read_bytes()) for path in bench.directory.iterdir())
+            complete = (path for path in bench.directory.iterdir() if path.suffix != ".partial")
+            files.update((path, path.read_bytes()) for path in complete)
         rename(old, new)
 
     monkeypatch.setattr(os, "replace", pause)
+    monkeypatch.setattr(LocalFolder, "unfinished", deny)
     with pytest.raises(FileNotFoundError):
         first.step()
     assert {path: path.read_bytes() for path in bench.directory.iterdir()} == files
@@ -108,7 +117,7 @@ def test_an_archiver_that_is_paused_after_its_last_check_cannot_write_after_its_
 def test_archivers_of_different_folders_all_write(bench: Bench) -> None:
     (other := bench.directory / "other").mkdir()
     assert bench.archiver().step()
-    assert bench.archiver(bench.lease(directory=other)).step()
+    assert bench.archiver(bench.lease(store=LocalFolder(str(other)))).step()
     assert len(bench.cluster.archives.rows()) == 2
 
 
@@ -221,19 +230,42 @@ def test_a_folder_that_gets_another_name_has_one_writer_and_leaves_no_late_archi
     assert len(bench.cluster.archives.rows()) == 1
 
 
-def test_a_successor_does_not_write_before_it_has_reached_the_unfinished_files(
+def test_a_successor_does_not_write_while_its_predecessor_could_complete_a_file(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail(*_: object) -> None:
-        raise OSError(errno.EHOSTUNREACH, "no answer")
-
     bench.archiver().step()
     bench.expire()
     bench.cluster.write(1, b"INCR n")
-    monkeypatch.setattr(LocalFolder, "unfinished", fail)
-    with pytest.raises(OSError, match="no answer"):
+    monkeypatch.setattr(LocalFolder, "remove_unfinished", deny)
+    with pytest.raises(OSError, match="earlier archiver stays: access denied"):
         bench.archiver().step()
     assert len(opened(bench.directory).chunks) == 1
+
+
+def test_pruning_takes_turns_with_archiving(bench: Bench) -> None:
+    bench.prune = lambda folder, is_time_up: prune_archive(folder, 1, 0, is_time_up)
+    archiver, old = bench.archiver(), []
+    for number in range(18):
+        bench.cluster.now_ms += HOUR_MS * (number == 14)
+        bench.cluster.write(1, b"INCR n")
+        assert archiver.step()
+        folder = opened(bench.directory)
+        old.append(sum(point_ms < folder.newest_copies_ms for point_ms in folder.chunks))
+    assert 0 < old[14] < 14
+    assert len(opened(bench.directory).copies) == 1
+    bench.check(4)
+
+
+def test_a_failure_to_prune_is_one_warning_and_fails_only_a_single_run(bench: Bench) -> None:
+    bench.prune = deny
+    archiver = bench.archiver()
+    for _ in range(2):
+        bench.cluster.write(1, b"INCR n")
+        assert archiver.step()
+    assert bench.told == ["Warning: old restore points cannot be removed: access denied"]
+    assert bench.cluster.archives.rows()[0][b"archiver"]
+    with pytest.raises(PermissionError):
+        archiver.run_once()
 
 
 def test_a_successor_that_reads_a_long_log_chunk_does_not_count_as_stuck(bench: Bench) -> None:

@@ -14,16 +14,20 @@ from rafter_kv.results import CommandError
 class Shard:
     def __init__(self) -> None:
         self.seconds, self.wall_seconds = 0.0, 1000.0
+        self.unfinished: object = None
         self.table = ArchiveTable(lambda: self.seconds, lambda: self.wall_seconds)
 
     def ask(self, action: Any, holder: str = "", name: str = "x", **fields: Any) -> Any:
-        """Return the reply, or the code of the error."""
+        """Return the reply, of a grant only the token, or the code of the error."""
         request = LeaseRequest(action, name, holder, **{"lease_ms": 30_000, **fields})
         try:
             records, reply = self.table.answer(msgspec.json.encode(request))
         except CommandError as error:
             return error.line.split()[0]
         self.table.follow(records)
+        if isinstance(reply, list):
+            token, self.unfinished = reply
+            return token
         return reply
 
 
@@ -49,6 +53,17 @@ def test_an_earlier_grant_stays_void_after_the_holder_has_got_the_lease_back(sha
     assert shard.ask("release", "b", token=shard.ask("acquire", "b", replaces="a")) == "+OK"
     shard.ask("acquire", "a")
     assert shard.ask("renew", "a", token=token) == "-NOLEASE"
+
+
+def test_every_later_holder_learns_the_last_file_that_might_be_completed(shard: Shard) -> None:
+    token = shard.ask("acquire", "a")
+    shard.ask("renew", "a", token=token, unfinished="file", files=2)
+    shard.ask("renew", "a", token=token, unfinished="delayed", files=1)
+    shard.ask("renew", "a", token=token)
+    shard.ask("acquire", "b", replaces="a")
+    assert shard.ask("renew", "a", token=token, unfinished="late", files=3) == "-NOLEASE"
+    shard.ask("acquire", "c", replaces="b")
+    assert shard.unfinished == b"file"
 
 
 def test_an_archive_stays_known_and_becomes_late_until_it_is_forgotten(shard: Shard) -> None:

@@ -56,10 +56,9 @@ def test_a_file_appears_when_it_is_complete(store: FileStore) -> None:
 def test_a_fenced_file_that_a_successor_has_removed_cannot_be_completed(store: FileStore) -> None:
     with ExitStack() as successor:
 
-        def take_over() -> None:
-            (name,) = store.unfinished()
-            store.remove_unfinished(name)
-            successor.enter_context(store.write("file", lambda: None)).write(b"new")
+        def take_over(handle: str) -> None:
+            store.remove_unfinished(handle)
+            successor.enter_context(store.write("file", lambda _: None)).write(b"new")
 
         with pytest.raises(FileNotFoundError), store.write("file", take_over) as file:
             file.write(b"outdated")

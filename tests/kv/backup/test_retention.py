@@ -12,7 +12,13 @@ from rafter_kv.backup.archive_check import ArchiveCheck
 from rafter_kv.backup.archive_folder import copy_name
 from rafter_kv.backup.backup_file import BackupWriter, Header, Totals
 from rafter_kv.backup.file_store import FileStore, LocalFolder
-from rafter_kv.backup.retention import dated_name, prune_archive, prune_backups, unused_name
+from rafter_kv.backup.retention import (
+    dated_backups,
+    dated_name,
+    prune_archive,
+    prune_backups,
+    unused_name,
+)
 from tests.kv.backup.test_archiver import HOUR_MS, archiving, names_of_marks, restored
 from tests.kv.cli.logged_cluster import LoggedCluster, opened
 
@@ -135,3 +141,45 @@ def test_copies_without_a_restore_point_do_not_count(
     (tmp_path / copy_name(next(iter(folder.copies)), 1)).write_bytes(b"damaged")
     prune_archive(opened(tmp_path), 2, 0)
     assert [*opened(tmp_path).copies] == [*folder.copies][1:]
+
+
+@pytest.mark.parametrize("hours", [1, 24])
+def test_a_backup_that_cannot_be_removed_stops_neither_retention_nor_history(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hours: int
+) -> None:
+    store = LocalFolder(str(tmp_path))
+    stuck = put_backup(store, dated_name(0), "a")
+    deny_removal(monkeypatch, store, stuck)
+    scheduled = [number * hours * HOUR_MS for number in range(1, 9)]
+    for start_ms in scheduled:
+        for moment_ms in range(start_ms, start_ms + 5 * 600_000, 600_000):
+            name = put_backup(store, dated_name(moment_ms), "a")
+            if prune_backups(store, 3, name, moment_ms, "a"):
+                break
+    kept = [*dated_backups(store)]
+    assert len(kept) <= 2 * 3 + 1
+    assert len(os.listdir(tmp_path)) < 2 * len(kept)
+    assert {*(scheduled[-3:] if hours == 24 else scheduled[:3]), moment_ms} < {*kept}
+
+
+def test_a_restore_point_that_cannot_be_removed_keeps_only_its_own_full_copy(
+    cluster: LoggedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    archive_hourly(cluster, tmp_path, 4)
+    folder = opened(tmp_path)
+    copies = [*folder.copies]
+    deny_removal(monkeypatch, folder.store, [*folder.chunks.values()][2])
+    with pytest.raises(PermissionError):
+        prune_archive(folder, 1, 0)
+    assert [*opened(tmp_path).copies] == copies[2:]
+
+
+def deny_removal(monkeypatch: pytest.MonkeyPatch, store: FileStore, denied: str) -> None:
+    remove = store.remove
+
+    def guarded(name: str) -> None:
+        if name == denied:
+            raise OSError(errno.EACCES, "access denied")
+        remove(name)
+
+    monkeypatch.setattr(store, "remove", guarded)

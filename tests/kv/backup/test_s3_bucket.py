@@ -14,9 +14,12 @@ from pathlib import Path
 
 import pytest
 
+from rafter_kv.backup.archive_check import ArchiveCheck
+from rafter_kv.backup.archive_folder import ArchiveFolder
 from rafter_kv.backup.file_store import FileStore, file_store, is_folder
 from tests.faults.proxy import Faults, Proxy
 from tests.kv.backup import test_file_store
+from tests.kv.backup.test_archive_service import Bench, bench, deny
 from tests.kv.backup.test_backup_source import ClusterServer
 from tests.kv.backup.test_file_store import (
     put,
@@ -36,6 +39,7 @@ needs_s3()
 from rafter_kv.backup.s3_bucket import Bucket  # noqa: E402 - it needs boto3
 
 __all__ = [
+    "bench",
     "images",
     "server",
     "test_a_file_appears_when_it_is_complete",
@@ -119,8 +123,31 @@ def test_nothing_is_left_of_an_upload_that_fails(store: FileStore) -> None:
 
 
 @pytest.mark.long  # SeaweedFS takes many seconds to refuse it
-def test_a_fenced_upload_that_a_successor_has_aborted_cannot_be_completed(store: FileStore) -> None:
+def test_a_successor_revokes_an_upload_without_permission_to_list_uploads(
+    store: FileStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Bucket, "unfinished", deny)
     test_file_store.test_a_fenced_file_that_a_successor_has_removed_cannot_be_completed(store)
+
+
+def test_archivers_take_turns_without_permission_to_list_uploads(
+    store: FileStore, bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Bucket, "unfinished", deny)
+    for _ in range(2):
+        bench.cluster.write(1, b"INCR n")
+        assert bench.archiver(bench.lease(store=store)).step()
+        bench.expire()
+    stretches = ArchiveCheck(ArchiveFolder(store)).stretches()
+    assert [(each.moments, each.is_lost) for each in stretches] == [(2, False)]
+
+
+def test_the_location_of_a_folder_includes_its_endpoint(
+    monkeypatch: pytest.MonkeyPatch, port: int
+) -> None:
+    settle(monkeypatch, port)
+    locations = {file_store(FOLDER + end).location for end in ("", "/")}
+    assert locations == {f"{FOLDER} at {HOST}:{port}"}
 
 
 def test_the_upload_of_a_killed_process_can_be_removed(

@@ -177,7 +177,7 @@ class LoggedCluster(RespServer):
         except CommandError as error:
             return b"%b\r\n" % error.line.encode()
         self.archives.follow(records)
-        return b":%d\r\n" % reply if isinstance(reply, int) else b"+OK\r\n"
+        return encode(reply, resp3=True) if isinstance(reply, list) else b"+OK\r\n"
 
     def _queue(self, arguments: list[bytes]) -> bytes:
         (self._name,) = arguments
