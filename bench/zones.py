@@ -40,8 +40,8 @@ def measure(
         extra_of_node={node: {"node": f'zone = "{zone}"'} for node, zone in zones.items()},
     ) as (cluster, network):
         with redis.Redis(HOST, cluster[1].client_port) as client:
-            client.execute_command("RAFTER.LEAD", 1, 1)
-        wait_for(lambda: cluster.leader_of(1) == 1, "zone a leads")
+            client.config_set("leader-zones", "a")
+        wait_for(lambda: zones.get(cluster.leader_of(1)) == "a", "zone a leads")
         for round_trip_ms in round_trips_ms:
             delay = Faults(delay_seconds=round_trip_ms / 2000)
             _separate(network, zones, delay)
@@ -62,10 +62,12 @@ def _medians(
     with Proxy((HOST, cluster[1].client_port)) as proxy, redis.Redis(*proxy.address) as client:
         proxy.set(delay, delay)
         yield "PING", _median_ms(client.ping, seconds / 4)
-    for place, node in (("at the leader", cluster.leader_of(1)), ("in zone b", remote)):
+    leader = cluster.leader_of(1)
+    for place, node in (("at the leader", leader), ("in zone b", remote)):
         with redis.Redis(HOST, cluster[node].client_port) as client:
             yield f"SET {place}", _median_ms(partial(client.set, "key", VALUE), seconds)
             yield f"GET {place}", _median_ms(partial(client.get, "key"), seconds)
+    assert cluster.leader_of(1) == leader, "the leader has changed, so the figures are wrong"
 
 
 def _median_ms(call: Callable[[], object], seconds: float) -> float:
