@@ -9,7 +9,9 @@ the snapshots' data. So it yields a restore point however long it takes to downl
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from hashlib import sha256
 from typing import BinaryIO, Final, NamedTuple
 
@@ -271,8 +273,9 @@ class Archiver:
             with self._folder.store.write(name) as file:
                 writer = ArchiveWriter(file, header)
                 writer.begin(group, position)
-                for chunk in chunks:
-                    writer.add(chunk)
+                with _overlapped(writer.add) as add:
+                    for chunk in chunks:
+                        add(chunk)
                 writer.finish({})
             self._folder.copies.setdefault(moment_ms, {})[group] = name
             self._copied[group] = self._pending.pop(group).position
@@ -350,7 +353,8 @@ class Archiver:
             for group, last in mark.indexes.items():
                 since = starts[group]
                 writer.begin(group, since)
-                ends[group] = _write_all(self._source.entries(group, since, last), writer)
+                with _overlapped(writer.add) as add:
+                    ends[group] = _write_all(self._source.entries(group, since, last), add)
             self._write_copies(len(mark.indexes))
             self._look_again()  # requests are retried, and may have outlasted the cluster
             writer.finish(ends)
@@ -371,7 +375,25 @@ def _changes_keys(payload: bytes) -> bool:
     )
 
 
-def _write_all(chunks: Generator[bytes, None, GroupEnd], writer: ArchiveWriter) -> GroupEnd:
+@contextmanager
+def _overlapped(add: Callable[[bytes], None]) -> Iterator[Callable[[bytes], None]]:
+    """Run `add` on a thread, one chunk at a time, while the caller fetches the next chunk.
+
+    A busy node takes about as long to answer as a chunk takes to compress.
+    """
+    with ThreadPoolExecutor(1, thread_name_prefix="archive-write") as thread:
+        adding = thread.submit(lambda: None)
+
+        def submit(chunk: bytes) -> None:
+            nonlocal adding
+            adding.result()
+            adding = thread.submit(add, chunk)
+
+        yield submit
+        adding.result()
+
+
+def _write_all(chunks: Generator[bytes, None, GroupEnd], add: Callable[[bytes], None]) -> GroupEnd:
     """Write the entries up to a barrier, and return where they end."""
     last = b""
     while True:
@@ -380,7 +402,7 @@ def _write_all(chunks: Generator[bytes, None, GroupEnd], writer: ArchiveWriter) 
         except StopIteration as stop:
             end: GroupEnd = stop.value
             return msgspec.structs.replace(end, has_more=_has_others(last))
-        writer.add(last)
+        add(last)
 
 
 def _has_others(chunk: bytes) -> bool:

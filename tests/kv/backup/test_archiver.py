@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import errno
 import random
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from rafter_kv.backup import archive_source
 from rafter_kv.backup.archive_check import ArchiveCheck, open_restore_point
+from rafter_kv.backup.archive_file import ArchiveWriter
 from rafter_kv.backup.archive_source import ArchiveSource
 from rafter_kv.backup.archiver import Archiver
 from rafter_kv.backup.backup_entries import snapshot_content
@@ -18,7 +22,8 @@ from rafter_kv.backup.blocks import BackupError
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Unavailable
 from rafter_kv.machine.steps import FINISH, HOLD, TOGETHER
-from tests.kv.cli.logged_cluster import CHUNK_BYTES, LoggedCluster, digests, opened
+from tests.kv.cli.logged_cluster import CHUNK_BYTES, PART_ENTRIES, LoggedCluster, digests, opened
+from tests.support.waiting import DEADLINE_SECONDS
 
 HOUR_MS = 3_600_000
 COMMANDS = (
@@ -354,3 +359,44 @@ def test_without_the_right_to_list_users_keys_are_archived_with_one_warning(
     assert ["+acl|list" in line for line in told] == [True]
     with open_restore_point(opened(tmp_path), None) as moment:
         assert moment.users is None
+
+
+def test_the_next_part_is_fetched_while_one_is_stored(
+    cluster: LoggedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    add, read, requests = ArchiveWriter.add, cluster.handlers[b"RAFTER.LOGPART"], threading.Event()
+
+    def notice(arguments: list[bytes]) -> Any:
+        if int(arguments[2]) >= start + PART_ENTRIES:
+            requests.set()
+        return read(arguments)
+
+    def add_late(writer: ArchiveWriter, chunk: bytes) -> None:
+        assert requests.wait(DEADLINE_SECONDS)
+        add(writer, chunk)
+
+    with archiving(cluster, tmp_path) as archiver:
+        archiver.step()
+        start = archiver.positions[1]
+        for _ in range(2 * PART_ENTRIES):
+            cluster.write(1, b"INCR n")
+        cluster.handlers[b"RAFTER.LOGPART"] = notice
+        monkeypatch.setattr(ArchiveWriter, "add", add_late)
+        archiver.step()
+    assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
+
+
+def test_a_failure_to_store_the_last_part_leaves_no_file(
+    cluster: LoggedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "no space")
+
+    with archiving(cluster, tmp_path) as archiver:
+        archiver.step()
+        files = {*tmp_path.iterdir()}
+        cluster.write(1, b"INCR n")
+        monkeypatch.setattr(ArchiveWriter, "add", fail)
+        with pytest.raises(OSError, match="no space"):
+            archiver.step()
+    assert {*tmp_path.iterdir()} == files
