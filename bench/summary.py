@@ -43,10 +43,8 @@ def main() -> None:
     method = (
         f"Medians of {options.rounds} alternating runs" if options.rounds > 1 else "Single runs"
     )
-    note = (
-        f"{method} of {options.seconds:g} s. All servers and "
-        f"clients share {machine()}. Other work on the machine used {other_cores:.1f} cores."
-    )
+    note = f"{method} of {options.seconds:g} s. All servers and clients share {machine()}."
+    print(f"Other work on the machine used {other_cores:.1f} cores.", file=sys.stderr)
     tables = {"rates": rates(medians, note), "cpu": cpu(medians)}
     publish(tables, options.update)
 

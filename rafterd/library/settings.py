@@ -86,7 +86,7 @@ class HostNode(Section, frozen=True):
     data_dir: Annotated[
         File, Meta(min_length=1), Flag("--data-dir", "DIRECTORY"), Redis("dir", False)
     ] = "data/rafterd"
-    """Data directory, created with mode 0700 if missing. The systemd unit overrides it."""
+    """Data directory. A starting node creates it with mode 0700. The systemd unit overrides it."""
     shards: Annotated[
         int, Meta(ge=0, le=SHARDS_MAX), Flag("--shards", "COUNT"), Redis("rafter-shards", False)
     ] = 0
