@@ -99,7 +99,11 @@ class ConnectionMover:
     # Deciding ---------------------------------------------------------------------------------
 
     def accept(self, is_tcp: bool) -> asyncio.Protocol:
-        """Return the protocol for a new connection, which may pass it to another shard.
+        """Return the protocol for a new connection, which may pass it to another shard."""
+        return _Passing(partial(self._place, is_tcp), partial(self._serve, is_tcp))
+
+    def _place(self, is_tcp: bool, descriptor: int) -> bool:
+        """Return whether a new connection was passed on.
 
         One that can move later stays, unless this shard is busy or full.
         """
@@ -114,9 +118,7 @@ class ConnectionMover:
             loads = {shard: load for shard, load in loads.items() if self._space(shard) > 0}
             counts = {shard: self._clients(shard) for shard in loads}
             target = first_shard(own, loads, counts, self._group_shards(), self._shared.shards)
-        if target == own:
-            return self._serve(is_tcp)
-        return _Passing(partial(self._pass, target, _NEW[is_tcp]), partial(self._serve, is_tcp))
+        return target != own and self._pass(target, _NEW[is_tcp], descriptor)
 
     def poll(self, now_seconds: float) -> None:
         """Start the moves that are due. Call it ten times a second, with `time.monotonic()`."""
@@ -275,7 +277,7 @@ class ConnectionMover:
 
 
 class _Passing(asyncio.Protocol):
-    """Sends a new connection away, or hands it to the protocol from `serve` if that fails."""
+    """Offers a new connection to `send`, and otherwise hands it to the protocol from `serve`."""
 
     def __init__(self, send: Callable[[int], bool], serve: Callable[[], asyncio.Protocol]) -> None:
         self._send = send

@@ -19,6 +19,7 @@ from rafterd.boot import ShardBoot
 from rafterd.config.tls import TlsUpdate
 from rafterd.library.counters import Counter
 from rafterd.library.engine.environment import Environment
+from rafterd.serving.backlog import Backlog
 from rafterd.serving.connection_mover import ConnectionMover
 from rafterd.serving.front import ClientFront
 
@@ -49,7 +50,7 @@ class ClientListeners:
         self._connect_sentinel = connect_sentinel
         self._socket_path: Path | None = None
         self._counters = boot.shared.counter_words(boot.shard)
-        self._servers: list[asyncio.Server] = []
+        self._servers: list[tuple[asyncio.Server, Backlog]] = []
         self._log = PeerLog(logger)
         self._tls_reads = 0
         self._mover: ConnectionMover | None = None
@@ -80,19 +81,19 @@ class ClientListeners:
         if boot.shard == 0 and client.sentinel_port:
             await self._listen(lambda: self._secure(self._connect_sentinel()), client.sentinel_port)
         if boot.shard == 0 and client.unixsocket:
-            connect = functools.partial(self._accept, False)
-            self._servers.append(
-                await self._loop.create_unix_server(
-                    connect, client.unixsocket, backlog=CLIENT_BACKLOG
-                )
+            backlog = Backlog(self._loop, functools.partial(self._accept, False))
+            server = await self._loop.create_unix_server(
+                backlog, client.unixsocket, backlog=CLIENT_BACKLOG
             )
+            self._servers.append((server, backlog))
+            backlog.watch(server)
             self._socket_path = Path(client.unixsocket)
             self._socket_path.chmod(int(client.unixsocketperm, 8))
 
     async def _listen(self, connect: Connect, port: int, *, is_shared: bool = False) -> None:
-        client = self._boot.config.client
+        client, backlog = self._boot.config.client, Backlog(self._loop, connect)
         server = await self._loop.create_server(
-            connect,
+            backlog,
             client.host,
             port,
             reuse_address=True,
@@ -100,7 +101,8 @@ class ClientListeners:
             backlog=CLIENT_BACKLOG,
             start_serving=False,
         )
-        self._servers.append(server)
+        self._servers.append((server, backlog))
+        backlog.watch(server)
         if client.keepalive_seconds:
             for listener in server.sockets:
                 _keep_alive(listener, client.keepalive_seconds)
@@ -108,7 +110,8 @@ class ClientListeners:
 
     def close(self) -> None:
         """Stop accepting connections; open connections stay. Calling it again does nothing."""
-        for server in self._servers:
+        for server, backlog in self._servers:
+            backlog.close()
             server.close()
         if self._socket_path is not None:
             with contextlib.suppress(OSError):

@@ -11,7 +11,7 @@ import errno
 import os
 import socket
 from collections.abc import Callable, Iterator
-from typing import Any, Self
+from typing import Any, NoReturn, Self
 
 from rafterd.testing.transports import Address, Process, SimTransport
 from rafterd.testing.world import World
@@ -33,6 +33,13 @@ class Server:
 
     def getsockname(self) -> Address:
         return self._listener.address
+
+    def dup(self) -> Server:
+        return self
+
+    def accept(self) -> NoReturn:
+        """No connection ever waits here."""
+        raise BlockingIOError
 
     def setsockopt(self, *_: int) -> None:
         """Keepalive finds clients that have vanished; here none does without a reset."""

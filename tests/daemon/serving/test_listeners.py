@@ -6,6 +6,7 @@ import asyncio
 import os
 import socket
 import threading
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -98,5 +99,26 @@ def test_the_later_of_two_tls_reloads_wins(tmp_path: Path, monkeypatch: pytest.M
             await until(is_over.is_set)
             await turns()
             assert [update is second for update in used] == [True]
+
+    run(main())
+
+
+def test_connections_that_wait_are_accepted_together(tmp_path: Path) -> None:
+    async def main() -> None:
+        config = make_config(tmp_path)
+        async with RunningServices(config) as running:
+            await running.services.open_client_listeners()
+            connections = running.services.front.clients.connections
+            with ExitStack() as stack:
+                for _ in range(100):
+                    address = config.client.host, config.client.port
+                    stack.enter_context(socket.create_connection(address))
+                for _ in range(10):
+                    await asyncio.sleep(0)
+                assert len(connections) == 100
+                for accepted in connections.values():
+                    with socket.socket(fileno=os.dup(accepted.file_number)) as end:
+                        assert end.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+            await until(lambda: not connections)
 
     run(main())
