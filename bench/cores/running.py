@@ -24,6 +24,7 @@ SPLIT_SECONDS = 3
 QUIET_SECONDS = 3 * SPLIT_SECONDS
 """A layout has settled when no slots have moved for this long."""
 WARM_SECONDS = 2
+CONNECT_SECONDS_MAX = 120
 TICKS = os.sysconf("SC_CLK_TCK")
 
 
@@ -95,6 +96,17 @@ class Servers:
     def measure(self, load: Load, seconds: float, settle_seconds: float) -> Result:
         """Wait for the layout to settle, and measure. Raises RuntimeError if a command fails."""
         with self.loaded(load) as generators:
+            wait_for(
+                lambda: self._connections() >= load.connections - len(self.cluster.nodes),
+                "all clients are connected",
+                CONNECT_SECONDS_MAX,
+            )
+            commands = self._totals(generators)[0] + 2 * load.connections
+            wait_for(
+                lambda: self._totals(generators)[0] > commands,
+                "the handshakes are over",
+                CONNECT_SECONDS_MAX,
+            )
             time.sleep(WARM_SECONDS)
             if self._clients != "cluster" and self._layout.shards > 1:
                 self._settle(settle_seconds)
@@ -151,6 +163,9 @@ class Servers:
             if state[b"running"] or state != last:
                 changed, last = time.monotonic(), state
         wait_for(lambda: not self.state()[b"running"], "no slots are moving", 120)
+
+    def _connections(self) -> float:
+        return sum(node.metric("rafter_clients") for node in self.cluster)
 
     def _totals(self, generators: list[int]) -> tuple[float, float, float]:
         """Return the commands, and the real CPU time of the shards and of other programs."""
