@@ -9,7 +9,8 @@ ETCD_RAFT_URL ?= https://github.com/etcd-io/raft
 
 VENV := .venv
 BIN := $(VENV)/bin
-# The environment has two stages: the server, then the development tools.
+# The environment has three stages: the server, its compiled modules, and the development tools.
+INTERPRETED := $(VENV)/.interpreted
 RUNNABLE := $(VENV)/.runnable
 STAMP := $(VENV)/.installed
 REWRITTEN := $(VENV)/.rewritten
@@ -36,7 +37,7 @@ help:
 venv: $(STAMP)
 	@echo "$(VENV) is ready"
 
-$(RUNNABLE): pyproject.toml constraints.txt
+$(INTERPRETED): pyproject.toml constraints.txt
 	@command -v '$(PYTHON)' > /dev/null || { \
 	  echo "rafter needs Python 3.11 or newer, and there is no '$(PYTHON)'. Name one: make PYTHON=/path/to/python3" >&2; exit 1; }
 	@'$(PYTHON)' -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
@@ -45,18 +46,22 @@ $(RUNNABLE): pyproject.toml constraints.txt
 	  echo "'$(PYTHON)' cannot create virtual environments. On Debian and Ubuntu: apt-get install python3-venv" >&2; exit 1; }
 	@echo "Creating $(VENV) (once; later runs reuse it)"
 	@'$(PYTHON)' -m venv $(VENV)
-	@echo "Installing the build tools"
-	@$(BIN)/python -m pip install --quiet --constraint constraints.txt hatchling editables setuptools 'mypy[mypyc]'
+	@echo "Installing the server's dependencies"
+	@$(INSTALL) hatchling editables
+	@RAFTER_COMPILE=0 $(INSTALL) --editable '.[server]'
+	@touch $@
+
+$(RUNNABLE): $(INTERPRETED)
+	@echo "Installing the compiler"
+	@$(INSTALL) setuptools 'mypy[mypyc]'
 	$(COMPILE)
 	@touch $@
 
 # If compilation is impossible, rafter runs interpreted. RAFTER_COMPILE=1 makes that an error, and
-# RAFTER_COMPILE=0 skips compilation. mypyc uses one core, so dependencies are installed meanwhile.
+# RAFTER_COMPILE=0 skips compilation.
 INSTALL := $(BIN)/python -m pip install --quiet --constraint constraints.txt --no-build-isolation
 define COMPILE
-@RAFTER_COMPILE=0 $(INSTALL) --editable '.[server]' & libraries=$$!; \
-  [ "$$RAFTER_COMPILE" = 0 ] || $(BIN)/python -m compiling.compiler || [ "$$RAFTER_COMPILE" != 1 ]; compiled=$$?; \
-  wait $$libraries && exit $$compiled
+@[ "$$RAFTER_COMPILE" = 0 ] || $(BIN)/python -m compiling.compiler || [ "$$RAFTER_COMPILE" != 1 ]
 @echo "Installing rafter in $(VENV)"
 @$(INSTALL) --no-deps --editable .
 endef
@@ -69,8 +74,10 @@ $(STAMP): $(RUNNABLE)
 	@$(INSTALL) --editable '.[dev]'
 	@touch $@
 
-run: $(RUNNABLE) ## Start a server on 127.0.0.1:7379 in the foreground (Ctrl-C stops it)
-	@exec $(BIN)/rafterd --banner $(ARGS)
+run: $(INTERPRETED) ## Start a server on 127.0.0.1:7379 in the foreground (Ctrl-C stops it)
+	@[ $(RUNNABLE) -nt $(INTERPRETED) ] || exec $(BIN)/python -m compiling.first_run \
+	  build/compile.log 'make $(RUNNABLE)' $(BIN)/rafterd --banner $(ARGS); \
+	  exec $(BIN)/rafterd --banner $(ARGS)
 
 cluster: $(RUNNABLE) ## Start three nodes on this machine in the foreground, to try failover
 	@exec $(BIN)/python -m rafterd.local_cluster $(ARGS)

@@ -10,6 +10,7 @@ which forwards its import to the library; those of a package are linked into one
 from __future__ import annotations
 
 import argparse
+import fcntl
 import hashlib
 import importlib.metadata
 import importlib.util
@@ -34,6 +35,8 @@ GROUP = "rafter"
 LIBRARY = f"{GROUP}__mypyc"
 """The name by which the compiled modules import what they have in common."""
 OUTPUT = Path("build", "compiled")
+TRANSLATED = OUTPUT / "c" / "key"
+"""The cache key of the sources of the C files, once these are complete."""
 MYPY_OPTIONS = (
     # `make lint` does the type checking, with the types of all libraries. Here the result must
     # not depend on which of them are installed: they count as untyped.
@@ -114,13 +117,27 @@ def compile_packages(root: Path, say: Say) -> Compiled:
     """Compile what `chosen_modules` returns, unless that was done before. Raises NotCompiled."""
     if reason := missing_tool():
         raise NotCompiled(reason)
+    (root / OUTPUT).mkdir(parents=True, exist_ok=True)
+    with (root / OUTPUT / "lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            say("waiting for another build, such as that of `make run`")
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        return _compile(root, say)
+
+
+def _compile(root: Path, say: Say) -> Compiled:
+    """Do the steps that an earlier, perhaps interrupted, build has not finished."""
     compiled, sources, key = _plan(root)
     if _is_made(compiled, key):
         say(f"all {len(_paths(compiled.modules))} modules are compiled")
         return compiled
-    stamp = _stamp(compiled)
+    stamp, translated = _stamp(compiled), root / TRANSLATED
     stamp.unlink(missing_ok=True)
-    translate(root, say)
+    if not translated.exists() or translated.read_text() != key:
+        translate(root, say)
+        translated.write_text(key)
     output = compiled.library.parent
     objects = _compile_files(output / "c", output / "objects", say)
     _run([*_compiler(), "-shared", "-s", *objects, "-o", compiled.library])
@@ -174,6 +191,7 @@ def translate(root: Path, say: Say) -> None:
     say(f"translating {len(modules)} modules to C")
     target = root / OUTPUT / "c"
     target.mkdir(parents=True, exist_ok=True)
+    (root / TRANSLATED).unlink(missing_ok=True)
     command: list[str | Path] = [sys.executable, "-c", TRANSLATE, target, GROUP]
     command += [*MYPY_OPTIONS, *modules]
     _run(command, directory=root)

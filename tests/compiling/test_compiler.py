@@ -58,3 +58,17 @@ def test_no_two_compiled_modules_of_a_package_share_a_name() -> None:
     for modules in compiler.chosen_modules(ROOT).values():
         names = [module.rpartition(".")[2] for module in modules]
         assert sorted(names) == sorted({*names})
+
+
+def test_an_interrupted_build_does_not_translate_again(tmp_path: Path) -> None:
+    if reason := compiler.missing_tool():
+        pytest.skip(reason)
+
+    def interrupt(text: str) -> None:
+        if text.startswith("compiled"):
+            raise KeyboardInterrupt
+
+    project = Project(tmp_path)
+    with pytest.raises(KeyboardInterrupt):
+        compiler.compile_packages(tmp_path, interrupt)
+    assert not [line for line in project.compile() if line.startswith("translating")]
