@@ -32,6 +32,13 @@ BYTES_PER_STEP: Final = 512
 """Bytes that one step copies or combines."""
 
 CHANGES_PER_PAGE: Final = STEPS_PER_SLICE // CHANGE_COST
+CHECKS_PER_PAGE: Final = 256
+"""The commands of a batch that a leader checks between two yields."""
+
+
+def ends_page(at: int) -> bool:
+    """Return whether a check yields after the command at this position."""
+    return at % CHECKS_PER_PAGE == CHECKS_PER_PAGE - 1
 
 
 class _Meter:

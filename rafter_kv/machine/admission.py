@@ -1,15 +1,17 @@
 """The leader's check for short commands that would cost every replica too much.
 
 Refusals replace them in the log, so replicas of all versions agree and old logs replay unchanged.
+A transaction can have a million commands, so the checks are incremental.
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
 from rafter_core.sessions.batch import Batch
 from rafter_kv.command_spec import Trait
+from rafter_kv.costs import CHECKS_PER_PAGE, Incremental, ends_page
 from rafter_kv.data_commands.expansion import EXPANDED_BYTES_MAX
 from rafter_kv.data_commands.feeds import DELIVER
 from rafter_kv.data_commands.newer_payloads import permitted
@@ -20,7 +22,7 @@ from rafter_kv.machine.growth import COPYING, EXPANDING, Allowance, Growth
 from rafter_kv.machine.growth_bound import MAY_EXPAND, MAY_REPLY_MUCH
 from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, OTHER, TOGETHER, TRANSACTION, step_of
 from rafter_kv.results import OUT_OF_MEMORY, Arguments, CommandError, printable
-from rafter_kv.state.databases import DATABASE_PREFIXES, Databases, names_in, split_database
+from rafter_kv.state.databases import DATABASE_PREFIXES, Databases, count_names, split_database
 from rafter_kv.state.feed_set import Feed, FeedSet
 
 STREAM_REPEATS_MAX: Final = 16
@@ -59,41 +61,57 @@ def needs_check(batch: Batch) -> bool:
     return False
 
 
-def is_plain(batch: Batch) -> bool:
-    """Return whether no command of a batch has to be refused or changed for its own sake."""
-    return _CHECKED.isdisjoint(names_in(batch.commands))
+def are_plain(names: Iterable[bytes]) -> bool:
+    """Return whether no command of these names has to be refused or changed for its own sake."""
+    return _CHECKED.isdisjoint(names)
 
 
 def admitted(
     batch: Batch, pending: Sequence[Batch], databases: Databases, now_ms: int, allowance: Allowance
-) -> Batch:
+) -> Incremental[Batch]:
     """Replace the commands that cost too much with refusals, in a batch that `needs_check`.
 
     `pending` will be applied before it, and may create the values that it copies.
     """
-    names = [split_database(command)[1][0] for command in batch.writes()]
-    growth, grows = Growth(databases, now_ms), not _GROWING.isdisjoint(names)
-    if sum([name in COPYING for name in names]) > 1:
+    counts = yield from count_names(batch.writes())
+    growth, grows = Growth(databases, now_ms), not _GROWING.isdisjoint(counts)
+    if sum([count for name, count in counts.items() if name in COPYING]) > 1:
         for earlier in pending:
-            for marked in earlier.writes():
-                database, command = split_database(marked)
-                with suppress(CommandError):
-                    growth.add(database, command)
+            for at, marked in enumerate(earlier.writes()):
+                _add_earlier(growth, marked)
+                if ends_page(at):
+                    yield CHECKS_PER_PAGE
             growth.begin_batch()
     growth.free_bytes = allowance.free_bytes
     errors: dict[int, str] = {}
-    for position in batch.write_positions or [*range(len(batch.commands))]:
-        database, command = split_database(batch.commands[position])
-        try:
-            _check_arguments(command)
-            if grows:
-                growth.add(database, command)
-        except CommandError as error:
-            if batch.commands[0][0] == TOGETHER:
-                return refuse_all(batch, _discarded(error.line))
-            errors[position] = error.line
+    positions: Sequence[int] = batch.write_positions or range(len(batch.commands))
+    for at, position in enumerate(positions):
+        error = _error_of(batch.commands[position], growth if grows else None)
+        if error and batch.commands[0][0] == TOGETHER:
+            return refuse_all(batch, _discarded(error))
+        if error:
+            errors[position] = error
+        if ends_page(at):
+            yield CHECKS_PER_PAGE
     allowance.taken_bytes += growth.total_bytes
     return batch.with_commands(_with_refusals(batch.commands, errors)) if errors else batch
+
+
+def _add_earlier(growth: Growth, marked: Arguments) -> None:
+    database, command = split_database(marked)
+    with suppress(CommandError):
+        growth.add(database, command)
+
+
+def _error_of(marked: Arguments, growth: Growth | None) -> str:
+    database, command = split_database(marked)
+    try:
+        _check_arguments(command)
+        if growth is not None:
+            growth.add(database, command)
+    except CommandError as error:
+        return error.line
+    return ""
 
 
 def without_expansion(commands: Sequence[Arguments], positions: Sequence[int]) -> list[Arguments]:
@@ -142,24 +160,40 @@ def _too_many_changes(feed: Feed) -> str:
     )
 
 
-def within_feed_limits(batch: Batch, feeds: FeedSet) -> Batch:
+def has_full_feed(feeds: FeedSet) -> bool:
+    """Return whether `within_feed_limits` could refuse anything. Called for all writes."""
+    return bool(feeds.feeds) and any(feed.refuses_writes for feed in feeds.feeds)
+
+
+def within_feed_limits(batch: Batch, feeds: FeedSet) -> Incremental[Batch]:
     """Return a batch with refusals in place of the writes that match a feed with a full outbox."""
-    if not any(x.refuses_writes for x in feeds.feeds) or step_of(batch.commands)[0] == FINISH:
+    if not has_full_feed(feeds) or step_of(batch.commands)[0] == FINISH:
         return batch
-    found = [full_feed_error(feeds, *split_database(command)) for command in batch.commands]
-    errors = {position: error for position, error in enumerate(found) if error}
-    if errors and batch.commands[0][0] == TOGETHER:
-        return refuse_all(batch, _discarded(min(errors.values())))
+    errors: dict[int, str] = {}
+    for at, marked in enumerate(batch.commands):
+        database, command = split_database(marked)
+        error = full_feed_error(feeds, database, command)
+        if error and batch.commands[0][0] == TOGETHER:
+            return refuse_all(batch, _discarded(error))
+        if error:
+            errors[at] = error
+        if ends_page(at):
+            yield CHECKS_PER_PAGE
     return batch.with_commands(_with_refusals(batch.commands, errors)) if errors else batch
 
 
-def with_bounded_sorts(batch: Batch, allowance: Allowance) -> Batch:
+def with_bounded_sorts(batch: Batch, allowance: Allowance) -> Incremental[Batch]:
     """Return a batch in which each SORT that stores the values of other keys has a size limit."""
-    commands = [*batch.commands]
-    found = [at for at, each in enumerate(commands) if stores_lookups(split_database(each)[1])]
+    found: list[int] = []
+    for at, marked in enumerate(batch.commands):
+        if stores_lookups(split_database(marked)[1]):
+            found.append(at)
+        if ends_page(at):
+            yield CHECKS_PER_PAGE
     if not found or allowance.unknown_bytes // len(found) >= EXPANDED_BYTES_MAX:
         return batch
     limit = b"%d" % max(allowance.unknown_bytes // len(found), _SORT_BYTES_MIN)
+    commands = [*batch.commands]
     for at in found:
         command = commands[at]
         options = 2 if command[0] == b"SORT" else 3
@@ -168,10 +202,15 @@ def with_bounded_sorts(batch: Batch, allowance: Allowance) -> Batch:
     return batch.with_commands(commands)
 
 
-def with_newer_payloads(batch: Batch) -> Batch:
+def with_newer_payloads(batch: Batch) -> Incremental[Batch]:
     """Return a batch whose RESTORE commands take the payloads of feature level 2."""
-    commands = [permitted(command) for command in batch.commands]
-    is_same = all(new is old for new, old in zip(commands, batch.commands, strict=True))
+    commands: list[Arguments] = []
+    is_same = True
+    for at, marked in enumerate(batch.commands):
+        commands.append(permitted(marked))
+        is_same = is_same and commands[at] is marked
+        if ends_page(at):
+            yield CHECKS_PER_PAGE
     return batch if is_same else batch.with_commands(commands)
 
 

@@ -3,12 +3,15 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
+from rafter_core.long_bytes import LongBytes, array_header
 from rafter_core.sessions.batch import (
     COMMANDS_MAX,
     Batch,
     BatchError,
     CommandRules,
+    pack_commands,
 )
+from rafter_kv.costs import CHECKS_PER_PAGE, Incremental
 from rafter_kv.data_commands.scripts import LOGGED_SCRIPTS, LOW_MEMORY
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.chains import CHAIN
@@ -28,7 +31,7 @@ from rafter_kv.machine.steps import (
 from rafter_kv.results import OUT_OF_MEMORY
 from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, PEEK, PREPARED, RUN, is_direct_request
 from rafter_kv.slot_transfer.commands import COPY, MIGRATION_COMMANDS, is_well_formed
-from rafter_kv.state.databases import DATABASE_NUMBERS, DATABASE_PREFIXES, split_database
+from rafter_kv.state.databases import DATABASE_NUMBERS, DATABASE_PREFIXES, count_names, names_in
 
 REFUSED: Final = b"RAFTER.REFUSED"
 """The leader's placeholder for a refused command, with the error as its argument. Clients cannot
@@ -50,20 +53,21 @@ TRANSACTION_WITHOUT_MEMORY: Final = (
 )
 
 
-def without_growth(batch: Batch) -> Batch:
+def without_growth(batch: Batch) -> Incremental[Batch]:
     """Return the batch with a refusal in place of each command that may need more memory.
 
     The refusals are logged, so all replicas agree. Scripts are renamed, which forbids them to start
     with such a command. A cross-group transaction that has committed still executes.
     """
-    names = [split_database(command)[1][0] for command in batch.commands]
-    if _GROWING.isdisjoint(names) and LOGGED_SCRIPTS.isdisjoint(names):
+    counts = yield from count_names(batch.commands)
+    if _GROWING.isdisjoint(counts) and LOGGED_SCRIPTS.isdisjoint(counts):
         return batch
     if batch.commands[0][0] == TOGETHER:
         is_decided = step_of(batch.commands)[0] == FINISH
-        if is_decided or _GROWING.isdisjoint(names):
+        if is_decided or _GROWING.isdisjoint(counts):
             return batch
         return refuse_all(batch, TRANSACTION_WITHOUT_MEMORY)
+    names = names_in(batch.commands)
     commands = [
         _NO_MEMORY if name in _GROWING else _with_low_memory(command, name)
         for command, name in zip(batch.commands, names, strict=True)
@@ -86,7 +90,14 @@ def _with_low_memory(command: Sequence[bytes], name: bytes) -> Sequence[bytes]:
 
 def refuse_all(batch: Batch, error: str) -> Batch:
     """Return the batch with a refusal in place of each command."""
-    return batch.with_commands([_refusal(error)] * len(batch.commands))
+    refusal, count = _refusal(error), len(batch.commands)
+    if count <= CHECKS_PER_PAGE or batch.write_positions is not None:
+        return batch.with_commands([refusal] * count)
+    packed = pack_commands([refusal])[len(array_header(1)) :]
+    pages, rest = divmod(count, CHECKS_PER_PAGE)
+    blob = LongBytes([array_header(count) + packed * rest, *[packed * CHECKS_PER_PAGE] * pages])
+    group, session, sequence = batch.group, batch.session, batch.sequence
+    return Batch(group, session, sequence, batch.acknowledged_below, [refusal] * count, None, blob)
 
 
 def _refusal(error: str) -> Sequence[bytes]:

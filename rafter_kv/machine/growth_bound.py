@@ -6,11 +6,11 @@ does not fit into the free memory, the leader runs the batch in an overlay, and 
 The replies to logged reads have a bound too, since every replica builds and keeps them.
 """
 
-from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
 from rafter_kv.command_spec import Access, Stores, Trait
+from rafter_kv.costs import CHECKS_PER_PAGE, Incremental, ends_page
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.newer_payloads import RESTORING
 from rafter_kv.data_commands.sort import stores_lookups
@@ -27,7 +27,7 @@ from rafter_kv.machine.growth import (
 from rafter_kv.rdb.inflation import glance_at
 from rafter_kv.results import Arguments, CommandError
 from rafter_kv.script_requests import RUN
-from rafter_kv.state.databases import Databases, names_in, split_database
+from rafter_kv.state.databases import Databases, count_names, split_database
 from rafter_kv.state.string_limit import STRING_BYTES_MAX
 from rafter_kv.values.consumer_group import PENDING_BYTES, QUEUED_BYTES
 from rafter_kv.values.stream import Stream
@@ -86,12 +86,16 @@ class GrowthBound:
         # By key name, in any database: what commands may have added.
         self._added: dict[bytes, int] = {}
 
-    def add_all(self, commands: Sequence[Arguments]) -> None:
+    def add_all(self, commands: Sequence[Arguments]) -> Incremental[None]:
         """Account for the commands of a batch. Of many plain ones, only the names are looked at."""
-        counts = Counter(names_in(commands)) if len(commands) > _FOLLOWED_MAX else None
-        if counts is None or not (MAY_EXPAND | MAY_REPLY_MUCH).isdisjoint(counts):
-            for command in commands:
+        counts: dict[bytes, int] = {}
+        if len(commands) > _FOLLOWED_MAX:
+            counts = yield from count_names(commands)
+        if not (counts and MAY_EXPAND.isdisjoint(counts) and MAY_REPLY_MUCH.isdisjoint(counts)):
+            for at, command in enumerate(commands):
                 self.add(command)
+                if ends_page(at):
+                    yield CHECKS_PER_PAGE
             return
         for name, count in counts.items():
             spec = DATA_COMMANDS.get(name)

@@ -29,8 +29,9 @@ from rafter_core.state_machine import Update
 from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import run_inline
+from rafter_kv.data_commands.newer_payloads import RESTORING
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
-from rafter_kv.machine.admission import admitted, is_plain, with_bounded_sorts, with_newer_payloads
+from rafter_kv.machine.admission import admitted, are_plain, with_bounded_sorts, with_newer_payloads
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.chains import SKIPPED, chain_length, must_block
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, replay
@@ -64,7 +65,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.script_requests import RUN
 from rafter_kv.slot_transfer.commands import COPY, EXPIRE, MIGRATION_COMMANDS, execute_migration
-from rafter_kv.state.databases import split_database
+from rafter_kv.state.databases import count_names, split_database
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.expired_fields import remove_expired_fields
 from rafter_kv.state.keyspace import KeySpace
@@ -112,16 +113,18 @@ class KeyValueMachine(MachineState):
 
     def admit(
         self, batch: Batch, pending: Sequence[Batch], allowance: Allowance | None = None
-    ) -> Batch:
+    ) -> Incremental[Batch]:
         """Return the batch to propose after `pending`: see `rafter_kv.machine.admission`."""
-        if is_plain(batch):
+        names = yield from count_names(batch.commands)
+        if are_plain(names):
             return batch
-        if self.feature_level() >= NEWER_PAYLOADS_LEVEL:
-            batch = with_newer_payloads(batch)
+        if self.feature_level() >= NEWER_PAYLOADS_LEVEL and not RESTORING.isdisjoint(names):
+            batch = yield from with_newer_payloads(batch)
         allowance = allowance or Allowance()
-        batch = admitted(batch, pending, self._databases, self._timestamp_ms, allowance)
-        is_known = self.feature_level() >= SORT_LIMIT_LEVEL
-        return with_bounded_sorts(batch, allowance) if is_known else batch
+        batch = yield from admitted(batch, pending, self._databases, self._timestamp_ms, allowance)
+        if self.feature_level() >= SORT_LIMIT_LEVEL and b"SORT" in names:
+            batch = yield from with_bounded_sorts(batch, allowance)
+        return batch
 
     def rest(self, live_bytes_max: int) -> bool:
         """See `MachineState`. A value that a command has half changed must not be packed."""

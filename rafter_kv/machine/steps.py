@@ -248,11 +248,13 @@ def step_of(commands: Sequence[Arguments]) -> tuple[bytes, int]:
 def keys_of(commands: Sequence[Arguments], count_max: int = 1 << 40) -> dict[bytes, None] | None:
     """Return the keys that commands touch, in order; None for all, if one may touch others.
 
-    Also None if there are far too many to list: about `count_max`.
+    Also None if there are far too many to list: about `count_max`, or twice as many commands.
 
     The database is ignored, since some commands use two. For an unevaluated script, only the
     declared keys count: it checks the others when it reaches them.
     """
+    if len(commands) > 2 * count_max:
+        return None
     keys: dict[bytes, None] = {}
     for marked in commands:
         if len(keys) > count_max:

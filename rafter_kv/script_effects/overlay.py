@@ -542,6 +542,7 @@ class Overlay:
     def _read_below(self, layer: _Layer, command: Arguments) -> Any:  # noqa: ANN401 - by command
         """Read the base of a layer, or the layer itself if it was flushed."""
         if layer.below is None:
+            self._spread(layer)
             return self.whole(begin_command(layer.keyspace, command, self.now_ms))
         return self.whole(self.base.read(layer.below, command, self.now_ms))
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence, Sized
 from typing import Final
 
 from rafter_core.features import FEATURE_LEVEL
+from rafter_kv.costs import CHECKS_PER_PAGE, Incremental
 from rafter_kv.results import Arguments, word_at
 from rafter_kv.state.feed_set import FeedSet
 from rafter_kv.state.key_changes import FLUSHED
@@ -43,6 +44,17 @@ def split_database(command: Arguments) -> tuple[int, Arguments]:
 def names_in(commands: Sequence[Arguments]) -> list[bytes]:
     """Return the name of each command, whatever its database. Cheap enough for a million."""
     return [word_at(each, 1) if each[0] in _NUMBERS else word_at(each, 0) for each in commands]
+
+
+def count_names(commands: Sequence[Arguments]) -> Incremental[dict[bytes, int]]:
+    """Return how many commands have each name, whatever their database."""
+    counts: dict[bytes, int] = {}
+    for begin in range(0, len(commands), CHECKS_PER_PAGE):
+        if begin:
+            yield CHECKS_PER_PAGE // 4
+        for name in names_in(commands[begin : begin + CHECKS_PER_PAGE]):
+            counts[name] = counts.get(name, 0) + 1
+    return counts
 
 
 def with_database(database: int, command: list[bytes]) -> list[bytes]:
@@ -128,7 +140,7 @@ class Databases(LimitedStrings):
             return self.first
         keyspace = self._others.get(number)
         if keyspace is None:
-            keyspace = self._others[number] = KeySpace()
+            keyspace = self._others[number] = KeySpace(self.first.table.emptied())
             keyspace.lazy_free = self.lazy_free
             keyspace.databases = self
             keyspace.begin_entry(self.first.entry)

@@ -747,7 +747,8 @@ class KeySpace:
         # A key that is not there does not change.
         absent = {key: each for key, each in self.watched.items() if self.table.get(key) is None}
         parts = [*self._retire(), RemovedKeys(self._unpacked.keys)]
-        self.table, self.field_deadlines, self._unpacked = KeyTable(), None, UnpackedKeys()
+        self.table, self._unpacked = self.table.emptied(), UnpackedKeys()
+        self.field_deadlines = None
         self.note(FLUSHED, b"")
         self.set_moving(self.moving)
         self.watched.update(absent)

@@ -11,7 +11,8 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.features import EFFECTS_LEVEL, ENTRY_RULES_LEVEL, PROGRESS_LEVEL
 from rafter_core.sessions.batch import Batch, with_trailer
-from rafter_kv.machine.admission import needs_check, within_feed_limits
+from rafter_core.slices import Work
+from rafter_kv.machine.admission import has_full_feed, needs_check, within_feed_limits
 from rafter_kv.machine.batch_rules import without_growth
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, step_of
@@ -23,10 +24,12 @@ from rafter_kv.script_requests import (
     PREPARED,
     READ_INDEX,
     RECALL,
+    RUN,
     has_scripts,
 )
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slot_transfer.commands import prepared_handover
+from rafter_kv.state.databases import count_names
 from rafter_kv.state.string_limit import STRING_BYTES_DEFAULT
 from rafter_kv.state.transactions import Outcome, hold_seconds
 from rafterd.kv_service import long_answers
@@ -40,6 +43,7 @@ from rafterd.kv_service.memory_claims import MemoryClaims
 from rafterd.kv_service.read_barrier import WAITING_MAX, ReadBarrier
 from rafterd.kv_service.read_index import touch_reported
 from rafterd.kv_service.script_hooks import ScriptHooks
+from rafterd.kv_service.write_checks import WriteChecks
 from rafterd.library.counters import Counter, GroupCounter
 from rafterd.library.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.library.engine.replica import Replica
@@ -101,6 +105,7 @@ class KvService(GroupService):
         self.trim_feeds: Callable[[], None] = _do_nothing
         """Set by the host: trims the streams of feeds that are too large."""
         self.claims = MemoryClaims(machine)
+        self._checks = WriteChecks(scheduler)
         self.waiting = WaitingList(machine, call_waiter, self.locked_keys.holder_of)
 
     @property
@@ -118,6 +123,13 @@ class KvService(GroupService):
 
     def submit(self, request: Request) -> None:
         """Like `GroupService.submit`, with memory limits, key locks and scripts."""
+        if self._checks.is_busy and request.batch.commands[0][0] != LEASE:
+            request.start_by_ms = 0 if request.is_read else self._start_by_ms(request)
+            self._checks.waiting.append(request)
+        else:
+            self._receive(request)
+
+    def _receive(self, request: Request) -> None:
         scripts = self.scripts
         if scripts is not None and request.batch.commands[0][0] in DIRECT_REQUESTS:
             self._receive_direct(request, scripts)
@@ -128,28 +140,52 @@ class KvService(GroupService):
         if self._lingering:
             self._end_lingering()
         self._count(request.batch)
-        if not request.is_read and len(self.waiting):
+        if request.is_read:
+            self._accept(request, False)
+            return
+        if len(self.waiting):
             request.batch = self.waiting.without_overtaking(request.batch)
-        if not request.is_read and self.is_full():
-            request.batch = without_growth(request.batch)
-        if not request.is_read and self.machine.databases.feeds.feeds:
-            request.batch = within_feed_limits(request.batch, self.machine.databases.feeds)
-        needs_dry_run = False
-        if not request.is_read and needs_check(request.batch):
+        batch = request.batch
+        is_limited = self.is_full() or has_full_feed(self.machine.databases.feeds)
+        if is_limited or len(batch.commands) > BATCH_COMMANDS_MAX or needs_check(batch):
+            self._checks.run(self, request, self._check(request), self._receive)
+        else:
+            self._accept(request, scripts is not None and has_scripts(batch.writes()))
+
+    def _check(self, request: Request) -> Work:
+        """Refuse the commands of a write that exceed a limit, and accept the request."""
+        if self.is_full():
+            request.batch = yield from without_growth(request.batch)
+        request.batch = yield from within_feed_limits(request.batch, self.machine.databases.feeds)
+        needs_evaluation = False
+        if needs_check(request.batch):
             pending = self.pending_writes()
-            self.claims.admit(request, pending)
-            needs_dry_run = self.claims.needs_dry_run(request, pending, self.locked_keys)
+            yield from self.claims.admit(request, pending)
+            needs_evaluation = yield from self.claims.needs_dry_run(
+                request, pending, self.locked_keys
+            )
+        if not needs_evaluation:
+            names = yield from count_names(request.batch.writes())
+            needs_evaluation = RUN in names
+        self._accept(request, needs_evaluation)
+
+    def _start_by_ms(self, request: Request) -> int:
+        left_ms = request.left_ms or self._timeout_ms
+        return request.start_by_ms or self._clock.elapsed_ms() + left_ms
+
+    def _accept(self, request: Request, needs_evaluation: bool) -> None:
+        scripts = self.scripts
         may_be_known = request.attempt > 1 or self.locked_keys.find(request) is not None
         if may_be_known and self._join_earlier_attempt(request):
             return
         if not (request.is_read or self._accept_write(request)):
             return
         if scripts is not None and not request.is_read:
-            request.start_by_ms = self._clock.elapsed_ms() + (request.left_ms or self._timeout_ms)
+            request.start_by_ms = self._start_by_ms(request)
             if request.batch.commands[-1][0] == PREPARED:
                 scripts.prepare(request)
             else:
-                request.has_scripts = needs_dry_run or has_scripts(request.batch.writes())
+                request.has_scripts = needs_evaluation
         if self._is_settled and self.locked_keys.concerns(request):
             admitted = self._admit(request)
             if not self._queue and self.locked_keys.may_linger(request):
@@ -222,7 +258,7 @@ class KvService(GroupService):
         return not name or (name == DECIDE and not self.locked_keys.is_held(number))
 
     def report_waiting(self, request: Request) -> None:
-        """Tell a router that its request waits for the long work of others."""
+        """See `GroupService`. Newer routers can tell this from progress."""
         has_level = self.machine.feature_level() >= PROGRESS_LEVEL
         start = len(request.batch.commands) if has_level else 0
         self.answer(request, ReplyStatus.DONE, [], start, is_last=False)
@@ -432,6 +468,7 @@ class KvService(GroupService):
     def leadership_lost(self) -> None:
         """Refuse all waiting requests, and forget locks, overlays and blocked clients."""
         self.waiting.clear()
+        self._checks.refuse_all(self)
         self._lock_reports = None  # it refers to this object
         if self.scripts is not None:
             self.scripts.leadership_lost()
@@ -459,7 +496,8 @@ class KvService(GroupService):
             self.read(self._barrier.take())
 
     def close(self) -> None:
-        """Stop the scripts of the group."""
+        """Stop the scripts and checks of the group."""
+        self._checks.refuse_all(self)
         if self.scripts is not None:
             self.scripts.leadership_lost()
             self.scripts = None  # they refer to each other

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
+from rafter_kv.costs import Incremental
 from rafter_kv.machine.growth import UNLIMITED, Allowance
 from rafter_kv.machine.growth_bound import SMALL_BYTES, SMALL_REPLY_BYTES, GrowthBound
 from rafter_kv.machine.machine import KeyValueMachine
@@ -65,19 +66,22 @@ class MemoryClaims:
         else:
             self._reserved.pop(request, None)
 
-    def admit(self, request: Request, pending: list[Request]) -> None:
+    def admit(self, request: Request, pending: list[Request]) -> Incremental[None]:
         """Replace the commands of a request that cost too much, and reserve memory for the rest."""
         allowance = Allowance(self.free_bytes(pending), len(self._reserved))
         batches = [earlier.batch for earlier in pending]
-        request.replace(self._machine.admit(request.batch, batches, allowance))
+        batch = yield from self._machine.admit(request.batch, batches, allowance)
+        request.replace(batch)
         if allowance.taken_bytes:
             self._reserved[request] = allowance.taken_bytes
             self.free_bytes([*pending, request])
 
-    def needs_dry_run(self, request: Request, pending: list[Request], locks: LockedKeys) -> bool:
+    def needs_dry_run(
+        self, request: Request, pending: list[Request], locks: LockedKeys
+    ) -> Incremental[bool]:
         """Return whether an admitted request may add or return more than is free."""
         bound, writes = GrowthBound(self._machine.databases), request.batch.writes()
-        bound.add_all(writes)
+        yield from bound.add_all(writes)
         own_bytes = bound.total_bytes + self._reserved.get(request, 0)
         is_small = own_bytes <= SMALL_BYTES and bound.reply_bytes <= SMALL_REPLY_BYTES
         if is_small and not bound.has_sources:
@@ -89,7 +93,7 @@ class MemoryClaims:
         if pending:
             bound = GrowthBound(self._machine.databases)
             for each in [*pending, request]:
-                bound.add_all(each.batch.writes())
+                yield from bound.add_all(each.batch.writes())
         free_bytes = self.free_bytes([*pending, request])
         replies_fit = bound.reply_bytes <= max(SMALL_REPLY_BYTES, free_bytes // 2)
         adds_much = bound.total_bytes > max(SMALL_BYTES, free_bytes // _UNMEASURED_SHARE)

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from rafter_core.features import FEATURE_LEVEL
-from rafter_core.slices import Slices
+from rafter_core.slices import Slices, Work
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.front_end import ClientRegistry
 from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
@@ -63,6 +63,7 @@ class FakeScheduler(RoundScheduler):
     def __init__(self) -> None:
         self.rounds_asked = 0
         self.has_space = True
+        self.has_slow_read = False
         self.timers: list[tuple[float, Callable[[], object]]] = []
 
     def schedule(self) -> None:
@@ -70,6 +71,10 @@ class FakeScheduler(RoundScheduler):
 
     def mark(self, replica: Replica) -> None:
         self.rounds_asked += 1
+
+    def read_slowly(self, replica: Replica, reading: Work) -> None:
+        replica.add_slow_read(reading)
+        self.has_slow_read = True
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
         timer = seconds, callback

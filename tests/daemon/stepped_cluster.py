@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from rafter_core import Config, Membership, MemoryStorage, Message, RawNode, Ready
 from rafter_core.features import FEATURE_LEVEL
 from rafter_core.message_wire import messages_from_wire, messages_to_wire
-from rafter_core.slices import Slices
+from rafter_core.slices import Slices, Work
 from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slots import owned_slots
@@ -154,6 +154,10 @@ class Shard(RoundScheduler):
     @property
     def is_disk_full(self) -> bool:
         return False
+
+    def read_slowly(self, replica: Replica, reading: Work) -> None:
+        replica.add_slow_read(reading)
+        self.slices.begin_soon(replica.continue_work())
 
     def mark(self, replica: Replica) -> None:
         if not replica.is_dirty:

@@ -319,7 +319,7 @@ class FakeFrontEnd:
             assert self.feature_level >= EFFECTS_LEVEL
             check_commands([*map(tuple, commands)], is_write)
         if is_write and group in self.full_groups:
-            commands = without_growth(Batch(group, 1, 1, 0, commands, None, b"")).commands
+            commands = finish(without_growth(Batch(group, 1, 1, 0, commands, None, b""))).commands
         if not has_scripts(commands):
             return commands
         evaluator = self.evaluator(group, now_ms)

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sized
 from typing import Final
 
+from mypy_extensions import i64
+
 from rafter_kv.slots import slot_of
 from rafter_kv.state.deadlines import NO_KEYS, Deadlines, earlier
 from rafter_kv.state.removed import RemovedBuckets
@@ -245,6 +247,27 @@ class KeyTable:
     def count_in(self, number: int) -> int:
         """Count the keys of a bucket."""
         return self.pages.buckets[number].count + len(self.objects[number])
+
+    def locate(self, first: int, index: int) -> tuple[int, int]:
+        """Return the bucket of the key at an index, counted from a bucket on, and its index there.
+
+        The bucket is BUCKET_COUNT if there are fewer keys.
+        """
+        buckets, objects = self.pages.buckets, self.objects
+        number: i64 = first
+        left: i64 = index
+        while number < BUCKET_COUNT:
+            size: i64 = buckets[number].count
+            size += len(objects[number])
+            if left < size:
+                break
+            left -= size
+            number += 1
+        return number, left
+
+    def emptied(self) -> KeyTable:
+        """Return a new table of the same kind."""
+        return KeyTable()
 
     def expiring_in(self, number: int) -> int:
         """Count the keys of a bucket that have a deadline."""

@@ -30,6 +30,9 @@ class ScratchTable(KeyTable):
             table.put(key, value, self._deadline_of(key), False)
         return table
 
+    def emptied(self) -> KeyTable:
+        return ScratchTable()
+
     def bucket_of(self, key: bytes) -> int:  # noqa: ARG002 - overrides
         return 0
 

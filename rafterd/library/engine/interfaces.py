@@ -10,6 +10,7 @@ from typing import Protocol
 from mypy_extensions import mypyc_attr
 
 from rafter_core import Message, Snapshot
+from rafter_core.slices import Work
 from rafter_storage.errors import CorruptionError
 from rafterd.library.engine.replica import Replica
 
@@ -28,6 +29,10 @@ class RoundScheduler:
 
     def mark(self, replica: Replica) -> None:
         """Advance `replica` in the coming round."""
+        raise NotImplementedError
+
+    def read_slowly(self, replica: Replica, reading: Work) -> None:
+        """Do incremental work between two entries of a replica, which applies nothing meanwhile."""
         raise NotImplementedError
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:

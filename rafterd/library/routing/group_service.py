@@ -567,6 +567,10 @@ class GroupService(ReplicaListener):
         """Tell a router that its request is in progress, so that it neither resends nor fails."""
         self.answer(request, ReplyStatus.DONE, [], request.running, is_last=False)
 
+    def report_waiting(self, request: Request) -> None:
+        """Tell a router that its request waits for the long work of others."""
+        self.keep_alive(request)
+
     def now_ms(self) -> int:
         """Return the group's time."""
         return self.time.now_ms(self._machine.timestamp_ms)

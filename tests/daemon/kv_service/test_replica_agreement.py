@@ -113,7 +113,7 @@ class Trial:
             machine.rest(draw.choice((0, 1 << 20)))
         if draw.random() < 0.1:
             copy = with_database(self.database, [b"COPY", *draw.sample(KEYS, 2)])
-            machine.admit(Batch(1, 1, 1, 1, [copy, copy]), [])
+            finish(machine.admit(Batch(1, 1, 1, 1, [copy, copy]), []))
 
     def _refill(self) -> None:
         """Move on to a database, perhaps a new one, and refill the keys that have shrunk."""

@@ -2,7 +2,7 @@ import pytest
 
 from rafter_core.sessions.batch import Batch
 from rafter_kv.lua_runtime.functions import Functions
-from rafter_kv.results import CommandError
+from rafter_kv.results import CommandError, finish
 from rafter_kv.state.scripts import ScriptStore
 from tests.kv.rdb.test_payload import sealed
 from tests.kv.slot_transfer.kit import Group
@@ -16,7 +16,7 @@ def test_only_a_leader_at_level_2_gets_a_newer_payload_applied(level: int, expec
     group = Group()
     group.machine.feature_level = lambda: level
     assert group.run(RESTORE) == REFUSED, "as in the log of an older version"
-    (command,) = group.machine.admit(Batch(1, 1, 1, 1, [RESTORE]), []).commands
+    (command,) = finish(group.machine.admit(Batch(1, 1, 1, 1, [RESTORE]), [])).commands
     assert group.run(command) == expected
 
 

@@ -12,7 +12,7 @@ from rafter_kv.legacy.redis_library import COMMAND_STEPS, STEP_OF_SLICE
 from rafter_kv.machine.batch_rules import without_growth
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.results import PAGE_VALUES
+from rafter_kv.results import PAGE_VALUES, finish
 from rafter_kv.slots import slot_of
 from rafter_kv.state.scripts import script_name
 from tests.kv.data_commands.test_long_commands import Replica
@@ -180,7 +180,7 @@ def test_a_script_cannot_reach_keys_of_other_groups() -> None:
 def test_without_memory_a_script_may_not_begin_with_a_write_that_needs_some() -> None:
     machine = KeyValueMachine()
     scripts = [b"return redis.call('set','a','b')", b"redis.call('del','a') return 1"]
-    batch = without_growth(Batch(1, 7, 1, 1, [[b"EVAL", text, b"0"] for text in scripts]))
+    batch = finish(without_growth(Batch(1, 7, 1, 1, [[b"EVAL", text, b"0"] for text in scripts])))
     (outcomes,) = machine.update([Update(1, pack_payload(NOW_MS, [batch]))])
     assert isinstance(outcomes, list)
     refused, done = outcomes[0].results

@@ -5,6 +5,7 @@ import pytest
 from rafter_core.sessions.batch import Batch
 from rafter_kv.legacy import redis_library
 from rafter_kv.machine.batch_rules import without_growth
+from rafter_kv.results import finish
 from tests.kv.lua_runtime.kit import Group
 
 
@@ -65,7 +66,7 @@ def test_a_long_script_stays_in_the_selected_database() -> None:
 
 def test_a_long_script_that_has_written_continues_at_maxmemory() -> None:
     script = b"redis.call('del', 'a') for i = 1, 1000 do redis.call('incr', 'n') end return 1"
-    (command,) = without_growth(Batch(1, 7, 1, 1, [[b"EVAL", script, b"0"]])).commands
+    (command,) = finish(without_growth(Batch(1, 7, 1, 1, [[b"EVAL", script, b"0"]]))).commands
     assert Group(replicas=2).write([*command]) == [1]
 
 

@@ -8,6 +8,7 @@ from rafter_core.sessions.batch import Batch
 from rafter_kv.machine.admission import needs_check
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.results import finish
 from tests.daemon.library.routing.test_group_service import Bench
 
 LAST_BIT = (128 << 20) - 1
@@ -18,7 +19,7 @@ def refusals(*lines: str | list[bytes]) -> list[str]:
     commands = [line.encode().split() if isinstance(line, str) else line for line in lines]
     batch = Batch(1, 1, 1, 1, commands)
     if needs_check(batch):
-        batch = KeyValueMachine().admit(batch, [])
+        batch = finish(KeyValueMachine().admit(batch, []))
     return [command[1].decode() for command in batch.commands if command[0] == REFUSED]
 
 

@@ -30,6 +30,7 @@ from rafter_kv.machine.steps import (
     WATCH,
 )
 from rafter_kv.results import OUT_OF_MEMORY
+from rafter_kv.results import finish as completed
 from rafter_transport.payload import pack_item, unpack
 
 SET = [b"SET", b"k", b"v"]
@@ -191,7 +192,7 @@ def test_an_unreadable_payload_is_an_error_of_its_own(payload: bytes) -> None:
 def test_without_memory_only_what_needs_more_is_refused_and_all_replicas_agree() -> None:
     commands = [SET, GET, [b"DEL", b"old"], [b"INCR", b"n"], [b"EXPIRE", b"old", b"9"], [b"DBSIZE"]]
     filled = pack_payload(1000, [Batch(1, 5, 1, 1, [[b"SET", b"old", b"x"]])])
-    batch = without_growth(Batch(1, 5, 2, 1, commands, [0, 2, 3, 4]))
+    batch = completed(without_growth(Batch(1, 5, 2, 1, commands, [0, 2, 3, 4])))
     entry = pack_payload(1000, [batch])
     leader, follower = KeyValueMachine(), KeyValueMachine()
     outcomes = []
@@ -210,7 +211,7 @@ def test_without_memory_a_small_transaction_is_refused_whole() -> None:
     commands = [
         [TRANSACTION, b"2"], *growing, [b"DEL", b"b"], [TRANSACTION, b"2"], *shrinking, SET,
     ]  # fmt: skip
-    batch = without_growth(Batch(1, 5, 1, 1, commands))
+    batch = completed(without_growth(Batch(1, 5, 1, 1, commands)))
     (applied,) = KeyValueMachine().update([Update(1, pack_payload(1, [batch]), [batch])])
     (outcome,) = cast("list[BatchOutcome]", applied)
     refusal = f"-EXECABORT Transaction discarded because of: {OUT_OF_MEMORY[1:]}"
@@ -219,12 +220,12 @@ def test_without_memory_a_small_transaction_is_refused_whole() -> None:
 
 def test_a_batch_that_needs_no_memory_stays_as_it_is() -> None:
     batch = Batch(1, 2, 3, 2, [GET, [b"DEL", b"k"]], [1])
-    assert without_growth(batch) is batch
+    assert completed(without_growth(batch)) is batch
 
 
 def test_a_decided_transaction_commits_even_without_memory() -> None:
     growing = [[b"RESTORE", b"k", b"0", b"payload", b"REPLACE"]]
     finish = Batch(1, 5, 2, 1, [[TOGETHER], [FINISH, b"7", b"1"], *growing])
-    assert without_growth(finish) is finish
+    assert completed(without_growth(finish)) is finish
     decide = Batch(1, 5, 2, 1, [[TOGETHER], [DECIDE, b"7", b"2"], *growing])
-    assert {command[0] for command in without_growth(decide).commands} == {REFUSED}
+    assert {command[0] for command in completed(without_growth(decide)).commands} == {REFUSED}

@@ -11,6 +11,7 @@ from rafter_kv.machine.batch_rules import REFUSED, check_commands, without_growt
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import ABORTED, TOGETHER, UNKNOWN, keys_of, step_of
 from rafter_kv.results import OK, Result
+from rafter_kv.results import finish as completed
 
 
 class Group:
@@ -164,6 +165,8 @@ def test_a_decided_transaction_is_finished_without_memory_and_no_other_begins() 
         return Batch(1, 9, 1, 1, [[TOGETHER], *commands])
 
     finish = batch([b"RAFTER.FINISH", b"7", b"1"], [b"SET", b"k", b"v"])
-    assert without_growth(finish) is finish
-    hold = without_growth(batch([b"RAFTER.HOLD", b"7", b"2", b"0", b"0"], [b"SET", b"k", b"v"]))
+    assert completed(without_growth(finish)) is finish
+    hold = completed(
+        without_growth(batch([b"RAFTER.HOLD", b"7", b"2", b"0", b"0"], [b"SET", b"k", b"v"]))
+    )
     assert {command[0] for command in hold.commands} == {REFUSED}

@@ -111,6 +111,9 @@ class Bench:
     def turn(self) -> None:
         """Do the engine's duties until there are none; storage is immediate."""
         while True:
+            if self.scheduler.has_slow_read:
+                self.scheduler.has_slow_read = False
+                self.continue_work()
             self.scheduler.take()
             self.replica.advance()
             if self.node.has_ready():
