@@ -23,21 +23,38 @@ def sort_read_only(
 ) -> None:
     """Submit a SORT_RO whose keys are all in one group."""
     if has_valid_options(command):
-        _Conversion(groups, command[1], slot).begin()
+        holds = not _is_sort_in(groups, group, slot.requests[position + 1 : position + 2])
+        _Conversion(groups, command[1], slot, holds).begin()
     groups.submit(group, command, False, slot, position)
 
 
+def _is_sort_in(groups: Groups, group: int, following: list[list[bytes]]) -> bool:
+    """Return whether the next command is a valid SORT_RO that uses only this group.
+
+    It need not wait: no encoding changes its result, and its conversion ends after earlier ones.
+    """
+    if not following or len(following[0]) < 2 or following[0][0].upper() != b"SORT_RO":
+        return False
+    command = [b"SORT_RO", *following[0][1:]]
+    return (
+        groups.group_by_slot[slot_of(command[1])] == group
+        and not groups.coordinator.is_needed(command)
+        and has_valid_options(command)
+    )
+
+
 class _Conversion(Replies):
-    """Keeps back the reply to a SORT_RO, and later commands, until its key is converted.
+    """Delays a SORT_RO's reply, and with `holds` later commands, until its key is converted.
 
     If the group refuses the write, as with a full disk, the reply is the same.
     """
 
-    __slots__ = ("_groups", "_key", "_slot")
+    __slots__ = ("_groups", "_holds", "_key", "_slot")
 
-    def __init__(self, groups: Groups, key: bytes, slot: ReplySlot) -> None:
+    def __init__(self, groups: Groups, key: bytes, slot: ReplySlot, holds: bool) -> None:
         super().__init__(slot.connection, 1)
         self._groups = groups
+        self._holds = holds
         self._key = key
         self._slot = slot
 
@@ -47,7 +64,8 @@ class _Conversion(Replies):
 
     def begin(self) -> None:
         self._slot.waiting += 1
-        self.connection.hold()
+        if self._holds:
+            self.connection.hold()
         self._groups.submit(self._group, [IS_COMPACT, self._key], False, self, 0)
 
     def complete(self) -> None:
@@ -59,4 +77,5 @@ class _Conversion(Replies):
         self._slot.waiting -= 1
         if not self._slot.waiting:
             self._slot.complete()
-        self.connection.release()
+        if self._holds:
+            self.connection.release()

@@ -273,7 +273,7 @@ def is_across(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> boo
     """Return whether a command may become a transaction, which waits for earlier commands."""
     if spec.routing not in BY_KEYS:
         is_keyless_write = spec.is_write and spec.is_keyless
-        return spec.name == b"FUNCTION" or (
+        return (spec.name == b"FUNCTION" and len(front_end.groups) > 1) or (
             is_keyless_write and not is_plain_write(front_end, spec)
         )
     if len(command) > ARGUMENTS_PER_PART_MAX:

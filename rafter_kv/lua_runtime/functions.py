@@ -55,6 +55,8 @@ class Library(NamedTuple):
 
 
 Tick: TypeAlias = Callable[[], None]
+Index: TypeAlias = dict[bytes, tuple[Library, Function]]
+"""Functions by their names in lower case."""
 
 
 class LibraryLoader:
@@ -66,6 +68,25 @@ class LibraryLoader:
     def __init__(self, register: Callable[[bytes, Tick], tuple[bytes, list[Function]]]) -> None:
         self._register = register
         self._known: SourceCache[Library] = SourceCache(2 * LIBRARIES_MAX, 4 * SCRIPT_BYTES_MAX)
+        self._indexed: tuple[dict[bytes, bytes], Index] = {}, {}
+
+    def index(self, libraries: dict[bytes, bytes]) -> Index:
+        """Return the functions of stored libraries. Each call of a function asks for them."""
+        known, index = self._indexed
+        if known is not libraries and known != libraries:
+            index = {
+                name.lower(): (library, function)
+                for library in map(self.stored, libraries.values())
+                for name, function in library.functions.items()
+            }
+        self._indexed = libraries, index
+        return index
+
+    def stored(self, source: bytes) -> Library:
+        """Return a library that was accepted before."""
+        return self._known.get(source) or self.load(
+            source, TickLimit(_RELOAD_TICKS_MAX, _LOAD_TIMEOUT, None).tick
+        )
 
     def load(self, source: bytes, tick: Tick) -> Library:
         """Return the library with this source. Raises CommandError, and what `tick` raises."""
@@ -89,13 +110,11 @@ _LOADER: Final = LibraryLoader(load_library)
 class Functions:
     """The functions of one group by name, in any case, as its `ScriptStore` has them."""
 
-    __slots__ = ("_by_name", "_loader", "_store", "_version")
+    __slots__ = ("_loader", "_store")
 
     def __init__(self, store: ScriptStore, loader: LibraryLoader = _LOADER) -> None:
         self._loader = loader
         self._store = store
-        self._version = -1
-        self._by_name: dict[bytes, tuple[Library, Function]] = {}
 
     def find(self, name: bytes) -> tuple[Library, Function] | None:
         """Return a function with its library, None if it is not here."""
@@ -149,18 +168,8 @@ class Functions:
     def _new(self, source: bytes, tick: Tick | None) -> Library:
         return self._loader.load(source, TickLimit(_LOAD_TICKS_MAX, _LOAD_TIMEOUT, tick).tick)
 
-    def _stored(self, source: bytes) -> Library:
-        return self._loader.load(source, TickLimit(_RELOAD_TICKS_MAX, _LOAD_TIMEOUT, None).tick)
-
-    def _all(self) -> dict[bytes, tuple[Library, Function]]:
-        if self._version != self._store.version:
-            self._by_name = {
-                name.lower(): (library, function)
-                for library in map(self._stored, self._store.libraries.values())
-                for name, function in library.functions.items()
-            }
-            self._version = self._store.version
-        return self._by_name
+    def _all(self) -> Index:
+        return self._loader.index(self._store.libraries)
 
     def _load(self, arguments: Arguments, tick: Tick | None) -> Result:
         *options, source = arguments[2:]
@@ -210,16 +219,16 @@ class Functions:
             else:
                 return f"-ERR Unknown argument {printable(argument)}"
         # Names match whatever their case.
-        matches = compile_pattern(b"*" if pattern is None else pattern.lower())
-        libraries = [self._stored(source) for source in self._store.libraries.values()]
-        return [
-            _described(library, has_code) for library in libraries if matches(library.name.lower())
-        ]
+        libraries = [*map(self._loader.stored, self._store.libraries.values())]
+        if pattern is not None:
+            matches = compile_pattern(pattern.lower())
+            libraries = [library for library in libraries if matches(library.name.lower())]
+        return [_described(library, has_code) for library in libraries]
 
     def add(self, payload: bytes) -> None:
         """Add the libraries of another group, as `dump` returned them there."""
         if payload:
-            self._join([self._stored(source) for source in _restored(payload)])
+            self._join([self._loader.stored(source) for source in _restored(payload)])
 
     def dump(self) -> bytes:
         """Return all libraries, as Redis does."""

@@ -158,13 +158,13 @@ def type_name(value: Value) -> str:
 
 def is_empty(value: Value) -> bool:
     """Return whether `value` is too empty to be stored. Empty streams are allowed."""
-    match value:
-        case ListData(elements=members) | SetData(members=members):
-            return not members
-        case HashData(fields=members) | SortedSetData(scores=members):
-            return not members
-        case _:
-            return False
+    if isinstance(value, HashData):
+        return not value.fields
+    if isinstance(value, SortedSetData):
+        return not value.scores
+    if isinstance(value, ListData):
+        return not value.elements
+    return isinstance(value, SetData) and not value.members
 
 
 def before_redis_8(value: Value) -> Value:

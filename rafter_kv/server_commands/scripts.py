@@ -96,11 +96,16 @@ def with_handler(spec: CommandSpec) -> CommandSpec:
     def ask(connection: ClientConnection, command: list[bytes]) -> Result:
         slot, position = connection.own_slot(), connection.current_position
         has_effects = connection.front_end.feature_level >= EFFECTS_LEVEL
-        if has_effects and changes_functions(command):
+        groups = connection.groups
+        if has_effects and len(groups.groups) == 1:
+            # If the group has split meanwhile, this is refused and rerouted as a transaction.
+            run = [RUN, connection.user.packed_rules, spec.name, *command[1:]]
+            groups.submit(groups.groups[0], run, spec.is_write, slot, position)
+        elif has_effects and changes_functions(command):
             connection.execute_alone(slot, position, [*command])
         else:
             part = [*([RUN, b""] if has_effects else []), spec.name, *command[1:]]
-            _ask_groups(connection.groups, spec, part, slot, position)
+            _ask_groups(groups, spec, part, slot, position)
         return PENDING
 
     return bind_handler(replace(spec, operation=None), ask)

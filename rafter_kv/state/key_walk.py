@@ -44,15 +44,22 @@ def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:
     count, rng = keyspace.key_count - keyspace.hidden_count, keyspace.rng_for_read()
     for _ in range(_PICKS_MAX if count else 0):
         index = rng.below(count)
-        for number in range(BUCKET_COUNT):
-            size = visible_count(keyspace, number)
-            if index < size:
-                key = _keys_in(keyspace, number, 0)[index]
-                if not keyspace.is_due(key, now_ms):
-                    return key
-                break
-            index -= size
+        number, index = _locate(keyspace, index)
+        key = _keys_in(keyspace, number, 0)[index]
+        if not keyspace.is_due(key, now_ms):
+            return key
     return None
+
+
+def _locate(keyspace: KeySpace, index: int) -> tuple[int, int]:
+    """Like `KeyTable.locate`, among the visible keys."""
+    if keyspace.moving is None:
+        return keyspace.table.locate(0, index)
+    number = 0
+    while index >= visible_count(keyspace, number):
+        index -= visible_count(keyspace, number)
+        number += 1
+    return number, index
 
 
 def scan_keys(
@@ -69,10 +76,15 @@ def scan_keys(
     found: list[bytes] = []
     first, threshold = position >> RANK_BITS, position & RANK_COUNT - 1
     seen = 0
-    for number in range(first, BUCKET_COUNT):
+    number = first - 1
+    while True:
+        number = keyspace.table.locate(number + 1, 0)[0]
+        if number == BUCKET_COUNT:
+            return ScanPage(found, 0)
         size = visible_count(keyspace, number)
-        if not size:
+        if number != first:
             threshold = 0
+        if not size:
             continue
         hidden = keyspace.table.count_in(number) - size
         if not threshold and seen < count and seen + size <= count + count // 8:
@@ -95,8 +107,6 @@ def scan_keys(
             if following < RANK_COUNT:
                 return ScanPage(found, number << RANK_BITS | following)
         seen += hidden // _KEYS_PER_STEP
-        threshold = 0
-    return ScanPage(found, 0)
 
 
 def _part_of(

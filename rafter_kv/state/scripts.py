@@ -21,16 +21,14 @@ def script_name(source: bytes) -> bytes:
 class ScriptStore:
     """Sources by name. Scripts are keyed by hexadecimal SHA-1, most recently used last."""
 
-    __slots__ = ("_scripts", "libraries", "size_bytes", "version")
+    __slots__ = ("_scripts", "libraries", "size_bytes")
 
     def __init__(self) -> None:
         self._scripts: OrderedDict[bytes, bytes] = OrderedDict()
         self.size_bytes = 0
         """The total size of the script sources."""
         self.libraries: dict[bytes, bytes] = {}
-        """Function libraries by name. Change them by `set_libraries`."""
-        self.version = 0
-        """Grows with each change of the libraries."""
+        """Function libraries by name. `set_libraries` replaces the dict, which never changes."""
 
     @property
     def is_half_full(self) -> bool:
@@ -56,7 +54,6 @@ class ScriptStore:
     def set_libraries(self, libraries: dict[bytes, bytes]) -> None:
         """Replace all libraries."""
         self.libraries = libraries
-        self.version += 1
 
     def clear(self) -> None:
         """Forget all scripts. The libraries stay."""

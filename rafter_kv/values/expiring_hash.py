@@ -100,7 +100,10 @@ class ExpiringHash(HashValue):
     def first_deadline_ms(self) -> int:
         if self._first_ms == _UNKNOWN:
             deadlines = self._deadlines
-            self._first_ms = int(deadlines.order().end_score(False)) if len(deadlines) else 0
+            if len(deadlines) <= _PACKED_FIELDS_MAX:  # sorting them would take longer
+                self._first_ms = int(min(deadlines.table.values(), default=0.0))
+            else:
+                self._first_ms = int(deadlines.order().end_score(False))
         return self._first_ms
 
     def is_expired(self, now_ms: int) -> bool:

@@ -34,4 +34,3 @@ def test_script_flush_keeps_libraries() -> None:
     store.set_libraries({b"lib": b"#!lua name=lib"})
     store.clear()
     assert (len(store), store.size_bytes, store.libraries) == (0, 0, {b"lib": b"#!lua name=lib"})
-    assert store.version == 1
