@@ -96,7 +96,7 @@ def _collection_bodies(
     part = next(parts)
     while True:
         following = next(parts, None)
-        yield [head + part + _encode(following is None)]
+        yield [head, part, _encode(following is None)]
         if following is None:
             return
         head, part = _ARRAY_OF_3 + _encode(FrameKind.MORE), following
