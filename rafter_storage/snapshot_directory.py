@@ -96,15 +96,15 @@ def is_unfinished(path: Path) -> bool:
 
 
 def load_groups(
-    files: FileSystem, root: Path, wanted: frozenset[int] | None
+    files: FileSystem, root: Path, wanted: frozenset[int] | None, names: list[str] | None = None
 ) -> Iterator[LoadedGroup]:
     """Yield the snapshots of the groups `wanted`, or of all groups, and remove unfinished ones.
 
-    Manifests are verified; of the other files only the sizes are checked. Raises
-    `DataDirectoryError` for links and for files of another user, `OSError` and `StorageError` if
-    the disk cannot be used.
+    Only the `names` in `root` are considered, if given. Manifests are verified; of the other files
+    only the sizes are checked. Raises `DataDirectoryError` for links and for files of another user,
+    `OSError` and `StorageError` if the disk cannot be used.
     """
-    for name in files.names(root):
+    for name in files.names(root) if names is None else names:
         match = _GROUP_NAME.fullmatch(name)
         removing = _GROUP_REMOVING.fullmatch(name)
         if match is not None and (wanted is None or int(name) in wanted):

@@ -71,6 +71,7 @@ class SnapshotStore:
         self._drafts: dict[int, list[SnapshotDraft]] = {}
         self._kept: dict[int, PartialSnapshot] = {}
         self._readers: list[SnapshotReader] = []
+        self._leftovers: list[str] | None = None
         self._last_number = 0
         self._is_root_durable = False
 
@@ -85,8 +86,8 @@ class SnapshotStore:
         snapshot of such a group is being written, and `StorageError` if the disk cannot be used.
         """
         wanted = None if groups is None else frozenset(groups)
-        for group in sorted(self._drafts):
-            if self._live_drafts(group) and (wanted is None or group in wanted):
+        for group in sorted(self._drafts if wanted is None else wanted):
+            if group in self._drafts and self._live_drafts(group):
                 raise SnapshotRefused(f"a snapshot of group {group} is being written")
         try:
             if not is_directory(self._files, self.root):
@@ -98,7 +99,7 @@ class SnapshotStore:
                 self._files.sync_directory(self.root.parent)
                 self._is_root_durable = True
             make_private(self._files, self.root)
-            loaded = [*load_groups(self._files, self.root, wanted)]
+            loaded = [*load_groups(self._files, self.root, wanted, self._names(wanted))]
         except OSError as error:
             raise StorageError(f"cannot use the snapshots in {self.root}: {error}") from error
         for found in loaded:
@@ -322,6 +323,17 @@ class SnapshotStore:
         return SnapshotRemoval(self._files, self.root, moved)
 
     # -- helpers
+
+    def _names(self, wanted: frozenset[int] | None) -> list[str]:
+        """Return the names in the root that may belong to `wanted`, without listing it again."""
+        files, root = self._files, self.root
+        if wanted is None or self._leftovers is None:
+            names = files.names(root)
+            self._leftovers = [name for name in names if name.endswith(".removing")]
+            return names
+        self._leftovers = [name for name in self._leftovers if files.status(root / name)]
+        paths = [group_directory(root, group) for group in sorted(wanted)]
+        return [*self._leftovers, *(path.name for path in paths if files.status(path))]
 
     def _open_readers(self) -> list[SnapshotReader]:
         self._readers = [reader for reader in self._readers if reader.is_open]

@@ -10,7 +10,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from rafter_core.log_event import LogEvent
-from rafterd.library.api.replicas import Replicas
+from rafterd.library.api.replicas import CHANGES_MAX, Replicas
 from rafterd.library.api.targets import DELETED
 from rafterd.library.catalog.conflicts import deletion_for, informed, is_revived, prevailing
 from rafterd.library.catalog.gossip import Gossip
@@ -60,6 +60,7 @@ class Admission:
         self._tell = tell
         self._on_changed = on_changed
         self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._turns = asyncio.Semaphore(CHANGES_MAX)
         self._obstacles: object = None
         self._is_closed = False
 
@@ -186,6 +187,8 @@ class Admission:
         }
         if not record.is_removed or replica.leader:  # or else it would campaign for ever
             replica.admitted.add(record.replica)
+            if record.replica not in before:
+                self._host.engine.mark(replica)
         if replica.is_leader:
             for each in sorted((replica.admitted - before) & {*replica.node.membership.nodes}):
                 replica.node.report_return(each)
@@ -277,7 +280,7 @@ class Admission:
 
         async def run() -> None:
             try:
-                async with self._replicas.changing(group):
+                async with self._replicas.changing(group), self._turns:
                     is_same = engine.replicas.get(group) is replica
                     if is_same and catalog.groups[group].replica == own_id:
                         await change()

@@ -44,7 +44,11 @@ class Integrity:
 
     def review(self, replica: Replica) -> None:
         """Report a difference. It stands until a check finds all members equal."""
-        group, (index, equal, missing) = replica.group, self.compare(replica)
+        group = replica.group
+        reports = self._gossip.reports(group).values()
+        if group not in self.differences and not any(each.digest[0] for each in reports):
+            return
+        index, equal, missing = self.compare(replica)
         if len(equal) < 2:
             if not missing:
                 self.differences.pop(group, None)

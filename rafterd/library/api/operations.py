@@ -88,7 +88,9 @@ class Operations:
             else:
                 record = self._stored(known, opening.members)
             try:
-                await replicas.start(group, record)
+                async with replicas.turns:
+                    runtime.check_open()
+                    await replicas.start(group, record)
             finally:
                 runtime.check_open()
         runtime.review([group])
@@ -187,7 +189,9 @@ class Operations:
                     members -= {node for node in awaited if await self.role_of(node) != VOTER}
                     has_news = True
                     continue
-            has_news = await runtime.next_news(group, seconds)
+            has_news = await runtime.next_news(
+                group, seconds if record.has_run else ASK_SECONDS_MAX
+            )
 
     # Members ----------------------------------------------------------------------------------
 
@@ -357,7 +361,8 @@ class Operations:
         """Delete the group here, and wait until too few of its replicas are left for a quorum."""
         group, gossip, admission = self._group, self._gossip, self._runtime.admission
         await self.hear_peers()
-        async with self._replicas.changing(group):
+        async with self._replicas.changing(group), self._replicas.turns:
+            self._runtime.check_open()
             record, others = admission.inform(group), gossip.records(group)
             if record is None or not record.identity.members:
                 raise NotExecuted(
@@ -378,7 +383,7 @@ class Operations:
                 record = self.record  # with the newest view
             if self._is_deleted(record):
                 return
-            await self._runtime.next_look()
+            await self._runtime.next_news(group, ASK_SECONDS_MAX)
 
     def _is_deleted(self, record: GroupRecord) -> bool:
         identity, others = record.identity, self._gossip.records(self._group)

@@ -25,6 +25,11 @@ from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.replica_making import Unservable
 
 NOT_OPEN = "it is not open here"
+CHANGES_MAX = 32
+"""How many replicas the program opens or deletes at a time, and how many follow their peers.
+
+The others wait for their turn at no cost, so that a burst does not stall the groups that serve.
+"""
 
 
 @dataclass(frozen=True)
@@ -55,6 +60,7 @@ class Replicas:
         self.failures: dict[int, str] = {}
         self.threads: dict[int, MachineThread] = {}
         self.lives = lives
+        self.turns = asyncio.Semaphore(CHANGES_MAX)
         self.targets = Targets(host, gossip)
         self._host = host
         self._node = host.registry.local_node

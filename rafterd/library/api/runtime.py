@@ -220,12 +220,15 @@ class Runtime:
         """Act on news about some groups."""
         for group in () if self.is_closed else [*groups]:
             self.admission.review(group)
-            if news := self._news.pop(group, None):
-                news.set_result(None)
+            self._end_wait(group)
             if replica := self.host.engine.replicas.get(group):
                 self._settler.add(group)
                 self._planner.review(replica)
                 self.integrity.review(replica)
+
+    def _end_wait(self, group: int) -> None:
+        if news := self._news.pop(group, None):
+            news.set_result(None)
 
     def has_no_replica(self, group: int) -> bool:
         """Tell whether this node only sends requests to a group."""
@@ -323,6 +326,7 @@ class Runtime:
             logger.error(LogEvent("group out of service", group=group, error=event.reason))
             self.replicas.failures[group] = event.reason
             self.replicas.withdraw(group)
+            self._end_wait(group)
             self.loop.call_soon(self._end_calls, {group}, f"group {group}: {event.reason}")
         else:
             self.loop.call_soon(self.review, [group])

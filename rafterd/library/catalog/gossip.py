@@ -75,7 +75,8 @@ class Gossip:
         self._stored = catalog.copy()
         self._changes = self._stored_changes = 0
         self._unstored: set[int] = set()
-        self._saving = asyncio.Lock()
+        self._writing: asyncio.Task[StorageError | None] | None = None
+        self._is_closed = False
         self._saver: asyncio.Task[None] | None = None
         self._retry_seconds = 0.0
         self._reports: dict[int, dict[int, Report]] = {}
@@ -104,21 +105,28 @@ class Gossip:
     async def save(self) -> None:
         """Make all changes so far durable; concurrent calls share a write. Raises StorageError."""
         needed = self._changes
-        async with self._saving:
-            if needed <= self._stored_changes:
-                return
-            changes, before, catalog = self._changes, self._stored, self.catalog.copy()
-            changed, self._unstored = self._unstored, set()
-            writing = self._loop.run_in_executor(None, catalog.store, self._directory)
-            try:
-                await asyncio.shield(writing)
-            except BaseException:
-                self._unstored |= changed
-                await asyncio.wait([writing])
-                raise
-            self._stored, self._stored_changes = catalog, changes
+        while needed > self._stored_changes:
+            if self._is_closed:
+                raise StorageError("the catalog is not stored: the node was closed")
+            # Not a lock: that would release one waiter in each iteration of the loop.
+            self._writing = self._writing or self._loop.create_task(self._write())
+            if error := await asyncio.shield(self._writing):
+                raise error
+
+    async def _write(self) -> StorageError | None:
+        changes, before, catalog = self._changes, self._stored, self.catalog.copy()
+        changed, self._unstored = self._unstored, set()
+        try:
+            await self._loop.run_in_executor(None, catalog.store, self._directory)
+        except StorageError as error:
+            self._unstored |= changed
+            return error
+        finally:
+            self._writing = None
+        self._stored, self._stored_changes = catalog, changes
         self.announce(changed)
         self._on_change(sorted(changed) if catalog.nodes == before.nodes else catalog.groups)
+        return None
 
     def poll(self) -> None:
         """Store changes, and retry refused sends. Call it several times a second."""
@@ -130,6 +138,9 @@ class Gossip:
     async def close(self) -> None:
         """Store the last changes. Call it after the links are closed."""
         await self._try_to_save()
+        self._is_closed = True
+        if self._writing is not None:
+            await asyncio.wait([self._writing])
 
     def _save_soon(self) -> None:
         if self._saver is None or self._saver.done():
@@ -196,7 +207,7 @@ class Gossip:
             self._up_seconds[node] = self._loop.time()
             self._meet(node)
             self.announce(())
-            self._on_change(self.catalog.groups)
+        self._on_change(self.catalog.groups)
 
     def _incarnation(self, node: int) -> int | None:
         registry = self._host.registry

@@ -267,7 +267,7 @@ class Engine(RoundScheduler):
             self._condemn(replica, damage)
 
     def release_sleeping(self, late: Container[int] = ()) -> list[Replica]:
-        """Remove sleeping replicas from `active` until they wake, and return them.
+        """Remove sleeping and dormant replicas from `active` until marked, and return them.
 
         `late` are groups that stay active, since their owner has not finished its work with them.
         """
@@ -275,7 +275,9 @@ class Engine(RoundScheduler):
         resting = [
             replica
             for replica in active
-            if replica.node.is_quiesced and not replica.is_dirty and replica.group not in late
+            if (replica.node.is_quiesced or replica.is_dormant)
+            and not replica.is_dirty
+            and replica.group not in late
         ]
         if resting:
             for replica in resting:

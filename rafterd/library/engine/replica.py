@@ -235,6 +235,15 @@ class Replica:
         """Tell whether a replica, by its ID in raft, may take part in the group."""
         return self.admitted is None or member in self.admitted
 
+    @property
+    def is_dormant(self) -> bool:
+        """Whether ticks have no effect: it is not admitted, or is empty and waits to be added."""
+        admitted, node = self.admitted, self.node
+        if admitted is None:
+            return False
+        own_id = node.node_id
+        return own_id not in admitted or not (node.last_index or own_id in node.membership.voters)
+
     def id_on(self, node: int) -> int:
         """Return the Raft ID of the group's replica on a node, or else the node's initial ID.
 

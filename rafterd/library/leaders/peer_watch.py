@@ -72,7 +72,7 @@ class PeerWatch:
         on_silence: OnSilence,
         on_return: OnReturn,
     ) -> None:
-        self._groups = {node: tuple(common) for node, common in groups.items()}
+        self._groups = {node: set(common) for node, common in groups.items()}
         self._exchanger = exchanger
         self._shard_counts = shard_counts
         self._heartbeat_ticks = heartbeat_ticks
@@ -86,9 +86,10 @@ class PeerWatch:
     def add_group(self, group: int, nodes: Iterable[int]) -> None:
         """Watch the shards of `nodes` for another group. `nodes` are its other members."""
         for node in nodes:
-            if group not in self._groups.get(node, ()):
-                self._groups[node] = (*self._groups.get(node, ()), group)
-                self._shards.pop(node, None)
+            self._groups.setdefault(node, set()).add(group)
+            if node in self._shards:
+                count, peers = self._shards[node]
+                peers.setdefault(shard_of_group(group, count), _Peer())
 
     def tick(self) -> None:
         """Send keepalives and check for silent shards. Call it before the tick of the groups."""
