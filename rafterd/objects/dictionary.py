@@ -9,10 +9,11 @@ from dataclasses import dataclass
 from typing import Final, Generic, TypeAlias, TypeVar
 
 import rafterd.objects.deadlines as deadlines
+from rafterd.library.api.errors import GroupError
 from rafterd.library.api.group import Group
 from rafterd.objects.deadlines import Name, Seconds
 from rafterd.objects.errors import HistoryLost, InvalidArgument
-from rafterd.objects.link import Blocking, Link, finish
+from rafterd.objects.link import Blocking, Link, finish, is_transient
 from rafterd.objects.log_time import now
 from rafterd.objects.machine import replicated
 from rafterd.objects.methods import command, query, timer
@@ -21,6 +22,8 @@ from rafterd.objects.values import Value, Values
 V = TypeVar("V")
 _Event: TypeAlias = tuple[str, bytes | None, bool]
 """A key, its new value, and whether it has expired."""
+_Position: TypeAlias = tuple[int, float]
+"""A revision and its time."""
 
 HISTORY_MAX: Final = 10_000
 HISTORY_BYTES_MAX: Final = 16 << 20
@@ -42,6 +45,8 @@ class DictState:
     last_revision: int = 0
     history: dict[int, _Event] = {}
     history_bytes: int = 0
+    times: dict[int, float] = {0: 0.0}
+    """When each revision was made. A recovery may lose revisions, and use their numbers again."""
 
     @command
     def set(self, key: Name, value: Value, ttl: Seconds | None = None) -> int:
@@ -94,28 +99,45 @@ class DictState:
         return self.last_revision
 
     @query
-    def page(self, prefix: str, start: str) -> tuple[int, dict[str, bytes], str | None]:
-        """Return the revision, some entries from `start` on, and the start of the next page."""
+    def page(self, prefix: str, start: str) -> tuple[_Position, dict[str, bytes], str | None]:
+        """Return the position, some entries from `start` on, and the start of the next page."""
         found: dict[str, bytes] = {}
         first, size = bisect.bisect_left(self.keys, max(prefix, start)), 0
         for count, key in enumerate(self.keys[first : first + PAGE_MAX + 1]):
             if not key.startswith(prefix):
                 break
             if count == PAGE_MAX or size >= PAGE_BYTES_MAX:
-                return self.last_revision, found, key
+                return self.position(self.last_revision), found, key
             if (value := self.get(key)) is not None:
                 found[key] = value
                 size += _size(key, value)
-        return self.last_revision, found, None
+        return self.position(self.last_revision), found, None
 
     @query(raises=HistoryLost)
-    def changes(self, prefix: str, after: int) -> tuple[int, dict[int, _Event]]:
-        """Return a later revision if there is one, and the matching changes up to it."""
-        oldest = self.last_revision - len(self.history)
-        if after < oldest:
+    def position(self, revision: int, time: float | None = None) -> _Position:
+        """Return a revision with its time, which must be `time` if that is given."""
+        last, oldest = self.last_revision, self.last_revision - len(self.history)
+        if revision < oldest:
             raise HistoryLost(
-                f"the changes after revision {after} are gone; {oldest} is the oldest"
+                f"the changes after revision {revision} are gone; {oldest} is the oldest"
             )
+        if revision > last:
+            raise HistoryLost(f"the dict has revision {last}, not yet {revision}: was it restored?")
+        if time not in (None, self.times[revision]):
+            raise HistoryLost(f"the dict has lost revision {revision} in a recovery")
+        return revision, self.times[revision]
+
+    @query(raises=HistoryLost)
+    def changes(
+        self, prefix: str, after: int, time: float | None = None
+    ) -> tuple[_Position, dict[int, _Event]]:
+        """Return a later position if there is one, and the matching changes up to it.
+
+        A replica that has yet to reach `after` returns its own position.
+        """
+        if after > self.last_revision:
+            return self.position(self.last_revision), {}
+        self.position(after, time)
         found, size, reached = {}, 0, after
         while reached < min(self.last_revision, after + PAGE_MAX) and size < PAGE_BYTES_MAX:
             reached += 1
@@ -123,7 +145,7 @@ class DictState:
             if key.startswith(prefix):
                 found[reached] = event
                 size += _size(key, value)
-        return reached, found
+        return self.position(reached), found
 
     def digest(self) -> tuple[int, ...]:
         """Return counters, since hashing a large dict would pause the node."""
@@ -146,9 +168,12 @@ class DictState:
     def _record(self, key: str, value: bytes | None, *, is_expired: bool) -> None:
         self.last_revision += 1
         self.history[self.last_revision] = key, value, is_expired
+        self.times[self.last_revision] = now()
         self.history_bytes += _size(key, value)
         while len(self.history) > HISTORY_MAX or self.history_bytes > HISTORY_BYTES_MAX:
-            key, value, _ = self.history.pop(self.last_revision - len(self.history) + 1)
+            oldest = self.last_revision - len(self.history)
+            del self.times[oldest]
+            key, value, _ = self.history.pop(oldest + 1)
             self.history_bytes -= _size(key, value)
 
 
@@ -200,15 +225,20 @@ class _Client(Generic[V]):
 
     async def items(self, prefix: str) -> Listing[V]:
         """Read the pages, then the changes that were made between the first and the last."""
-        after, entries, start = await self.link.call(DictState.page, prefix, "")
-        found: dict[str, bytes | None] = {**entries}
-        revision = after
+        found: dict[str, bytes | None] = {}
+        positions: list[_Position] = []
+        start: str | None = ""
         while start is not None:
-            revision, entries, start = await self.link.call(DictState.page, prefix, start)
+            position, entries, start = await self.link.call(DictState.page, prefix, start)
+            positions.append(position)
             found |= entries
-        while after < revision:
-            after, events = await self.link.call(DictState.changes, prefix, after)
+        after, revision = positions[0], positions[-1][0]
+        while after[0] < revision:
+            after, events = await self.link.call(DictState.changes, prefix, *after)
+            await self.link.call(DictState.position, *positions[-1])
             found |= {key: value for at, (key, value, _) in events.items() if at <= revision}
+        for position in sorted({*positions} - {positions[-1]}):  # no recovery has come between
+            await self.link.call(DictState.position, *position)
         listing: Listing[V] = Listing()
         listing.revision = revision
         for key in sorted(found):
@@ -216,13 +246,24 @@ class _Client(Generic[V]):
                 listing[key] = self._values.unpack(packed, key)
         return listing
 
-    async def check_revision(self, after: int) -> None:
-        if after > (last := await self.link.call(DictState.revision)):
-            raise HistoryLost(f"the dict has revision {last}, not yet {after}: was it restored?")
+    async def next_changes(
+        self, prefix: str, after: _Position
+    ) -> tuple[_Position, Iterator[Change[V]]]:
+        last = after[0]
 
-    async def next_changes(self, prefix: str, after: int) -> tuple[int, Iterator[Change[V]]]:
-        question = DictState.changes.encode(prefix, after)
-        answer = await self.link.wait(DictState.changes, question, lambda a: a[0] > after, math.inf)
+        def is_later(answer: tuple[_Position, object]) -> bool:
+            nonlocal last
+            last = answer[0][0]
+            return last > after[0]
+
+        question = DictState.changes.encode(prefix, *after)
+        answer = await self.link.wait(DictState.changes, question, is_later, math.inf)
+        if last < after[0]:  # the replica lags, or a recovery has lost changes
+            try:
+                await self.link.call(DictState.position, *after)
+            except GroupError as error:
+                if not is_transient(error):
+                    raise
         reached, events = answer or (after, {})
         return reached, (
             Change(revision, key, self._unpack(key, value), is_expired)
@@ -273,9 +314,9 @@ class Dict(Generic[V]):
 
     async def watch(self, prefix: str = "", *, after: int) -> AsyncIterator[Change[V]]:
         """Yield every change after a revision, once and in order, or raise HistoryLost."""
-        await self._client.check_revision(after)
+        position = await self._client.link.call(DictState.position, after)
         while True:
-            after, changes = await self._client.next_changes(prefix, after)
+            position, changes = await self._client.next_changes(prefix, position)
             for change in changes:
                 yield change
 
@@ -312,7 +353,7 @@ class SyncDict(Generic[V]):
         return finish(self._client.link.call(DictState.revision))
 
     def watch(self, prefix: str = "", *, after: int) -> Iterator[Change[V]]:
-        finish(self._client.check_revision(after))
+        position = finish(self._client.link.call(DictState.position, after))
         while True:
-            after, changes = finish(self._client.next_changes(prefix, after))
+            position, changes = finish(self._client.next_changes(prefix, position))
             yield from changes

@@ -200,9 +200,11 @@ class ObjectMachine:
             offers = [each[number] for each in programs if number in each]
             return [{*one.commands} for one in offers if own and one.layout_hash == own.layout_hash]
 
-        if self._active is None:  # a quorum suffices to start
+        if self._active is None:
+            # A quorum suffices to start, but an absent member may lack any later version.
             running = sum(map(bool, programs))
-            number = max((n for n in self._offers if len(having(n)) == running > 0), default=0)
+            choose = max if running == len(programs) else min
+            number = choose((n for n in self._offers if len(having(n)) == running > 0), default=0)
             return self._agreement(number, set.intersection(*having(number))) if number else None
         number = self._active.number
         if len(having(number + 1)) == len(programs) > 0:

@@ -79,6 +79,8 @@ class Admission:
     async def close(self) -> None:
         """Stop between two steps. The next start finishes what is left."""
         self._is_closed = True
+        for group in sorted(self._gossip.open_groups):  # their newest views
+            self.inform(group)
         for task in self._tasks.values():
             task.cancel()
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
@@ -86,6 +88,12 @@ class Admission:
     def is_undecided(self, group: int) -> bool:
         """Tell whether a replica is about to change, or has yet to hear from other nodes."""
         return group in self.waiting or group in self._tasks
+
+    def may_give_way(self, group: int) -> bool:
+        """Tell whether an open replica is undecided, and knows of no leader that its group had."""
+        if group not in self.waiting and group not in self._tasks:
+            return False
+        return group in self._gossip.open_groups and not self._gossip.catalog.groups[group].has_run
 
     def inform(self, group: int) -> GroupRecord | None:
         """Bring a group's record up to date with the peers and the local replica, and return it."""
@@ -110,7 +118,7 @@ class Admission:
             return
         gossip, replica = self._gossip, self._host.engine.replicas.get(group)
         self._replicas.lives.follow(group, record)
-        if record.identity.is_ended_by(record.deletions):
+        if record.ending:
             if record.is_discarding or not record.is_deleted:
                 self._change(group, partial(self.delete, group))
             return
@@ -229,7 +237,7 @@ class Admission:
     async def delete(self, group: int) -> None:
         """Delete the local replica. Peers follow."""
         replicas, groups = self._replicas, self._gossip.catalog.groups
-        self._gossip.put(group, replace(groups[group], is_deleted=True, is_discarding=True))
+        self._gossip.put(group, groups[group].as_deleted())
         replicas.lives.follow(group, groups[group])
         if group in replicas.openings:
             await self._stop(group, DELETED)

@@ -335,7 +335,8 @@ class Group:
 
         It has all commands whose `propose` had returned, on any node. If no quorum is connected, it
         is the state of the local replica, and a warning is logged. Raises NotExecuted if that was
-        removed. `import_group` begins another group with it, and `read_export` reads it.
+        removed, or lacks a command that this node has acknowledged since its start. `import_group`
+        begins another group with it, and `read_export` reads it.
         """
         self._node.check_loop()
         async with in_time(timeout, NotExecuted("the replica has not caught up in time")):
@@ -358,10 +359,11 @@ class Group:
                     "export the group on a member"
                 )
             voters, running = replica.voters, runtime.admission.running_replicas(self.number)
-            has_quorum = 2 * len(running.keys() & {*voters}) > len(voters)
+            has_majority = 2 * len(running.keys() & {*voters}) > len(voters)
+            has_quorum = has_majority or runtime.gossip.leader(self.number)
             is_decided = not runtime.admission.is_undecided(self.number)
             if not has_quorum and is_decided and runtime.admission.is_current(replica):
-                logger.warning(LogEvent("export may lack writes", group=self.number))
+                await self._catch_up_alone(replica)
                 return
             replica.own_reads[context] = False
             try:
@@ -372,6 +374,20 @@ class Group:
                     return
             finally:
                 del replica.own_reads[context]
+
+    async def _catch_up_alone(self, replica: Replica) -> None:
+        """Apply what is known to be committed. It must include this node's own writes."""
+        commit = replica.node.commit
+        while self._replica().node.applied < commit or self._replica().is_busy:
+            await self._node.next_look()
+        if not self._machine().has_executed(
+            *self._node.runtime.host.router.last_write(self.number)
+        ):
+            raise NotExecuted(
+                f"group {self.number} has no quorum, and this replica lacks a command that this "
+                "node has acknowledged: export on another node, or recover the group first"
+            )
+        logger.warning(LogEvent("export may lack writes", group=self.number))
 
     async def check(self, *, timeout: float = 60.0) -> Comparison:
         """Compare the `digest()` of all replicas at one log index; wait for connected members."""

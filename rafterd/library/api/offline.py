@@ -143,7 +143,9 @@ class StoppedNode:
             raise DataDirectoryError(
                 f"{self.directory.path} has group {number}: delete it first, or use another number"
             )
-        known = () if former is None else (*former.earlier, former.identity)
+        known = (
+            () if former is None else (*(each.identity for each in former.earlier), former.identity)
+        )
         node, now_ms = self.identity.node_id, int(1000 * time.time())
         record = founded_record(node, nodes, known, now_ms, secrets.randbits)
         record = record.with_deletions(() if former is None else former.deletions)

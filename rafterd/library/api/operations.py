@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from rafter_core import Membership
 from rafter_core.features import STAMPS_LEVEL
 from rafter_core.log_event import LogEvent
-from rafter_storage.errors import SnapshotRefused
+from rafter_storage.errors import SnapshotRefused, StorageError
 from rafter_storage.quarantine import PastRepair, Quarantine
 from rafter_storage.snapshot_directory import group_directory
 from rafterd.library.api.admission import listed, other_members
@@ -24,7 +24,14 @@ from rafterd.library.api.runtime import Runtime
 from rafterd.library.api.session_machine import ROLE, WANT, WANTED
 from rafterd.library.api.targets import DELETED, Life
 from rafterd.library.catalog.conflicts import best_to_join, deletions_in, prevailing, rivals
-from rafterd.library.catalog.records import GroupIdentity, GroupRecord, Stage, View, founded_record
+from rafterd.library.catalog.records import (
+    Deletion,
+    GroupIdentity,
+    GroupRecord,
+    Stage,
+    View,
+    founded_record,
+)
 from rafterd.library.placement import nodes_of, replica_on
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -98,7 +105,7 @@ class Operations:
 
     def _is_ended(self) -> bool:
         record = self.record
-        return record is not None and record.identity.is_ended_by(record.deletions)
+        return record is not None and record.ending is not None
 
     def _stored(self, record: GroupRecord, given: tuple[int, ...] | None) -> GroupRecord:
         found = record.identity.members
@@ -115,15 +122,17 @@ class Operations:
     def _now_ms(self) -> int:
         return int(1000 * self._runtime.environment.wall_seconds())
 
-    def _deletions(self, deleted: GroupRecord | None) -> set[GroupIdentity]:
+    def _deletions(self, deleted: GroupRecord | None) -> list[Deletion]:
         others = self._gossip.records(self._group).values()
         return deletions_in(others if deleted is None else [*others, deleted])
 
     async def bootstrap(self, deleted: GroupRecord | None) -> GroupRecord:
         """Begin a group on all initial members alike. After a deletion, only join a new one."""
-        identity = GroupIdentity(self._members())
-        if deleted is None and not identity.is_ended_by(self._deletions(None)):
-            return GroupRecord(identity, self._node, self._now_ms(), is_new=True)
+        record = GroupRecord(
+            GroupIdentity(self._members()), self._node, self._now_ms(), is_new=True
+        )
+        if deleted is None and not record.with_deletions(self._deletions(None)).ending:
+            return record
         await self.hear_peers()
         best = best_to_join(self._gossip.records(self._group).values(), deleted)
         if best is None or self._node not in best.nodes:
@@ -133,7 +142,8 @@ class Operations:
 
     async def create(self, deleted: GroupRecord | None) -> GroupRecord:
         """Begin a group on this node."""
-        random_bits, former = self._runtime.environment.random_bits, self._deletions(deleted)
+        random_bits = self._runtime.environment.random_bits
+        former = [each.identity for each in self._deletions(deleted)]
         return founded_record(self._node, self._members(), former, self._now_ms(), random_bits)
 
     async def join(self, own: GroupRecord | None) -> GroupRecord:
@@ -216,7 +226,8 @@ class Operations:
         while not is_as_wanted(by_node(runtime.members_of(group)), node, role):
             await runtime.next_look()  # this replica is about to hear of it
             self._require_record()
-        if node == self._node:
+        runtime.admission.inform(group)  # a recovery of the removed replica is judged by the view
+        with contextlib.suppress(*([] if node == self._node else [StorageError])):
             await self._gossip.save()
 
     async def move(self, source: int, target: int, address: str) -> None:

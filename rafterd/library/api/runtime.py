@@ -11,6 +11,7 @@ from rafter_core import Membership
 from rafter_core.features import STAMPS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.batch import CommandRules
+from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_transport.handshake import VERSION_MAX, Hello
@@ -40,6 +41,7 @@ from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.interfaces import Surroundings
 from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.requests import ReplyStatus, Request, not_executed
+from rafterd.library.routing.router import NO_LEADER
 from rafterd.library.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -185,7 +187,10 @@ class Runtime:
         """Send a command to the leader of a group."""
         self.calls[call] = group
         call.future.add_done_callback(lambda _: self.calls.pop(call))
-        self.host.router.submit(group, command, is_write, call, 0)
+        if self.admission.may_give_way(group):  # a request in flight would be in doubt then
+            deliver((call,), (0,), (NO_LEADER,))
+        else:
+            self.host.router.submit(group, command, is_write, call, 0)
 
     def _submit_own(self, group: int, command: list[bytes]) -> asyncio.Future[Any]:
         outcome = self.loop.create_future()

@@ -358,6 +358,11 @@ class SessionMachine(ServedMachine):
         """Count the sessions that are remembered."""
         return len(self._sessions)
 
+    def has_executed(self, session: int, sequence: int) -> bool:
+        """Return whether the state includes a batch that the group has answered."""
+        is_reached = self._sessions.last_sequence(session) >= sequence
+        return is_reached or self.forgets(session, self._timestamp_ms)
+
     def forgets(self, session: int, now_ms: int) -> bool:
         """Return whether a session was evicted recently; see `Sessions.forgets`."""
         return self._sessions.forgets(session, now_ms)

@@ -4,12 +4,12 @@ from collections.abc import Collection, Iterable, Mapping
 
 from msgspec.structs import replace
 
-from rafterd.library.catalog.records import GroupIdentity, GroupRecord
+from rafterd.library.catalog.records import Deletion, GroupRecord
 
 
-def deletions_in(records: Iterable[GroupRecord]) -> set[GroupIdentity]:
+def deletions_in(records: Iterable[GroupRecord]) -> list[Deletion]:
     """Return the groups that any of the records knows to be deleted."""
-    return {identity for record in records for identity in record.deletions}
+    return [each for record in records for each in record.deletions]
 
 
 def informed(own: GroupRecord, others: Collection[GroupRecord]) -> GroupRecord:
@@ -40,16 +40,7 @@ def _rank(record: GroupRecord) -> tuple[int, ...]:
 
 def is_revived(record: GroupRecord, witness: GroupRecord) -> bool:
     """Tell whether a group was recovered from a replica that the witness knows to be removed."""
-    source, view = record.source, witness.view
-    return (
-        source is not None
-        and view is not None
-        and witness.is_started
-        and witness.identity.epoch == source.epoch
-        and witness.identity.lineage == record.identity.lineage
-        and view.index > source.index
-        and not view.has(source.replica)
-    )
+    return witness.is_started and witness.voids(record.identity, record.source)
 
 
 def best_to_join(
@@ -65,7 +56,7 @@ def best_to_join(
         each
         for each in records
         if (each.is_started or each.replica == each.identity.founder)
-        and not each.identity.is_ended_by(deletions)
+        and not each.with_deletions(deletions).ending
         and not any(is_revived(each, witness) for witness in known)
     ]
     return max(living, key=_rank, default=None)

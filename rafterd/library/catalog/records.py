@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from enum import StrEnum
 from typing import Final
 
@@ -68,13 +68,6 @@ class GroupIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
         """A number, never 0, that stands for the identity in requests."""
         return self.token or _digest(self.members)
 
-    def is_ended_by(self, deletions: Iterable[GroupIdentity]) -> bool:
-        """Tell whether this group was deleted, or one that was recovered from it."""
-        return any(
-            each == self or (each.epoch > self.epoch and each.lineage == self.lineage)
-            for each in deletions
-        )
-
 
 def _digest(members: tuple[int, ...]) -> int:
     return xxh3_64_intdigest(msgspec.json.encode(members)) >> 1 or 1
@@ -105,6 +98,21 @@ class Source(msgspec.Struct, frozen=True):
     index: int
 
 
+class Deletion(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A deleted group. Unless it is void, it also ends the groups that it was recovered from."""
+
+    identity: GroupIdentity
+    source: Source | None = None
+    is_void: bool = False
+    """Whether a node has found that the group was recovered from a removed replica."""
+
+    def ends(self, group: GroupIdentity) -> bool:
+        """Tell whether a group is deleted with this one."""
+        own = self.identity
+        is_ancestor = group.epoch < own.epoch and group.lineage == own.lineage
+        return group == own or (is_ancestor and not self.is_void)
+
+
 class GroupRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """One group on one node. Versions before feature level 4 ignore the fields from `view` on."""
 
@@ -123,7 +131,7 @@ class GroupRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     is_deleted: bool = False
     view: View | None = None
     """The newest known configuration; None until the group is known to have started."""
-    earlier: tuple[GroupIdentity, ...] = ()
+    earlier: tuple[Deletion, ...] = ()
     """The other groups with this number that were deleted."""
     released: tuple[int, ...] = ()
     """Replicas that this node has moved away. Their nodes drop them."""
@@ -166,21 +174,60 @@ class GroupRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         return {*self.identity.members, *nodes_of(self.members.nodes)}
 
     @property
-    def deletions(self) -> tuple[GroupIdentity, ...]:
+    def deletions(self) -> tuple[Deletion, ...]:
         """All groups with this number that are known to be deleted."""
-        return (*self.earlier, self.identity) if self.is_deleted else self.earlier
+        if self.is_deleted:
+            return *self.earlier, Deletion(self.identity, self.source)
+        return self.earlier
+
+    @property
+    def ending(self) -> Deletion | None:
+        """The known deletion that ends this group, if any."""
+        for each in reversed(self.deletions):
+            if each.ends(self.identity):
+                return each
+        return None
+
+    def voids(self, recovered: GroupIdentity, source: Source | None) -> bool:
+        """Tell whether this group had removed the replica that another was recovered from."""
+        view = self.view
+        return (
+            source is not None
+            and view is not None
+            and self.identity.epoch == source.epoch
+            and self.identity.lineage == recovered.lineage
+            and view.index > source.index
+            and not view.has(source.replica)
+        )
 
     def with_retired(self, *nodes: int) -> GroupRecord:
         """Return the record with further retired nodes."""
         return replace(self, retired=tuple(sorted({*self.retired, *nodes})))
 
-    def with_deletions(self, deletions: Iterable[GroupIdentity]) -> GroupRecord:
-        """Return the record with further deleted groups."""
-        new = {*deletions}.difference(self.deletions)
-        if not new:
+    def with_deletions(self, deletions: Collection[Deletion]) -> GroupRecord:
+        """Return the record with further deleted groups. One that was found void stays so."""
+        if not deletions:
             return self
-        earlier = sorted({*self.earlier, *new}, key=lambda each: (each.epoch, each.stamp))
-        return replace(self, earlier=tuple(earlier[-DELETIONS_MAX:]))
+        found: dict[GroupIdentity, Deletion] = {}
+        for each in (*self.earlier, *deletions):
+            if each.is_void or self.voids(each.identity, each.source):
+                found[each.identity] = replace(each, is_void=True)
+            else:
+                found.setdefault(each.identity, each)
+        if self.is_deleted:
+            found.pop(self.identity, None)
+        order = sorted(found, key=lambda each: (each.epoch, each.stamp))[-DELETIONS_MAX:]
+        return replace(self, earlier=tuple(found[each] for each in order))
+
+    def as_deleted(self) -> GroupRecord:
+        """Return the record of a replica that is being deleted.
+
+        If it follows the deletion of a recovered group, it takes that identity. It does not claim
+        that its own group was deleted, whose members may know better.
+        """
+        ending = self.ending or Deletion(self.identity, self.source)
+        record = replace(self, identity=ending.identity, source=ending.source)
+        return replace(record, is_deleted=True, is_discarding=True)
 
     def with_view(self, view: View | None) -> GroupRecord:
         """Return the record with a configuration of its group, if that is newer."""

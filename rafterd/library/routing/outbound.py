@@ -153,6 +153,8 @@ class Route:
         "detour",
         "detours",
         "diverted",
+        "done_sequence",
+        "done_session",
         "doubt_seconds",
         "epoch",
         "forward_until_seconds",
@@ -205,6 +207,9 @@ class Route:
         self.outstanding: deque[OutboundBatch] = deque()
         self.session = session
         self.sequence = 0
+        self.done_session = 0
+        self.done_sequence = 0
+        """The last batch with writes that the group has answered."""
         self.is_dirty = False
         self.is_busy = False
         """Whether the router checks the group with each tick."""

@@ -477,7 +477,10 @@ class Router:
             self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.poisoned)
         if reply.table:
             self._note_moved(outbound, results, reply.table)
-        outbound.route.doubt_seconds = 0.0
+        route, batch = outbound.route, outbound.batch
+        route.doubt_seconds = 0.0
+        if batch.sequence:
+            route.done_session, route.done_sequence = batch.session, batch.sequence
         self._finish(outbound, results)
 
     def _page_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
@@ -644,7 +647,13 @@ class Router:
         route = self._routes[group]
         self._fail_waiting(route, NO_LEADER, len(route.commands))
         self._time_out(route)
+        route.done_session = route.done_sequence = 0
         self.forget_leader(group)
+
+    def last_write(self, group: int) -> tuple[int, int]:
+        """Return the session and sequence of the last write that a group has answered, or zeros."""
+        route = self._routes[group]
+        return route.done_session, route.done_sequence
 
     def set_epoch(self, group: int, epoch: int) -> None:
         """Set `Request.epoch` for the next batches of a group."""

@@ -178,6 +178,15 @@ def test_a_new_layout_waits_for_all_members_and_is_never_misread():
             read()
 
 
+def test_a_group_that_starts_without_a_member_uses_no_version_that_it_may_lack():
+    new, late, complete = ObjectMachine(Bank2), ObjectMachine(Bank), ObjectMachine(Bank2)
+    late.apply([agree(new, ObjectMachine(Bank2), absent=1)])
+    assert new.apply([DEPOSIT]) == late.apply([DEPOSIT])
+    assert agree(new, late) is None
+    agree(complete, ObjectMachine(Bank2))
+    assert (new.query("version"), complete.query("version")) == (1, 2)
+
+
 def test_a_changed_layout_needs_a_version_and_a_lost_attribute_an_upgrade():
     changed = type("Changed", (Bank,), {"__annotations__": {"journal": list[bytes]}})
     with pytest.raises(VersionError, match=r"`journal` is list\[str\].*@version\(2"):

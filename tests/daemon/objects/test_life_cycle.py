@@ -2,11 +2,12 @@
 
 import asyncio
 import contextlib
+import shutil
 
 import pytest
 
 from rafterd import GroupFailed, import_group, recover_groups
-from rafterd.objects import Dict, Queue, proxy, replicated
+from rafterd.objects import Dict, HistoryLost, Queue, proxy, replicated
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import Bank, Bank2
 from tests.daemon.objects.test_nodes import create
@@ -40,6 +41,31 @@ async def test_waiting_calls_work_on_a_node_that_has_joined_but_is_no_member(nod
     await asyncio.sleep(0.3)
     await Queue(one, str, timeout=30).put("job")
     assert (await getting).value == "job"
+
+
+@pytest.mark.parametrize("later_writes", [0, 3])
+@with_nodes
+async def test_a_watch_without_a_replica_is_told_that_a_recovery_has_lost_changes(
+    nodes, later_writes
+):
+    async def reopen():
+        group = await nodes.open(1, Dict.machine, (1, 2), "create_group", members=[1])
+        return Dict(group, int, timeout=30)
+
+    await (await reopen()).set("kept", 1)
+    data, older = nodes.configs[1].data, nodes.path / "older"
+    await nodes.stop(1)
+    shutil.copytree(data, older)  # stands for a survivor that lacks the next write
+    await (await reopen()).set("lost", 1)
+    watch = Dict(await (await nodes.start(2, (1, 2))).find_group(1), int).watch(after=1)
+    assert (await anext(watch)).key == "lost"
+    await nodes.wipe(1)
+    recover_groups(older.rename(data))
+    numbers = await reopen()
+    for n in range(later_writes):
+        await numbers.set("later", n)
+    with pytest.raises(HistoryLost):
+        await asyncio.wait_for(anext(watch), 30)
 
 
 @pytest.mark.long

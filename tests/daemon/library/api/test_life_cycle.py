@@ -1,6 +1,7 @@
 """No data is lost, and none reaches another group, when groups are deleted, moved or recovered."""
 
 import asyncio
+import dataclasses
 import shutil
 import threading
 import time
@@ -8,8 +9,12 @@ import time
 import pytest
 
 from examples import lock_service
+from rafter_core import Membership
 from rafter_storage.errors import StorageError
+from rafter_storage.snapshot_manifest import encode_manifest
+from rafter_transport.express.snapshot_io import SinkError
 from rafterd import (
+    Group,
     GroupFailed,
     NodeClient,
     NodeClosed,
@@ -21,9 +26,17 @@ from rafterd import (
 )
 from rafterd.library.api.calls import ByteBudget, Call
 from rafterd.library.api.session_machine import COMMAND
-from rafterd.library.catalog.records import Catalog
+from rafterd.library.catalog.records import (
+    Catalog,
+    Deletion,
+    GroupIdentity,
+    GroupRecord,
+    Source,
+    View,
+)
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.library.machines import Counter
+from tests.storage.snapshot_support import manifest_of
 from tests.support.waiting import until
 
 FOUR = (1, 2, 3, 4)
@@ -130,6 +143,95 @@ async def test_the_recovery_of_a_replica_that_missed_its_removal_stops_no_other(
     three = await nodes.open(3)
     await until(lambda: "since they removed" in three.status().failure)
     assert await one.propose(b"1") == 2
+
+
+@with_nodes
+async def test_deleting_a_mistaken_recovery_alone_spares_the_healthy_group(nodes):
+    one, two, _ = await three_of_four(nodes)
+    await nodes[4].find_group(1)
+    await nodes.stop(3, 4)
+    await one.remove(3)
+    await until(lambda: two.members.voters == (1, 2))
+    await nodes.stop(1, 2)
+    recover_groups(nodes.configs[3].data)
+    await (await nodes.start(3, FOUR)).delete_group(1)
+    four = await nodes.start(4, FOUR)  # it has missed the removal, and believes in the deletion
+    await until(lambda: four.runtime.gossip.catalog.groups[1].is_deleted)
+    one, _ = [await nodes.open(n, peers=FOUR, how="join_group", timeout=5) for n in (1, 2)]
+    await until(lambda: {3, 4} <= nodes[1].runtime.gossip.records(1).keys())
+    assert await one.propose(b"1", timeout=30) == 2
+    assert await (await four.find_group(1)).read("value", timeout=30) == 2
+    await nodes[3].join_group(1, Counter)
+    await one.add(3, nodes.address(3))
+
+
+def test_a_void_deletion_stays_void_and_any_other_ends_the_recovered_group():
+    group = GroupIdentity((1, 2, 3))
+    deletion = Deletion(GroupIdentity((1, 2, 3), token=7, epoch=1), Source(3, 0, 5))
+    before = GroupRecord(group, 1, is_started=True, view=View(5, (1, 2, 3)))
+    assert before.with_deletions([deletion]).ending == deletion
+    after = before.with_view(View(6, (1, 2))).with_deletions([deletion])
+    added_again = after.with_view(View(7, (1, 2, 3))).with_deletions([deletion])
+    assert after.ending is added_again.ending is None
+    assert before.with_deletions([deletion, *after.deletions]).ending is None
+
+
+@with_nodes
+async def test_an_export_without_a_quorum_never_lacks_a_write_of_its_own_node(nodes):
+    one, two, _ = await nodes.three()
+    await one.transfer(1)
+    await two.propose(b"1")
+    await two.wait_for("value", (2).__eq__)
+    runtime = nodes[2].runtime
+    # Node 2 hears nothing of the next command but its result.
+    runtime.admission.review = lambda _: None
+    nodes[2].replica_of(1).admitted.clear()
+    await two.propose(b"1")
+    await nodes.stop(1, 3)
+    del runtime.admission.review
+    runtime.review([1])
+    with pytest.raises(NotExecuted, match="this node has acknowledged"):
+        await two.export(nodes.path / "backup")
+    await nodes.stop(2)
+    recover_groups(nodes.configs[2].data)
+    await (await nodes.open(2)).export(nodes.path / "backup")
+    assert b"".join(read_export(nodes.path / "backup")) == b"[2, 2]"
+
+
+@with_nodes
+async def test_no_command_is_sent_for_a_replica_that_may_give_way(nodes):
+    node = await nodes.start(1, (1, 2))
+    creating = asyncio.create_task(node.create_group(1, Counter))
+    await until(lambda: node.runtime.admission.waiting)
+    proposing = asyncio.create_task(Group(node, 1).propose(b"1", timeout=30))
+    await asyncio.sleep(0)
+    assert node.runtime.host.router.is_idle
+    await nodes.open(2, peers=(1, 2), how="create_group")
+    assert await proposing == await (await creating).read("value") == 1
+
+
+@with_nodes
+async def test_a_survivor_exports_without_a_quorum(nodes):
+    one, _, _ = await nodes.three()
+    await nodes.stop(2, 3)
+    await one.export(nodes.path / "backup")
+    assert b"".join(read_export(nodes.path / "backup")) == b"[1, 1]"
+
+
+@with_nodes
+async def test_a_snapshot_of_another_group_with_the_number_is_refused(nodes):
+    await nodes.open(1, peers=[1], how="create_group")
+    own_id, host = nodes[1].replica_of(1).node.node_id, nodes[1].runtime.host
+
+    async def offer(*members):
+        manifest = dataclasses.replace(manifest_of(group=1), membership=Membership(members))
+        sink = host.engine.snapshots.open_sink(1, encode_manifest(manifest))
+        await sink.begin(asyncio.to_thread)
+        await sink.abort(asyncio.to_thread)
+
+    with pytest.raises(SinkError, match="this replica is not in"):
+        await offer(1, 2)
+    await offer(2, own_id)
 
 
 @with_nodes
