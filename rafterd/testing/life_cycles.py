@@ -326,8 +326,9 @@ class _Operator:
         for each in sorted(present, key=node.__ne__):
             self._start(each)
             voters.add(each)
-            group = Group(self.hosts[each].program, number)
-            self._wait("it votes", partial(_has_voters, group, voters))
+            for witness in (node, each):  # the latter may still show its former replica
+                group = Group(self.hosts[witness].program, number)
+                self._wait("it votes", partial(_has_voters, group, voters))
 
     def _verify(self, number: int, tenant: Tenant) -> None:
         async def read(host: TenantHost) -> object:
