@@ -169,6 +169,8 @@ class Matrix:
             rounds = [spend(count)]
         while len(rounds) < repetitions or sum(own for own, _ in rounds) < self._seconds:
             rounds.append(spend(count))
+        while not any(other for _, other in rounds):  # the kernel has not yet counted a short run
+            rounds.append(spend(count))
         own, other = (
             sum(each) * 1e6 / (len(each) * count * length) for each in zip(*rounds, strict=True)
         )
