@@ -18,14 +18,22 @@ class ShardDrain:
         self._host = host
         self._front = front
         self._listeners = listeners
+        self._has_begun = False
 
     def begin(self) -> None:
         """Stop accepting clients, and close each connection after its pending replies."""
+        self._has_begun = True
         self._listeners.close()
         for connection in list(self._front.clients.connections.values()):
             connection.close_after_replies()
         self._host.leadership.begin_stop()
         self._host.engine.schedule()
+
+    def _close_latecomers(self) -> None:
+        """Close the connections that were being accepted, or in a TLS handshake, at `begin`."""
+        for connection in list(self._front.clients.connections.values()):
+            if connection.state.is_open:
+                connection.close_after_replies()
 
     def hand_over_leadership(self) -> None:
         """Transfer each group that this node leads to its best follower."""
@@ -36,6 +44,8 @@ class ShardDrain:
 
         Clients of the node's other shards count too: their commands may need a group of this shard.
         """
+        if self._has_begun:
+            self._close_latecomers()
         busy = sum(
             connection.unanswered_commands > 0 or connection.write_buffer_bytes > 0
             for connection in self._front.clients.connections.values()

@@ -122,3 +122,25 @@ def test_connections_that_wait_are_accepted_together(tmp_path: Path) -> None:
             await until(lambda: not connections)
 
     run(main())
+
+
+def test_a_drain_closes_the_connections_that_were_being_accepted(tmp_path: Path) -> None:
+    async def main() -> None:
+        config = make_config(tmp_path)
+        async with RunningServices(config) as running:
+            await running.services.open_client_listeners()
+            clients, drain = running.services.front.clients, running.services.drain
+            with ExitStack() as stack:
+                for _ in range(20):
+                    address = config.client.host, config.client.port
+                    stack.enter_context(socket.create_connection(address))
+                for _ in range(10):
+                    if not clients.connections_total:
+                        await asyncio.sleep(0)
+                assert 0 < clients.connections_total < 20
+                drain.begin()
+                await until(lambda: clients.connections_total == 20)
+                drain.is_drained()
+                assert not any(each.state.is_open for each in clients.connections.values())
+
+    run(main())
