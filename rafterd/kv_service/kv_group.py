@@ -20,10 +20,12 @@ from rafter_kv.machine.wall_times import with_group_times, with_wall_times
 from rafter_kv.results import CHANGED
 from rafter_kv.script_requests import (
     DIRECT_REQUESTS,
+    KILL,
     LEASE,
     PREPARED,
     READ_INDEX,
     RECALL,
+    RENEW,
     RUN,
     has_scripts,
 )
@@ -57,6 +59,8 @@ LINGER_SECONDS: Final = 0.002
 client's next command."""
 _LATE_SHARE: Final = 16
 """Behind long work, a write is given back when only this part of the timeout is left."""
+_URGENT: Final = frozenset((KILL, LEASE, RENEW))
+"""The requests that do not wait for the check of a long write."""
 
 
 def _call_nobody(_waiter: WaiterId, _is_called: bool) -> None:
@@ -105,7 +109,7 @@ class KvService(GroupService):
         self.trim_feeds: Callable[[], None] = _do_nothing
         """Set by the host: trims the streams of feeds that are too large."""
         self.claims = MemoryClaims(machine)
-        self._checks = WriteChecks(scheduler)
+        self._checks = WriteChecks(scheduler, clock)
         self.waiting = WaitingList(machine, call_waiter, self.locked_keys.holder_of)
 
     @property
@@ -123,7 +127,7 @@ class KvService(GroupService):
 
     def submit(self, request: Request) -> None:
         """Like `GroupService.submit`, with memory limits, key locks and scripts."""
-        if self._checks.is_busy and request.batch.commands[0][0] != LEASE:
+        if self._checks.is_busy and request.batch.commands[0][0] not in _URGENT:
             request.start_by_ms = 0 if request.is_read else self._start_by_ms(request)
             self._checks.waiting.append(request)
         else:
@@ -149,6 +153,8 @@ class KvService(GroupService):
         is_limited = self.is_full() or has_full_feed(self.machine.databases.feeds)
         if is_limited or len(batch.commands) > BATCH_COMMANDS_MAX or needs_check(batch):
             self._checks.run(self, request, self._check(request), self._receive)
+            if self._checks.current is request:
+                request.start_by_ms = self._start_by_ms(request)
         else:
             self._accept(request, scripts is not None and has_scripts(batch.writes()))
 
@@ -357,6 +363,8 @@ class KvService(GroupService):
             if not self.locked_keys.is_idle:
                 self.enqueue(self.locked_keys.end_waits(self.now_ms()))
             self._poll_feeds()
+            if self._checks.is_delayed and self.machine.feature_level() >= PROGRESS_LEVEL:
+                self._checks.report_delay(self)
             if self._queue or self._barrier.waiting:
                 self._scheduler.mark(self.replica)  # one may wait for a change of members
                 is_evaluating = self.scripts is not None and self.scripts.is_evaluating

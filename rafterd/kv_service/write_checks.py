@@ -11,6 +11,7 @@ from typing import Final
 from rafter_core.slices import Work
 from rafter_kv.script_requests import DIRECT_REQUESTS
 from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.routing.clock import Clock
 from rafterd.library.routing.group_service import SLICES_PER_KEEPALIVE, GroupService
 from rafterd.library.routing.requests import ReplyStatus, Request
 
@@ -25,13 +26,16 @@ class WriteChecks:
     These are bounded: each router has only few batches of a group in flight.
     """
 
-    __slots__ = ("_current", "_scheduler", "is_busy", "waiting")
+    __slots__ = ("_clock", "_scheduler", "current", "is_busy", "is_delayed", "waiting")
 
-    def __init__(self, scheduler: RoundScheduler) -> None:
+    def __init__(self, scheduler: RoundScheduler, clock: Clock) -> None:
         self._scheduler = scheduler
-        self._current: Request | None = None
+        self._clock = clock
+        self.current: Request | None = None
         self.is_busy = False
         """Whether new requests have to join `waiting`."""
+        self.is_delayed = False
+        """Whether the check of `current` waits for other long work of the replica."""
         self.waiting: deque[Request] = deque()
 
     def run(self, service: GroupService, request: Request, check: Work, receive: Receive) -> None:
@@ -39,34 +43,47 @@ class WriteChecks:
         for _ in range(SLICES_AT_ONCE):
             if next(check, None) is None:
                 return
-        self._current, self.is_busy = request, True
+        self.current, self.is_busy, self.is_delayed = request, True, True
         rest = self._continue(service, request, check, receive)
         self._scheduler.read_slowly(service.replica, rest)
 
     def _continue(
         self, service: GroupService, request: Request, check: Work, receive: Receive
     ) -> Work:
-        slices = 0
-        while self._current is request:
+        """Finish a check. Its own duration does not count against the request's deadline."""
+        slices, left_ms = 0, request.start_by_ms - self._clock.elapsed_ms()
+        while self.current is request:
+            self.is_delayed = False
             if slices % SLICES_PER_KEEPALIVE == 0:
                 service.keep_alive(request)
-                for each in [*self.waiting]:
-                    if each.batch.commands[0][0] not in DIRECT_REQUESTS:
-                        service.report_waiting(each)
+                self._report_waiting(service)
             slices += 1
+            if left_ms > 0:
+                request.start_by_ms = self._clock.elapsed_ms() + left_ms
             steps = next(check, None)
             if steps is not None:
                 yield steps
                 continue
-            self._current = None
-            while self.waiting and self._current is None:
+            self.current = None
+            while self.waiting and self.current is None:
                 receive(self.waiting.popleft())
-            self.is_busy = self._current is not None
+            self.is_busy = self.current is not None
+
+    def report_delay(self, service: GroupService) -> None:
+        """Send keepalives while `is_delayed`, so that routers neither resend nor give up."""
+        if self.current is not None:
+            service.report_waiting(self.current)
+        self._report_waiting(service)
+
+    def _report_waiting(self, service: GroupService) -> None:
+        for each in [*self.waiting]:
+            if each.batch.commands[0][0] not in DIRECT_REQUESTS:
+                service.report_waiting(each)
 
     def refuse_all(self, service: GroupService) -> None:
         """Abandon the check, since the replica no longer leads. Nothing was proposed."""
-        refused = [*self.waiting] if self._current is None else [self._current, *self.waiting]
-        self._current, self.is_busy = None, False
+        refused = [*self.waiting] if self.current is None else [self.current, *self.waiting]
+        self.current, self.is_busy, self.is_delayed = None, False, False
         self.waiting.clear()
         for request in refused:
             service.answer(request, ReplyStatus.NOT_LEADER)

@@ -21,6 +21,7 @@ PIPELINES: dict[str, Any] = {
     "scripts": f"INCR a;EVAL {BOTH} 0;EVAL {BOTH} 1 a;GET b;MULTI;EVAL {BOTH} 0;EXEC".split(";"),
     "script cache": "SCRIPT LOAD return(1),EVALSHA 930269f31393d0be681588b6ab08dccee7d6bb67 1 a",
     "functions": [["FUNCTION", "LOAD", LIBRARY], "FCALL f 1 a", "FCALL f 1 b", "FUNCTION FLUSH"],
+    "reading functions": "SELECT 1,FUNCTION LIST,FUNCTION STATS,SCRIPT EXISTS a,SCRIPT FLUSH",
     "databases": "SELECT 2,SET a 1,SET b 2,SWAPDB 2 3,SET a 3,MGET a b,SELECT 3,MGET a b",
     "flush": "FLUSHALL,SET a 1,DBSIZE",
     "counting": "DBSIZE",

@@ -9,6 +9,8 @@ from rafter_core.sessions.batch import Batch, pack_commands
 from rafter_kv.costs import CHECKS_PER_PAGE
 from rafter_kv.machine.batch_rules import refuse_all
 from rafter_kv.machine.steps import NOT_STARTED, TOGETHER
+from rafter_kv.results import OK
+from rafter_kv.script_requests import KILL, RENEW, SCRIPT_KIND
 from rafterd.kv_service import write_checks
 from rafterd.library.routing.requests import ReplyStatus
 from tests.daemon.script_bench import ScriptBench, script
@@ -63,8 +65,36 @@ def test_a_command_at_the_end_refuses_all() -> None:
 def test_the_deadline_of_a_write_runs_while_it_waits() -> None:
     bench = checking()
     bench.send("write", "INCR n", origin=OTHER)
-    bench.now_seconds += 5
+    for _ in bench.replica.continue_work():
+        bench.now_seconds += 5
     assert bench.settle() == {"long": b"%d" % COUNT, "write": NOT_STARTED}
+
+
+def test_a_transaction_does_not_start_if_its_check_was_delayed_past_the_deadline() -> None:
+    bench = checking()
+    bench.now_seconds += 5
+    assert bench.settle() == {"long": NOT_STARTED}
+    assert bench.read("GET n") == [None]
+
+
+def test_routers_hear_of_requests_while_their_check_waits_for_other_work() -> None:
+    bench = checking()
+    bench.send("write", "INCR n", origin=OTHER)
+    bench.service.keep_time()
+    assert [(name, reply.is_last) for name, reply in bench.answers] == [
+        ("long", False),
+        ("write", False),
+    ]
+
+
+def test_renewals_and_kills_do_not_wait_for_a_check() -> None:
+    bench = ScriptBench()
+    bench.open(7, b"other")
+    bench.send("long", [TOGETHER], *["INCR n"] * COUNT)
+    assert bench.replica.is_busy
+    bench.direct("renew", [RENEW, b"7", b"0"])
+    bench.direct("kill", [KILL, b"%d" % SCRIPT_KIND])
+    assert {name: reply.results for name, reply in bench.answers} == {"renew": [OK], "kill": [0]}
 
 
 def test_nothing_is_executed_after_the_leadership_is_lost() -> None:
