@@ -23,7 +23,7 @@ from xxhash import xxh3_64_hexdigest
 from rafter_kv.backup.archive_folder import NAME_FILE, is_archive_name
 from rafter_kv.backup.archive_source import patiently
 from rafter_kv.backup.archive_table import NEW_ARCHIVE, TEXT_LENGTH_MAX, LeaseRequest, process_of
-from rafter_kv.backup.file_store import Fence, FileStore, StoredFile
+from rafter_kv.backup.file_store import Fence, FileStore, StoredFile, is_remote
 from rafter_kv.backup.retention import remove_unfinished
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError, Unavailable
@@ -153,6 +153,8 @@ class ArchiveLease:
         name = handle.partition("?")[0]
         if "/" in name:
             return  # no archiver has recorded this
+        if (name != handle) != is_remote(self._unfenced.location):
+            return  # it is in another kind of storage, from which the archive may have been copied
         try:
             self._unfenced.remove_unfinished(handle)
         except FileNotFoundError:

@@ -142,6 +142,21 @@ def test_archivers_take_turns_without_permission_to_list_uploads(
     assert [(each.moments, each.is_lost) for each in stretches] == [(2, False)]
 
 
+def test_an_archive_that_was_copied_from_a_directory_continues(
+    store: FileStore, bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Bucket, "unfinished", deny)
+    assert bench.archiver().step()
+    bench.expire()
+    for path in bench.directory.glob("rafter-*"):
+        with store.write(path.name) as file:
+            file.write(path.read_bytes())
+    bench.cluster.write(1, b"INCR n")
+    assert bench.archiver(bench.lease(store=store)).step()
+    stretches = ArchiveCheck(ArchiveFolder(store)).stretches()
+    assert [(each.moments, each.is_lost) for each in stretches] == [(2, False)]
+
+
 def test_the_location_of_a_folder_includes_its_endpoint(
     monkeypatch: pytest.MonkeyPatch, port: int
 ) -> None:
