@@ -106,10 +106,12 @@ class Deletion(msgspec.Struct, frozen=True, omit_defaults=True):
     is_void: bool = False
     """Whether a node has found that the group was recovered from a removed replica."""
 
-    def ends(self, group: GroupIdentity) -> bool:
-        """Tell whether a group is deleted with this one."""
+    def ends(self, group: GroupIdentity, source: Source | None) -> bool:
+        """Tell whether a group, with the source of its own recovery, is deleted with this one."""
         own = self.identity
         is_ancestor = group.epoch < own.epoch and group.lineage == own.lineage
+        if is_ancestor and self.source and source and group.epoch > self.source.epoch:
+            is_ancestor = source == self.source  # repeated recoveries keep their source
         return group == own or (is_ancestor and not self.is_void)
 
 
@@ -184,7 +186,7 @@ class GroupRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     def ending(self) -> Deletion | None:
         """The known deletion that ends this group, if any."""
         for each in reversed(self.deletions):
-            if each.ends(self.identity):
+            if each.ends(self.identity, self.source):
                 return each
         return None
 

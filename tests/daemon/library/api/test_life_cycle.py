@@ -165,6 +165,28 @@ async def test_deleting_a_mistaken_recovery_alone_spares_the_healthy_group(nodes
     await one.add(3, nodes.address(3))
 
 
+@with_nodes
+async def test_deleting_a_repeated_recovery_spares_the_recovery_of_another_replica(nodes):
+    await nodes.three(how="create_group")
+    await nodes.stop(1, 2, 3)
+    recover_groups(nodes.configs[1].data)
+    assert await (await nodes.open(1)).propose(b"1", timeout=30) == 2
+    await nodes.stop(1)
+    for _ in range(2):
+        recover_groups(nodes.configs[3].data)
+    await (await nodes.start(3)).delete_group(1)
+    node = await nodes.start(1)
+    await until(lambda: node.runtime.gossip.catalog.groups[1].deletions)
+    assert await (await node.open_group(1, Counter)).read("value", timeout=30) == 2
+
+
+def test_the_deletion_of_a_repeated_recovery_ends_the_recoveries_before_it():
+    first, second = (GroupIdentity((1, 2, 3), token=n, epoch=n) for n in (1, 2))
+    record = GroupRecord(first, 1, is_started=True, source=Source(3, 0, 5))
+    for source in (Source(3, 0, 5), Source(2, 1, 9), None):
+        assert record.with_deletions([Deletion(second, source)]).ending
+
+
 def test_a_void_deletion_stays_void_and_any_other_ends_the_recovered_group():
     group = GroupIdentity((1, 2, 3))
     deletion = Deletion(GroupIdentity((1, 2, 3), token=7, epoch=1), Source(3, 0, 5))
