@@ -65,9 +65,16 @@ class WriteChecks:
                 yield steps
                 continue
             self.current = None
-            while self.waiting and self.current is None:
-                receive(self.waiting.popleft())
-            self.is_busy = self.current is not None
+            self._pass_on(receive)
+
+    def _pass_on(self, receive: Receive) -> None:
+        """Give `receive` the waiting requests, until one becomes `current`.
+
+        Not inline: after an assignment of None, compiled code expects it to stay None.
+        """
+        while self.waiting and self.current is None:
+            receive(self.waiting.popleft())
+        self.is_busy = self.current is not None
 
     def report_delay(self, service: GroupService) -> None:
         """Send keepalives while `is_delayed`, so that routers neither resend nor give up."""
