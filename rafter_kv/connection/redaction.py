@@ -12,6 +12,8 @@ from rafter_kv.server_commands.migrate import LOGIN_OPTIONS
 from rafter_kv.state.databases import split_database
 
 _REDACTED: Final = b"(redacted)"
+_PARSED_MAX: Final = 256
+"""Options and nested commands beyond this position count as secret, which bounds the pause."""
 _SECRET_PARAMETER: Final = re.compile(rb"pass|auth|secret|user", re.IGNORECASE)
 """Includes the parameters of Redis and Valkey that are refused here, such as `masterauth`."""
 _LOGIN_OPTION: Final = re.compile(rb"\Aauth2?\Z", re.IGNORECASE)
@@ -31,6 +33,8 @@ def without_secrets(request: list[bytes]) -> Arguments:
     at = 0
     while distance := _INNER_COMMAND.get(tuple(map(bytes.upper, command[at : at + 2]))):
         at += distance
+        if at > _PARSED_MAX:
+            return _redact_from(command, at)
     return [*command[:at], *_redacted(command[at:])] if at else _redacted(command)
 
 
@@ -65,7 +69,7 @@ def _redact_after(words: Arguments, pattern: re.Pattern[bytes]) -> Arguments:
 def _redact_options(command: Arguments, first: int, value_counts: Mapping[bytes, int]) -> Arguments:
     """Redact the values of AUTH and AUTH2, and everything from the first unknown option on."""
     shown, at = [*command], first
-    while at < len(shown) and (option := shown[at].upper()) in value_counts:
+    while at < min(len(shown), _PARSED_MAX) and (option := shown[at].upper()) in value_counts:
         if option == b"KEYS":
             return [*shown[:at], *_redact_after(shown[at:], _LOGIN_OPTION)]
         end = at + 1 + value_counts[option]

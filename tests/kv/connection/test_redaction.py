@@ -41,3 +41,14 @@ def test_only_the_arguments_in_brackets_are_redacted(line: bytes) -> None:
 
 def test_the_database_prefix_is_removed() -> None:
     assert [*without_secrets([b"@3", b"GET", b"AUTH"])] == [b"GET", b"AUTH"]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [[b"HELLO", b"3", *[b"SETNAME", b"me"] * 1000], [b"COMMAND", b"GETKEYS"] * 1000],
+    ids=["options", "nested commands"],
+)
+def test_only_the_beginning_of_a_long_command_is_parsed(command: list[bytes]) -> None:
+    shown = without_secrets(command)
+    assert shown[:100] == command[:100]
+    assert shown[300:] == [b"(redacted)"] * (len(command) - 300)
