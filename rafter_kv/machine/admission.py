@@ -5,8 +5,9 @@ A transaction can have a million commands, so the checks are incremental.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from rafter_core.sessions.batch import Batch
@@ -83,17 +84,31 @@ def admitted(
                     yield CHECKS_PER_PAGE
             growth.begin_batch()
     growth.free_bytes = allowance.free_bytes
-    errors: dict[int, str] = {}
     positions: Sequence[int] = batch.write_positions or range(len(batch.commands))
+    checked = yield from _checked(batch, positions, partial(_error_of, growth if grows else None))
+    is_discarded = checked is not batch and batch.commands[0][0] == TOGETHER
+    if not is_discarded:
+        allowance.taken_bytes += growth.total_bytes
+    return checked
+
+
+def _checked(
+    batch: Batch, positions: Sequence[int], error_of: Callable[[int, Arguments], str]
+) -> Incremental[Batch]:
+    """Refuse the commands at these positions that have an error; of a transaction, all.
+
+    `error_of` takes a database and a command. Returns the same batch if nothing is refused.
+    """
+    errors: dict[int, str] = {}
     for at, position in enumerate(positions):
-        error = _error_of(batch.commands[position], growth if grows else None)
+        database, command = split_database(batch.commands[position])
+        error = error_of(database, command)
         if error and batch.commands[0][0] == TOGETHER:
             return refuse_all(batch, _discarded(error))
         if error:
             errors[position] = error
         if ends_page(at):
             yield CHECKS_PER_PAGE
-    allowance.taken_bytes += growth.total_bytes
     return batch.with_commands(_with_refusals(batch.commands, errors)) if errors else batch
 
 
@@ -103,8 +118,7 @@ def _add_earlier(growth: Growth, marked: Arguments) -> None:
         growth.add(database, command)
 
 
-def _error_of(marked: Arguments, growth: Growth | None) -> str:
-    database, command = split_database(marked)
+def _error_of(growth: Growth | None, database: int, command: Arguments) -> str:
     try:
         _check_arguments(command)
         if growth is not None:
@@ -169,17 +183,8 @@ def within_feed_limits(batch: Batch, feeds: FeedSet) -> Incremental[Batch]:
     """Return a batch with refusals in place of the writes that match a feed with a full outbox."""
     if not has_full_feed(feeds) or step_of(batch.commands)[0] == FINISH:
         return batch
-    errors: dict[int, str] = {}
-    for at, marked in enumerate(batch.commands):
-        database, command = split_database(marked)
-        error = full_feed_error(feeds, database, command)
-        if error and batch.commands[0][0] == TOGETHER:
-            return refuse_all(batch, _discarded(error))
-        if error:
-            errors[at] = error
-        if ends_page(at):
-            yield CHECKS_PER_PAGE
-    return batch.with_commands(_with_refusals(batch.commands, errors)) if errors else batch
+    positions = range(len(batch.commands))
+    return (yield from _checked(batch, positions, partial(full_feed_error, feeds)))
 
 
 def with_bounded_sorts(batch: Batch, allowance: Allowance) -> Incremental[Batch]:
