@@ -20,15 +20,15 @@ from pathlib import Path
 
 from bench.figures import Figure, show
 from bench.transactions import cpu_time
-from rafter_kv.backup.archive_check import open_restore_point
-from rafter_kv.backup.archive_file import ArchiveReader, ChunkHeader
-from rafter_kv.backup.archive_folder import ArchiveFolder
-from rafter_kv.backup.archive_source import ArchiveSource
-from rafter_kv.backup.archiver import Archiver
-from rafter_kv.backup.blocks import unpacked
-from rafter_kv.backup.file_store import file_store
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
+from rafter_kv.tools.backup.archive_check import open_restore_point
+from rafter_kv.tools.backup.archive_file import ArchiveReader, ChunkHeader
+from rafter_kv.tools.backup.archive_folder import ArchiveFolder
+from rafter_kv.tools.backup.archive_source import ArchiveSource
+from rafter_kv.tools.backup.archiver import Archiver
+from rafter_kv.tools.backup.blocks import unpacked
+from rafter_kv.tools.backup.file_store import file_store
 from tests.cluster.kit import HOST, Node, running_cluster
 
 LOADS = ((64, 400_000), (1024, 60_000), (16_384, 10_000), (262_144, 800))

@@ -20,7 +20,7 @@ from rafter_core import Entry, EntryKind, Message
 from rafter_core.messages import APPEND, APPEND_RESPONSE
 from rafter_transport import Channel, Exchanger, Hello, Limits, Registry
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN
-from rafterd.library.engine.raft_sender import RaftSender, decode_items
+from rafterd.multiraft.engine.raft_sender import RaftSender, decode_items
 
 HOST = "127.0.0.1"
 GROUPS = 16

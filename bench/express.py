@@ -40,8 +40,8 @@ from rafter_transport.express.send_machine import Outcome
 from rafter_transport.express.service import Express
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Lane
 from rafter_transport.listener import Listener
-from rafterd.library.snapshot.express_files import ExpressFiles
-from rafterd.library.snapshot.taker import IMAGE_NAME
+from rafterd.multiraft.snapshot.express_files import ExpressFiles
+from rafterd.multiraft.snapshot.taker import IMAGE_NAME
 from rafterd.shard.interpreter import SWITCH_SECONDS
 
 HOST = "127.0.0.1"

@@ -23,16 +23,16 @@ from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.slices import Slices
 from rafter_core.state_machine import Update
 from rafter_kv.compilation import describe
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.front_end.front_end import ClientRegistry, FrontEnd
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.script_requests import RUN
+from rafter_kv.data.state.scripts import script_name
 from rafter_kv.results import Arguments
-from rafter_kv.script_effects.evaluator import Evaluator
-from rafter_kv.script_effects.fiber import Fiber
-from rafter_kv.script_effects.overlay import AppliedState, Overlay
-from rafter_kv.script_effects.script_run import ScriptEnvironment
-from rafter_kv.script_requests import RUN
-from rafter_kv.state.scripts import script_name
+from rafter_kv.server.front_end.front_end import ClientRegistry, FrontEnd
+from rafter_kv.server.script_effects.evaluator import Evaluator
+from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.overlay import AppliedState, Overlay
+from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 
 ENTRIES = 1000
 COMMANDS = 50

@@ -28,11 +28,11 @@ from bench.pauses import Pauses, Probe, control
 from rafter_core import Membership
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
-from rafterd.library.snapshot.sender import paced_snapshot
-from rafterd.library.snapshot.taker import IMAGE_NAME, paced
+from rafterd.multiraft.snapshot.sender import paced_snapshot
+from rafterd.multiraft.snapshot.taker import IMAGE_NAME, paced
 from rafterd.shard.interpreter import prepare_process, set_objects_aside
 
 Result = TypeVar("Result")

@@ -1,8 +1,5 @@
-"""The key-value server over rafter: state machine, Redis protocol, client and `rafter-cli`.
+"""The Redis side of rafter: state machine, protocol, client and `rafter-cli`.
 
-The path of a request: `resp` parses it and `connection` handles it. The connection answers
-`server_commands` itself and submits `data_commands` to groups, through `dispatch` if their keys
-span groups. There `machine` applies them to `state`. The surrounding server implements `front_end`.
-
-`client` is for programs, `cli` is `rafter-cli`, and `terminal` is what it shares with rafterd.
+`resp` parses a request and `server` handles it. Commands on keys are submitted to groups, where
+`data` applies them. `client` is for programs, and `tools` is `rafter-cli`.
 """

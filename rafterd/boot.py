@@ -11,8 +11,8 @@ if TYPE_CHECKING:
     from rafter_transport.ring_pair import ShardEnd
     from rafterd.config.schema import Config
     from rafterd.config.tls import NodeTls
-    from rafterd.library.shared import SharedState
     from rafterd.mailboxes import Mailboxes
+    from rafterd.multiraft.shared import SharedState
 
 EXIT_OK = 0
 EXIT_FAILURE = 1

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable
 from importlib import import_module
 
-_COMMANDS = {"rafterd": ("rafterd.main", "main"), "rafter_cli": ("rafter_kv.cli", "cli")}
+_COMMANDS = {"rafterd": ("rafterd.main", "main"), "rafter_cli": ("rafter_kv.tools.cli", "cli")}
 """By command: the module whose `main` runs it, and the name of its click group there."""
 
 

@@ -18,8 +18,8 @@ from rafterd.config.loading import ConfigError, LoadedConfig, load_config
 from rafterd.config.schema import SETTINGS, is_secret
 from rafterd.config.sources import ignored_variables
 from rafterd.config.warnings import config_warnings, password_warnings
-from rafterd.library.address import ADDRESS_FORM, Address
-from rafterd.library.declarations import Flag
+from rafterd.multiraft.address import ADDRESS_FORM, Address
+from rafterd.multiraft.declarations import Flag
 from rafterd.offline_tools.cert import cert
 from rafterd.offline_tools.library import library
 from rafterd.offline_tools.snapshot import snapshot

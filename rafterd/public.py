@@ -37,7 +37,7 @@ from rafterd.library.api.status import GroupStatus as GroupStatus
 from rafterd.library.api.status import StoredGroup as StoredGroup
 from rafterd.library.api.sync import SyncGroup as SyncGroup
 from rafterd.library.api.sync import SyncNode as SyncNode
-from rafterd.library.host.events import GroupStopped as GroupStopped
-from rafterd.library.host.events import LeaderChanged as LeaderChanged
-from rafterd.library.host.events import MembershipChanged as MembershipChanged
-from rafterd.library.host.events import SnapshotTaken as SnapshotTaken
+from rafterd.multiraft.host.events import GroupStopped as GroupStopped
+from rafterd.multiraft.host.events import LeaderChanged as LeaderChanged
+from rafterd.multiraft.host.events import MembershipChanged as MembershipChanged
+from rafterd.multiraft.host.events import SnapshotTaken as SnapshotTaken

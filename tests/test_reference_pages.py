@@ -1,6 +1,6 @@
 import pytest
 
-from rafter_kv.cli.commands import cli
+from rafter_kv.tools.cli.commands import cli
 from rafterd.main import main
 from tests.reference_pages import PAGES, ROOT, commands, options
 

@@ -490,13 +490,13 @@ def test_a_named_test_that_is_missing_is_found() -> None:
 def test_a_named_function_that_is_missing_is_found() -> None:
     there = [
         "`tests/test_tidy.py` · `missing_code`",
-        "`rafterd/library/routing/router.py` · `Router`",
-        "`rafterd/library/routing/router.py` · `Router.submit`",
+        "`rafterd/multiraft/routing/router.py` · `Router`",
+        "`rafterd/multiraft/routing/router.py` · `Router.submit`",
     ]
     gone = [
         "`tests/test_tidy.py` · `missing_cod`",
         "`tests/test_gone.py` · `f`",
-        "`rafterd/library/routing/router.py` · `submit`",
+        "`rafterd/multiraft/routing/router.py` · `submit`",
     ]
     assert missing_code("\n".join(there + gone), ROOT) == gone
 

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from bench.compare.failover import Leader
 from rafter_kv.slots import group_by_slot, slot_of
-from rafterd.library.placement import shard_of_group
+from rafterd.multiraft.placement import shard_of_group
 from tests.cluster.kit import Cluster, running_cluster
 
 GROUPS = 8

@@ -10,7 +10,7 @@ import hashlib
 from enum import Enum
 from typing import NamedTuple
 
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.data.commands.table import DATA_COMMANDS
 
 
 class Work(Enum):

@@ -13,8 +13,8 @@ from typing import Annotated, NamedTuple
 import msgspec
 from msgspec import Meta
 
-from rafterd.library.placement import SYSTEM_GROUP, node_of
-from rafterd.library.settings import GROUPS_MAX, NODES_MAX
+from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
+from rafterd.multiraft.settings import GROUPS_MAX, NODES_MAX
 
 NodeId = Annotated[int, Meta(ge=1, le=65535)]
 Group = Annotated[int, Meta(ge=0, le=GROUPS_MAX)]

@@ -29,8 +29,8 @@ from rafterd.cluster_map.layout import (
     StageNode,
 )
 from rafterd.cluster_map.records import MapState, NodeRecord, Phase
-from rafterd.library.placement import SYSTEM_GROUP, node_of, replica_id
-from rafterd.library.settings import NODES_MAX
+from rafterd.multiraft.placement import SYSTEM_GROUP, node_of, replica_id
+from rafterd.multiraft.settings import NODES_MAX
 
 Record = TypeVar("Record")
 

@@ -1,7 +1,7 @@
 """Measures the load of groups, for the move planner and RAFTER.STATUS.
 
 Shard 0 of each node polls its groups' counters, and broadcasts changes in size, writes and commands
-(`rafterd/library/engine/group_news.py`). So any node can become the planner. Idle groups cost
+(`rafterd/multiraft/engine/group_news.py`). So any node can become the planner. Idle groups cost
 nothing.
 
 Rates are smoothed over a few minutes, so that a short peak moves no data. A node that has just
@@ -18,10 +18,10 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
 from rafter_kv.replica_placement.spread import Load
-from rafterd.library.counters import GroupCounter
-from rafterd.library.engine.group_news import GroupNews
-from rafterd.library.engine.raft_sender import PeerLinks
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import GroupCounter
+from rafterd.multiraft.engine.group_news import GroupNews
+from rafterd.multiraft.engine.raft_sender import PeerLinks
+from rafterd.multiraft.shared import SharedState
 
 PERIOD_SECONDS: Final = 30.0
 """The polling interval for each group."""

@@ -14,7 +14,7 @@ from rafter_storage.group_log import GroupLog
 from rafterd.cluster_map.layout import AS_FOUNDED
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.records import MapState, NodeRecord
-from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.multiraft.placement import SYSTEM_GROUP
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

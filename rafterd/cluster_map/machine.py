@@ -32,7 +32,7 @@ from rafterd.cluster_map.records import (
 )
 from rafterd.cluster_map.settings_changes import ChangeSettings
 from rafterd.cluster_map.sharding_changes import change_sharding
-from rafterd.library.placement import SYSTEM_GROUP, node_of
+from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
 
 Record = TypeVar("Record")
 

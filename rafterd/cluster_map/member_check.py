@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from rafterd.cluster_map.layout import GroupUnsettled, Placement
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import SYSTEM_GROUP
 
 GROUPS_PER_POLL = 16
 

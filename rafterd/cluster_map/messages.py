@@ -32,7 +32,7 @@ from rafterd.cluster_map.sharding import (
     OperatorCommand,
     Sharding,
 )
-from rafterd.library.settings import GROUPS_MAX, NODES_MAX
+from rafterd.multiraft.settings import GROUPS_MAX, NODES_MAX
 
 Row = dict[bytes, int | bytes]
 

@@ -7,17 +7,17 @@ from typing import Final
 
 from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.acl.user_list import Finish
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.results import Result
+from rafter_kv.server.front_end.acl.user_list import Finish
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport.addresses import format_address
 from rafterd.cluster_map.layout import AddNode, SetReplication, Stage, StageNode
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.config.joining import JoinToken
 from rafterd.config.schema import Config
-from rafterd.library.address import ADDRESS_FORM, Address
-from rafterd.library.settings import NODES_MAX
+from rafterd.multiraft.address import ADDRESS_FORM, Address
+from rafterd.multiraft.settings import NODES_MAX
 
 _STAGES: Final = {"drain": Stage.DRAINING, "serve": Stage.SERVING, "remove": Stage.REMOVING}
 JOINED_MAX: Final = 3

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from rafter_kv.replica_placement.zones import leader_rank
 from rafterd.cluster_map.layout import LayoutRecord, Placement
 from rafterd.config.schema import Config
-from rafterd.library.placement import SYSTEM_GROUP, group_members, node_of
+from rafterd.multiraft.placement import SYSTEM_GROUP, group_members, node_of
 
 
 class Places:

@@ -17,9 +17,9 @@ from collections.abc import Callable, Collection, Iterable
 
 from rafter_core.conf_change import Change, ChangeKind, ConfChange
 from rafterd.cluster_map.layout import GroupReport, GroupSettled, Placement, ReplicaRemoved
-from rafterd.library.engine.member_changes import ProposedChanges, Replicas, has_caught_up
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import SYSTEM_GROUP, node_of
+from rafterd.multiraft.engine.member_changes import ProposedChanges, Replicas, has_caught_up
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
 
 
 class GroupPlacer:

@@ -19,7 +19,7 @@ from rafterd.cluster_map.layout_changes import (
 from rafterd.cluster_map.presence import Presence
 from rafterd.cluster_map.records import MapState
 from rafterd.cluster_map.sharding_changes import unused_groups
-from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of
+from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, node_of
 
 MOVES_MAX: Final = 2
 """The limit on concurrent membership changes, each of which copies a group's data."""

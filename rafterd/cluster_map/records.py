@@ -30,7 +30,7 @@ from rafterd.cluster_map.layout import (
 from rafterd.cluster_map.settings_changes import NO_SETTINGS, ChangeSettings, Settings
 from rafterd.cluster_map.sharding import NEVER_RESHARDED, Sharding, ShardingCommand, Slot
 from rafterd.config.schema import Config
-from rafterd.library.settings import GROUPS_MAX, NODES_MAX
+from rafterd.multiraft.settings import GROUPS_MAX, NODES_MAX
 
 FORMAT: Literal[1] = 1
 SNAPSHOT_NAME: Literal["rafter-map"] = "rafter-map"

@@ -14,8 +14,8 @@ from collections.abc import Callable
 from rafter_core.conf_change import Change, ChangeKind, ConfChange
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.records import Phase, Replacement, ReplacementProgress
-from rafterd.library.engine.member_changes import ProposedChanges, Replicas, has_caught_up
-from rafterd.library.engine.replica import Replica
+from rafterd.multiraft.engine.member_changes import ProposedChanges, Replicas, has_caught_up
+from rafterd.multiraft.engine.replica import Replica
 
 
 class NodeReplacer:

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple, Protocol
 from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.results import Result
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.slot_table import MigrationReport
 from rafter_transport.payload import Channel
 from rafterd.cluster_map.layout import LayoutCommand, SetReplication
@@ -33,9 +33,9 @@ from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_map.sharding import TEXT_LENGTH_MAX, MigrationProgress
 from rafterd.cluster_map.sharding_changes import NOT_UPGRADED
 from rafterd.cluster_map.system_group import SystemGroup
-from rafterd.library.placement import SYSTEM_GROUP
-from rafterd.library.routing.router import REMOVED
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.multiraft.routing.router import REMOVED
+from rafterd.multiraft.shared import SharedState
 from rafterd.rpc import Answers, RpcTracker
 
 logger = logging.getLogger(f"rafter.{__name__}")

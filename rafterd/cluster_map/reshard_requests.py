@@ -14,7 +14,7 @@ from rafterd.cluster_map.sharding import (
     SetAutomatic,
     SpreadSlots,
 )
-from rafterd.library.settings import GROUPS_MAX
+from rafterd.multiraft.settings import GROUPS_MAX
 
 _USAGE: Final = (
     "syntax error; expected <groups> [DRYRUN], AUTO, CANCEL, STATE, "

@@ -32,7 +32,7 @@ from rafterd.cluster_map.sharding import (
     StartMigration,
 )
 from rafterd.cluster_map.sharding_changes import goal_refusal, possible_members, table_of
-from rafterd.library.placement import members_across_zones, node_of
+from rafterd.multiraft.placement import members_across_zones, node_of
 from rafterd.split_policy.free_space import NoSpaceError
 from rafterd.split_policy.moves import Move, is_even
 

@@ -14,8 +14,8 @@ from msgspec import Meta
 from rafter_kv.slot_table import Migration, SlotTable, initial_table, unpack_table
 from rafter_kv.slots import SLOT_COUNT
 from rafterd.cluster_map.layout import Group, NodeId, Uint64
-from rafterd.library.placement import GROWN_GROUPS_MAX
-from rafterd.library.settings import NODES_MAX
+from rafterd.multiraft.placement import GROWN_GROUPS_MAX
+from rafterd.multiraft.settings import NODES_MAX
 
 TEXT_LENGTH_MAX: Final = 1024
 

@@ -26,7 +26,7 @@ from rafterd.cluster_map.sharding import (
     SpreadSlots,
     StartMigration,
 )
-from rafterd.library.placement import GROWN_GROUPS_MAX
+from rafterd.multiraft.placement import GROWN_GROUPS_MAX
 
 NOT_UPGRADED: Final = (
     f"resharding needs feature level {MIGRATIONS_LEVEL}: upgrade and start all nodes first"

@@ -31,8 +31,8 @@ from rafterd.cluster_map.records import (
 from rafterd.cluster_map.settings_changes import ChangeSettings
 from rafterd.cluster_map.sharding import OperatorCommand
 from rafterd.config.schema import Config
-from rafterd.library.engine.replica import Proposal, Replica, ReplicaListener
-from rafterd.library.placement import node_of
+from rafterd.multiraft.engine.replica import Proposal, Replica, ReplicaListener
+from rafterd.multiraft.placement import node_of
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

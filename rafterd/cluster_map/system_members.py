@@ -14,13 +14,13 @@ from rafter_kv.replica_placement.zones import choose_voters, survives_zone_loss
 from rafterd.cluster_map.layout import ForgetNode, Stage
 from rafterd.cluster_map.layout_changes import groups_on, placement_of, zones_of
 from rafterd.cluster_map.records import MapState
-from rafterd.library.engine.member_changes import (
+from rafterd.multiraft.engine.member_changes import (
     has_caught_up,
     propose_change,
     propose_member_change,
 )
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import SYSTEM_GROUP, node_of
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
 
 SYSTEM_VOTERS_MAX = 7
 

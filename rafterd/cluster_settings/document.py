@@ -13,9 +13,9 @@ from operator import itemgetter
 
 import msgspec
 
-from rafter_kv.backup.archive_table import ArchiveRecord
-from rafter_kv.front_end.acl.user import DEFAULT_USER
-from rafter_kv.server_commands.user_rules import with_passwords
+from rafter_kv.server.commands.user_rules import with_passwords
+from rafter_kv.server.front_end.acl.user import DEFAULT_USER
+from rafter_kv.tools.backup.archive_table import ArchiveRecord
 from rafterd.cluster_settings.files import Lines, NodeFiles, is_open
 
 

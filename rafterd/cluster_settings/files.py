@@ -8,13 +8,13 @@ import msgspec
 from msgspec.structs import replace
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.front_end.acl.user import DEFAULT_USER, digest_of
-from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.server_commands.user_rules import described, edited_line
+from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.commands.user_rules import described, edited_line
+from rafter_kv.server.front_end.acl.user import DEFAULT_USER, digest_of
 from rafterd.config.parameters import PARSERS, parameter_values
 from rafterd.config.schema import Config
 from rafterd.config.users import read_users
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -15,14 +15,14 @@ from msgspec.structs import replace
 
 from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.log_event import LogEvent
-from rafter_kv.backup.archive_table import ArchiveTable
-from rafter_kv.front_end.acl.user import DEFAULT_USER, User
-from rafter_kv.front_end.acl.user_list import EditUsers, Finish
-from rafter_kv.front_end.monitoring.command_watch import USE_USERS
 from rafter_kv.results import OK, CommandError, Result
-from rafter_kv.server_commands.listed_users import ListedUsers
-from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.server_commands.user_rules import RulesError, lines_of, parse_user
+from rafter_kv.server.commands.listed_users import ListedUsers
+from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.commands.user_rules import RulesError, lines_of, parse_user
+from rafter_kv.server.front_end.acl.user import DEFAULT_USER, User
+from rafter_kv.server.front_end.acl.user_list import EditUsers, Finish
+from rafter_kv.server.front_end.monitoring.command_watch import USE_USERS
+from rafter_kv.tools.backup.archive_table import ArchiveTable
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import Channel
 from rafterd.boot import ShardBoot
@@ -40,8 +40,8 @@ from rafterd.cluster_settings.files import (
 )
 from rafterd.cluster_settings.writer import COMMIT_SECONDS, SettingsWriter
 from rafterd.config.users import UsersError
-from rafterd.library.counters import Counter, GroupCounter, GroupState
-from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.serving.front import ClientFront
 from rafterd.serving.node_users import NO_FILE
 

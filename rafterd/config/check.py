@@ -13,8 +13,8 @@ from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_transport.addresses import PORT_MAX
 from rafter_transport.tls import check_name_pattern
 from rafterd.config.schema import NOT_SHOWN, PASSWORD_KEYS, SETTINGS, Config
-from rafterd.library.address import MEMBER_FORM, Address, parse_member
-from rafterd.library.engine.leases import lease_timeout_ticks_min
+from rafterd.multiraft.address import MEMBER_FORM, Address, parse_member
+from rafterd.multiraft.engine.leases import lease_timeout_ticks_min
 
 _AT_LEAST = (
     ("client.query_buffer_bytes_max", "client.value_bytes_max"),

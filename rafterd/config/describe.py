@@ -13,7 +13,7 @@ from msgspec import inspect
 
 from rafter_kv.terminal.printing import printable
 from rafterd.config.schema import NOT_SHOWN, SECTIONS, SETTINGS, Config, is_secret
-from rafterd.library.declarations import Declaration, Section
+from rafterd.multiraft.declarations import Declaration, Section
 
 
 def help_text(setting: Declaration) -> str:

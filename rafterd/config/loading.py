@@ -29,8 +29,8 @@ from rafterd.config.schema import (
 )
 from rafterd.config.size_limits import default_sizes
 from rafterd.config.sources import Setting, read_environment, read_file, section_hint, show_value
-from rafterd.library.declarations import PATH
-from rafterd.library.engine.resources import usable_cores
+from rafterd.multiraft.declarations import PATH
+from rafterd.multiraft.engine.resources import usable_cores
 
 
 class ConfigError(Exception):

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from rafterd.config.schema import SHARD_BYTES, Config
-from rafterd.library.engine.resources import cgroups
+from rafterd.multiraft.engine.resources import cgroups
 
 CGROUPS: Final = Path("/sys/fs/cgroup")
 OWN_CGROUP: Final = Path("/proc/self/cgroup")

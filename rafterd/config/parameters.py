@@ -5,9 +5,9 @@ from typing import get_args
 
 from msgspec import inspect
 
-from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data.commands.arguments import parse_integer
 from rafterd.config.schema import SETTINGS, Config
-from rafterd.library.declarations import Declaration, Redis
+from rafterd.multiraft.declarations import Declaration, Redis
 
 
 def parameter_values(config: Config) -> dict[str, str]:

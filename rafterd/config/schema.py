@@ -1,6 +1,6 @@
-"""The server's settings. They extend `rafterd.library.settings`.
+"""The server's settings. They extend `rafterd.multiraft.settings`.
 
-`rafterd.library.declarations` explains how to declare one; check.py has the rules between them.
+`rafterd.multiraft.declarations` explains how to declare one; check.py has the rules between them.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ import msgspec
 import xxhash
 from msgspec import Meta
 
-from rafter_kv.front_end.monitoring.slow_log import ENTRIES_MAX, TIME_MAX
+from rafter_kv.data.state.event_classes import canonical_classes
 from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_kv.replica_placement.zones import zones_in
-from rafter_kv.state.event_classes import canonical_classes
+from rafter_kv.server.front_end.monitoring.slow_log import ENTRIES_MAX, TIME_MAX
 from rafterd.config.joining import JoinToken, read_token
-from rafterd.library.address import Address, parse_member
-from rafterd.library.declarations import (
+from rafterd.multiraft.address import Address, parse_member
+from rafterd.multiraft.declarations import (
     ADDRESS,
     MEMBER,
     Change,
@@ -34,8 +34,8 @@ from rafterd.library.declarations import (
     Seconds,
     Section,
 )
-from rafterd.library.placement import group_members
-from rafterd.library.settings import (
+from rafterd.multiraft.placement import group_members
+from rafterd.multiraft.settings import (
     EARLIER_GROUPS,
     NODES_MAX,
     HostClient,

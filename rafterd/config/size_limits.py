@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from rafter_kv.state.string_limit import STRING_BYTES_DEFAULT
+from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
 from rafterd.config.schema import Config
 
 _VALUE: Final = "client.value_bytes_max"

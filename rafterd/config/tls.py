@@ -14,7 +14,7 @@ from rafter_transport.pem import explain_bad_pem
 from rafter_transport.tls import TlsContexts, server_context
 from rafter_transport.tls_session import TlsSession
 from rafterd.config.schema import Config
-from rafterd.library.host.component_configs import peer_tls
+from rafterd.multiraft.host.component_configs import peer_tls
 
 CLIENT_TLS_VERSION_MIN = ssl.TLSVersion.TLSv1_2
 """The lowest version for clients without certificates, as in Redis. Peers need TLS 1.3."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafter_kv.front_end.acl.user import DEFAULT_USER, User
-from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.server_commands.user_rules import RulesError, parse_users
+from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.commands.user_rules import RulesError, parse_users
+from rafter_kv.server.front_end.acl.user import DEFAULT_USER, User
 from rafter_transport.text_files import wide_encoding, without_byte_order_mark
 from rafterd.config.schema import Config
 from rafterd.config.secret_file import SecretFileError, read_secret_file

@@ -19,10 +19,10 @@ from rafterd.integrity.examiner import UNKNOWN, Examiner
 from rafterd.integrity.group_check import GroupCheck
 from rafterd.integrity.stored_files import StoredFiles
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.counters import Counter
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import shard_of_group
-from rafterd.library.repair.verdict import ALARM, INCOMPLETE, OK, REBUILDING, Verdict
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.repair.verdict import ALARM, INCOMPLETE, OK, REBUILDING, Verdict
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 

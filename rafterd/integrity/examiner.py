@@ -21,13 +21,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.state.digest import StateDigest
-from rafter_kv.state.table.hashing import BUCKET_COUNT
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.state.digest import StateDigest
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_storage.errors import StorageError
 from rafterd.integrity.stored_files import StoredFiles
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import SYSTEM_GROUP
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 

@@ -4,16 +4,16 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from rafter_kv.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.results import Result, is_error
-from rafter_kv.state.table.hashing import BUCKET_COUNT
+from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
 from rafterd.integrity.examiner import FILES, KEYS, UNKNOWN, WORKING, map_query
 from rafterd.kv_service.lanes import NO_CLIENT
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import SYSTEM_GROUP
-from rafterd.library.repair.verdict import INCOMPLETE, Verdict, judge, partition
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.multiraft.repair.verdict import INCOMPLETE, Verdict, judge, partition
 
 PART_BYTES: Final = 32 << 20
 """The amount of data that is frozen at a time."""

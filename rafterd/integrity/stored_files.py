@@ -12,8 +12,8 @@ from rafter_storage.file_system import FileSystem
 from rafter_storage.snapshot_files import read_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.counters import Counter
-from rafterd.library.engine.replica import Replica
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.replica import Replica
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 

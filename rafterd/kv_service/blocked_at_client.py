@@ -21,14 +21,14 @@ from enum import IntEnum
 from typing import Any, Final
 
 from rafter_core.features import CROSS_GROUP_WAITS_LEVEL, WAIT_DETAILS_LEVEL
-from rafter_kv.data_commands.stream_ids import parse_id
-from rafter_kv.front_end.in_flight.key_waiter import AwaitedKeys, KeyWaiter, KeyWaits
+from rafter_kv.data.commands.stream_ids import parse_id
 from rafter_kv.results import CommandError
+from rafter_kv.server.front_end.in_flight.key_waiter import AwaitedKeys, KeyWaiter, KeyWaits
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.kv_group import KvService
-from rafterd.library.engine.raft_sender import PeerLinks, ShardCounts
-from rafterd.library.placement import shard_of_group
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
+from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.shared import SharedState
 
 BEGIN: Final = 0
 END: Final = 1

@@ -35,15 +35,15 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.sessions.batch import Batch
-from rafter_kv.data_commands.stream_ids import parse_id
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.front_end.in_flight.key_waiter import AwaitedKeys
-from rafter_kv.machine.batch_rules import REFUSED
-from rafter_kv.machine.chains import SKIPPED, chain_length
-from rafter_kv.machine.keyed_machine import KeyedMachine
-from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.data.commands.stream_ids import parse_id
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.batch_rules import REFUSED
+from rafter_kv.data.machine.chains import SKIPPED, chain_length
+from rafter_kv.data.machine.keyed_machine import KeyedMachine
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.state.databases import split_database
 from rafter_kv.results import Arguments
-from rafter_kv.state.databases import split_database
+from rafter_kv.server.front_end.in_flight.key_waiter import AwaitedKeys
 
 WaiterId = tuple[int, int, int]
 """The node and the shard of the client, and the number that the shard has given."""

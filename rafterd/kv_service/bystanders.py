@@ -10,12 +10,12 @@ from itertools import accumulate
 from typing import Any, Final
 
 from rafter_core.sessions.completion import Completion, deliver
-from rafter_kv.front_end.in_flight.reply_slot import Replies
-from rafter_kv.machine.steps import NOT_STARTED
+from rafter_kv.data.machine.steps import NOT_STARTED
 from rafter_kv.results import PagedArray
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.slot_table import MOVED
-from rafterd.library.routing.outbound import OutboundBatch, Route
-from rafterd.library.routing.router import UNKNOWN_OUTCOME
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
 
 _GRACE_SHARE: Final = 0.125
 """An owner stops being one when others have been named for this fraction of the timeout."""

@@ -14,10 +14,10 @@ from typing import Final, cast
 
 from rafter_core.sessions.completion import Completion, deliver
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
-from rafter_kv.machine.steps import TOO_LATE
-from rafter_kv.script_requests import reserve_seconds
-from rafterd.library.routing.outbound import OutboundBatch, Route
-from rafterd.library.routing.requests import BRIEF_LOCK
+from rafter_kv.data.machine.steps import TOO_LATE
+from rafter_kv.data.script_requests import reserve_seconds
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.multiraft.routing.requests import BRIEF_LOCK
 
 DETOURS_MAX: Final = 32
 ASIDE: Final = DETOURS_MAX + 1

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_TURN, Work
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.script_effects.fiber import Gate
-from rafterd.library.engine.replica import Replica
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.server.script_effects.fiber import Gate
+from rafterd.multiraft.engine.replica import Replica
 
 _HELD_TURNS_MAX: Final = 16
 """Loop iterations that the next entry waits for a woken fiber, which may have been cancelled."""

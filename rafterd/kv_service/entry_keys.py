@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from rafter_kv.machine.steps import keys_of
-from rafterd.library.routing.requests import Request
+from rafter_kv.data.machine.steps import keys_of
+from rafterd.multiraft.routing.requests import Request
 
 
 class EntryKeys:

@@ -7,7 +7,7 @@ any writes, and a million keys that expire together delay a light load only a li
 
 from typing import Final
 
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 
 REMOVALS_MIN: Final = 512
 """The quota of an entry while nothing is urgent: one or two milliseconds of work."""

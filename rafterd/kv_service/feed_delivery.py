@@ -8,15 +8,15 @@ from typing import Final
 
 import msgspec
 
-from rafter_kv.data_commands.feeds import CONFIRM, DELIVER, DROP
-from rafter_kv.front_end.in_flight.reply_slot import Answers
-from rafter_kv.front_end.in_flight.transaction import Step, Transaction
-from rafter_kv.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
-from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.data.commands.feeds import CONFIRM, DELIVER, DROP
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.state.databases import with_database
+from rafter_kv.data.state.feed_set import Feed, in_pages
 from rafter_kv.results import Result
+from rafter_kv.server.front_end.in_flight.reply_slot import Answers
+from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import with_database
-from rafter_kv.state.feed_set import Feed, in_pages
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lanes import NO_CLIENT
 from rafterd.kv_service.rerouter import Rerouter

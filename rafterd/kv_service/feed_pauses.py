@@ -8,12 +8,12 @@ paused, and changes wait in the outbox.
 from collections.abc import Collection
 from typing import Final
 
-from rafter_kv.machine.feed_writer import can_append
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, TOGETHER, step_of
-from rafter_kv.slot_transfer.commands import prepared_handover
+from rafter_kv.data.machine.feed_writer import can_append
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, TOGETHER, step_of
+from rafter_kv.data.slot_transfer.commands import prepared_handover
 from rafterd.kv_service.lock_admission import LockedKeys, keys_of_request
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.routing.requests import Request
 
 UNLOCKED: Final = 0
 """Stands for transactions that take no locks. They end with the entry that contains them."""

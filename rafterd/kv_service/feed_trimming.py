@@ -10,20 +10,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from rafter_kv.data_commands.feeds import LIST
-from rafter_kv.data_commands.stream_ids import id_text
-from rafter_kv.front_end.in_flight.transaction_lanes import (
+from rafter_kv.data.commands.feeds import LIST
+from rafter_kv.data.commands.stream_ids import id_text
+from rafter_kv.data.machine.growth import UNLIMITED
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.state.databases import Databases, with_database
+from rafter_kv.data.state.feed_set import Feed
+from rafter_kv.data.values.entry_table import EntryTable
+from rafter_kv.data.values.stream import Stream
+from rafter_kv.results import Result
+from rafter_kv.server.front_end.in_flight.transaction_lanes import (
     StepResults,
     TakeResults,
     TransactionLanes,
 )
-from rafter_kv.machine.growth import UNLIMITED
-from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.results import Result
-from rafter_kv.state.databases import Databases, with_database
-from rafter_kv.state.feed_set import Feed
-from rafter_kv.values.entry_table import EntryTable
-from rafter_kv.values.stream import Stream
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lanes import NO_CLIENT
 

@@ -8,20 +8,20 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from rafter_core.sessions.batch import Batch
-from rafter_kv.machine.plain_reads import count_plain_words, is_plain, try_reads
-from rafter_kv.machine.steps import keys_of
+from rafter_kv.data.machine.plain_reads import count_plain_words, is_plain, try_reads
+from rafter_kv.data.machine.steps import keys_of
+from rafter_kv.data.state.transactions import Hold
 from rafter_kv.results import Arguments
-from rafter_kv.state.transactions import Hold
 from rafter_transport.payload import PayloadError
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lock_admission import keys_of_hold
 from rafterd.kv_service.read_index import IndexRequests
-from rafterd.library.engine.engine import Engine
-from rafterd.library.engine.interfaces import Buggify
-from rafterd.library.engine.replica import Replica
-from rafterd.library.routing.batch_forming import split_off_reads
-from rafterd.library.routing.outbound import OutboundBatch
-from rafterd.library.routing.requests import Reply
+from rafterd.multiraft.engine.engine import Engine
+from rafterd.multiraft.engine.interfaces import Buggify
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.routing.batch_forming import split_off_reads
+from rafterd.multiraft.routing.outbound import OutboundBatch
+from rafterd.multiraft.routing.requests import Reply
 
 WORDS_MIN: Final = 16
 """A smaller batch than eight GETs costs the leader little more than the request for an index."""

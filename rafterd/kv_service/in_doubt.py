@@ -10,14 +10,14 @@ and then forgets it. All steps are idempotent.
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, cast
 
-from rafter_kv.front_end.in_flight.transaction_lanes import (
+from rafter_kv.data.machine.steps import FINISH, RESOLVE, TOGETHER, UNKNOWN, timing
+from rafter_kv.data.state.transactions import Outcome
+from rafter_kv.results import OK, Arguments, Result
+from rafter_kv.server.front_end.in_flight.transaction_lanes import (
     StepResults,
     TakeResults,
     TransactionLanes,
 )
-from rafter_kv.machine.steps import FINISH, RESOLVE, TOGETHER, UNKNOWN, timing
-from rafter_kv.results import OK, Arguments, Result
-from rafter_kv.state.transactions import Outcome
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lanes import NO_CLIENT
 

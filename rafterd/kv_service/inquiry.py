@@ -11,8 +11,8 @@ from typing import Final
 from rafter_core.sessions.batch import Batch, blob_of
 from rafter_core.sessions.completion import Completion
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
-from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
-from rafterd.library.routing.outbound import OutboundBatch, Route
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 
 INQUIRY_SECONDS: Final = IDLE_MILLISECONDS_MAX / 2000
 """An inquiry ends well before the group forgets the session."""

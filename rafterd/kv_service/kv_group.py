@@ -12,13 +12,12 @@ from mypy_extensions import mypyc_attr
 from rafter_core.features import EFFECTS_LEVEL, ENTRY_RULES_LEVEL, PROGRESS_LEVEL
 from rafter_core.sessions.batch import Batch, with_trailer
 from rafter_core.slices import Work
-from rafter_kv.machine.admission import has_full_feed, needs_check, within_feed_limits
-from rafter_kv.machine.batch_rules import without_growth
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, step_of
-from rafter_kv.machine.wall_times import with_group_times, with_wall_times
-from rafter_kv.results import CHANGED
-from rafter_kv.script_requests import (
+from rafter_kv.data.machine.admission import has_full_feed, needs_check, within_feed_limits
+from rafter_kv.data.machine.batch_rules import without_growth
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, step_of
+from rafter_kv.data.machine.wall_times import with_group_times, with_wall_times
+from rafter_kv.data.script_requests import (
     DIRECT_REQUESTS,
     KILL,
     LEASE,
@@ -29,11 +28,12 @@ from rafter_kv.script_requests import (
     RUN,
     has_scripts,
 )
+from rafter_kv.data.slot_transfer.commands import prepared_handover
+from rafter_kv.data.state.databases import count_names
+from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
+from rafter_kv.data.state.transactions import Outcome, hold_seconds
+from rafter_kv.results import CHANGED
 from rafter_kv.slot_table import MOVED
-from rafter_kv.slot_transfer.commands import prepared_handover
-from rafter_kv.state.databases import count_names
-from rafter_kv.state.string_limit import STRING_BYTES_DEFAULT
-from rafter_kv.state.transactions import Outcome, hold_seconds
 from rafterd.kv_service import long_answers
 from rafterd.kv_service.blocked_at_leader import CallWaiter, WaiterId, WaitingList
 from rafterd.kv_service.entry_keys import EntryKeys
@@ -46,13 +46,13 @@ from rafterd.kv_service.read_barrier import WAITING_MAX, ReadBarrier
 from rafterd.kv_service.read_index import touch_reported
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.write_checks import WriteChecks
-from rafterd.library.counters import Counter, GroupCounter
-from rafterd.library.engine.interfaces import Buggify, RoundScheduler, never
-from rafterd.library.engine.replica import Replica
-from rafterd.library.routing.batch_forming import BATCH_COMMANDS_MAX
-from rafterd.library.routing.clock import Clock
-from rafterd.library.routing.group_service import STATUS_OF_OUTCOME, GroupService, ProposedEntry
-from rafterd.library.routing.requests import ReplyStatus, ReplyWriter, Request
+from rafterd.multiraft.counters import Counter, GroupCounter
+from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler, never
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
+from rafterd.multiraft.routing.clock import Clock
+from rafterd.multiraft.routing.group_service import STATUS_OF_OUTCOME, GroupService, ProposedEntry
+from rafterd.multiraft.routing.requests import ReplyStatus, ReplyWriter, Request
 
 LINGER_SECONDS: Final = 0.002
 """How long a commit that nobody awaits may wait to share an entry, usually with the same

@@ -5,8 +5,8 @@ from functools import partial
 from typing import cast
 
 from rafter_core.sessions.served_machine import ServedMachine
-from rafter_kv.machine.batch_rules import KV_RULES
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.batch_rules import KV_RULES
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel
 from rafterd.kv_service.blocked_at_client import ClientKeyWaits
@@ -21,12 +21,12 @@ from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.lanes import RouterLanes
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.kv_service.script_hooks import ScriptHooks
-from rafterd.library.condition import condition_of
-from rafterd.library.counters import Counter
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.group_host import GroupHost
-from rafterd.library.host.interfaces import HostOwner, Surroundings
-from rafterd.library.routing.router import Router
+from rafterd.multiraft.condition import condition_of
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.group_host import GroupHost
+from rafterd.multiraft.host.interfaces import HostOwner, Surroundings
+from rafterd.multiraft.routing.router import Router
 
 
 class KvHost(GroupHost):

@@ -10,9 +10,9 @@ from rafter_core.features import (
 )
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver
-from rafter_kv.front_end.in_flight.reply_slot import Replies
-from rafter_kv.machine.steps import FINISH, NOT_STARTED, TOO_LATE, TRANSACTION, step_of
-from rafter_kv.script_requests import RECALL, has_scripts
+from rafter_kv.data.machine.steps import FINISH, NOT_STARTED, TOO_LATE, TRANSACTION, step_of
+from rafter_kv.data.script_requests import RECALL, has_scripts
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.bystanders import Owners
@@ -28,18 +28,18 @@ from rafterd.kv_service.follower_reads import FollowerReads
 from rafterd.kv_service.inquiry import take_over
 from rafterd.kv_service.long_answers import is_page, take_page, whole_results
 from rafterd.kv_service.reply_memory import ArrivingReplies
-from rafterd.library.counters import Counter
-from rafterd.library.routing.batch_forming import (
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.routing.batch_forming import (
     NO_WRITES,
 )
-from rafterd.library.routing.outbound import OutboundBatch, Route
-from rafterd.library.routing.requests import (
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.multiraft.routing.requests import (
     Reply,
     ReplyStatus,
     Request,
     encode_request,
 )
-from rafterd.library.routing.router import UNKNOWN_OUTCOME, Router
+from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME, Router
 
 _ENTRY_SECONDS: Final = 0.5
 _PRECISION_SECONDS: Final = 0.05

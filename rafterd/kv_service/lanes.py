@@ -10,17 +10,17 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
-from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
-from rafter_kv.front_end.in_flight.transaction_lanes import (
+from rafter_kv.data.machine.steps import DECIDE, FINISH, FORGET, HOLD, TOGETHER, step_of
+from rafter_kv.data.script_requests import LEASE
+from rafter_kv.data.state.transactions import HOLD_SECONDS_MAX
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.server.front_end.in_flight.transaction_lanes import (
     StepResults,
     TakeResults,
     TransactionLanes,
 )
-from rafter_kv.machine.steps import DECIDE, FINISH, FORGET, HOLD, TOGETHER, step_of
-from rafter_kv.script_requests import LEASE
-from rafter_kv.state.transactions import HOLD_SECONDS_MAX
 from rafterd.kv_service.kv_router import KvRouter
-from rafterd.library.routing.clock import Clock
+from rafterd.multiraft.routing.clock import Clock
 
 UNUSED_SECONDS: Final = 60
 """A lane that was free for this long, or up to twice as long, keeps no sessions."""

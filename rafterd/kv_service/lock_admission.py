@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 from typing import Final
 
-from rafter_kv.machine.batch_rules import refuse_all
-from rafter_kv.machine.keyed_machine import KeyedMachine
-from rafter_kv.machine.steps import (
+from rafter_kv.data.machine.batch_rules import refuse_all
+from rafter_kv.data.machine.keyed_machine import KeyedMachine
+from rafter_kv.data.machine.steps import (
     BEHIND_SCRIPT,
     DECIDE,
     FINISH,
@@ -17,12 +17,12 @@ from rafter_kv.machine.steps import (
     step_of,
     wait_limit_ms,
 )
-from rafter_kv.script_requests import LOST, reserve_seconds
-from rafter_kv.state.databases import Databases
-from rafter_kv.state.transactions import Hold, hold_seconds
+from rafter_kv.data.script_requests import LOST, reserve_seconds
+from rafter_kv.data.state.databases import Databases
+from rafter_kv.data.state.transactions import Hold, hold_seconds
 from rafterd.kv_service.lock_table import STALE_MILLISECONDS, Claim, KeyLocks
-from rafterd.library.routing.batch_forming import BATCH_COMMANDS_MAX
-from rafterd.library.routing.requests import BRIEF_LOCK, Request
+from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
+from rafterd.multiraft.routing.requests import BRIEF_LOCK, Request
 
 WAIT_MILLISECONDS_MAX = 2000
 """How long a step waits for keys if it has no TIMING, or its deadline is unknown. It must not get

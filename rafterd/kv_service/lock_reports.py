@@ -5,9 +5,9 @@ from typing import Final
 
 from rafter_kv.results import OK
 from rafterd.kv_service.lock_admission import REPORT_MILLISECONDS, LockedKeys
-from rafterd.library.engine.interfaces import RoundScheduler
-from rafterd.library.routing.group_service import GroupService
-from rafterd.library.routing.requests import ReplyStatus, Request
+from rafterd.multiraft.engine.interfaces import RoundScheduler
+from rafterd.multiraft.routing.group_service import GroupService
+from rafterd.multiraft.routing.requests import ReplyStatus, Request
 
 GRACE_SECONDS: Final = 0.002
 """A shorter wait costs less than a recall."""

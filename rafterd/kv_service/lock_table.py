@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from typing import Final, TypeAlias
 
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.routing.requests import Request
 
 STALE_MILLISECONDS: Final = 250
 

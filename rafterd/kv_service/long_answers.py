@@ -3,15 +3,15 @@
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
-from rafter_kv.front_end.client_memory import NO_ROOM
-from rafter_kv.front_end.in_flight.reply_slot import Replies
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.results import PAGE, LongCommand, LongResult, PagedArray
+from rafter_kv.server.front_end.client_memory import NO_ROOM
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafterd.kv_service.reply_memory import DROPPED_BYTES_MIN, may_drop
-from rafterd.library.routing.group_service import GroupService
-from rafterd.library.routing.outbound import OutboundBatch
-from rafterd.library.routing.requests import Reply, ReplyStatus, Request
+from rafterd.multiraft.routing.group_service import GroupService
+from rafterd.multiraft.routing.outbound import OutboundBatch
+from rafterd.multiraft.routing.requests import Reply, ReplyStatus, Request
 
 READ_ARGUMENTS_MAX = 8192
 """Batches of reads with more arguments in sum are evaluated incrementally."""

@@ -4,13 +4,13 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_kv.costs import Incremental
-from rafter_kv.machine.growth import UNLIMITED, Allowance
-from rafter_kv.machine.growth_bound import SMALL_BYTES, SMALL_REPLY_BYTES, GrowthBound
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import keys_of
-from rafter_kv.script_effects.overlay import Overlay
+from rafter_kv.data.machine.growth import UNLIMITED, Allowance
+from rafter_kv.data.machine.growth_bound import SMALL_BYTES, SMALL_REPLY_BYTES, GrowthBound
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import keys_of
+from rafter_kv.server.script_effects.overlay import Overlay
 from rafterd.kv_service.lock_admission import KEYS_MAX, LockedKeys
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.routing.requests import Request
 
 _UNMEASURED_SHARE: Final = 8
 """Batches run unmeasured while their bounds stay below the free memory divided by this.

@@ -9,13 +9,13 @@ Writes that were admitted after the read have such timestamps, so they never ove
 from collections.abc import Collection
 from typing import Any, Final
 
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.plain_reads import count_plain_words, try_reads
-from rafter_kv.script_requests import has_scripts
-from rafter_kv.state.databases import Databases
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.plain_reads import count_plain_words, try_reads
+from rafter_kv.data.script_requests import has_scripts
+from rafter_kv.data.state.databases import Databases
 from rafterd.kv_service.lock_admission import keys_of_request, may_touch
-from rafterd.library.routing.group_service import Origin
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.routing.group_service import Origin
+from rafterd.multiraft.routing.requests import Request
 
 WAITING_MAX: Final = 4096
 """Batches that may wait. Only retries reach this limit, while the log makes no progress."""

@@ -6,11 +6,11 @@ It lists the keys that the reads use, or a sample of them, because the leader ch
 from typing import Final
 
 from rafter_core.sessions.batch import Batch
-from rafter_kv.machine.plain_reads import touched_keys
+from rafter_kv.data.machine.plain_reads import touched_keys
+from rafter_kv.data.script_requests import READ_INDEX
+from rafter_kv.data.state.databases import DATABASE_NUMBERS, Databases, split_database
 from rafter_kv.results import Arguments
-from rafter_kv.script_requests import READ_INDEX
-from rafter_kv.state.databases import DATABASE_NUMBERS, Databases, split_database
-from rafterd.library.routing.batch_forming import NO_WRITES
+from rafterd.multiraft.routing.batch_forming import NO_WRITES
 
 KEYS_PER_SECOND: Final = 1000
 """How many keys a shard reports. Above this rate it samples, since a report costs nearly a read."""

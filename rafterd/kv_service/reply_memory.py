@@ -7,14 +7,14 @@ from collections.abc import Container
 from typing import Any, Final
 
 from rafter_core.sessions.batch import Batch
-from rafter_kv.front_end.client_memory import NO_ROOM, ClientMemory
-from rafter_kv.front_end.in_flight.reply_slot import CommandSource
-from rafter_kv.machine.plain_reads import is_plain
+from rafter_kv.data.machine.plain_reads import is_plain
+from rafter_kv.data.script_requests import DIRECT_REQUESTS
 from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.results import PagedArray
-from rafter_kv.script_requests import DIRECT_REQUESTS
-from rafterd.library.routing.outbound import OutboundBatch
-from rafterd.library.routing.requests import Reply
+from rafter_kv.server.front_end.client_memory import NO_ROOM, ClientMemory
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
+from rafterd.multiraft.routing.outbound import OutboundBatch
+from rafterd.multiraft.routing.requests import Reply
 
 DROPPED_BYTES_MIN: Final = 16 << 10
 """Smaller replies always pass."""

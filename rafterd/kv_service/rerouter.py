@@ -16,24 +16,24 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, cast
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
-from rafter_kv.front_end.in_flight.transaction import Step, Transaction
-from rafter_kv.machine.steps import ONLY_KEY, TOGETHER, TRANSACTION, keys_of
-from rafter_kv.script_requests import RUN, is_run
+from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.data.machine.steps import ONLY_KEY, TOGETHER, TRANSACTION, keys_of
+from rafter_kv.data.script_requests import RUN, is_run
+from rafter_kv.data.state.databases import split_database
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.server.transactions.timeouts import SHARED_PART_MIN
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import split_database
-from rafter_kv.transactions.timeouts import SHARED_PART_MIN
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_core.sessions.outcome import Outcome
-    from rafter_kv.front_end.in_flight.transaction import TransactionRunner
+    from rafter_kv.server.front_end.in_flight.transaction import TransactionRunner
     from rafter_kv.slot_table import SlotTable
     from rafterd.kv_service.kv_router import KvRouter
-    from rafterd.library.routing.outbound import OutboundBatch
+    from rafterd.multiraft.routing.outbound import OutboundBatch
 
 COMMANDS_PER_ROUND: Final = 4096
 """A round takes no further connection after resubmitting this many commands."""

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from mypy_extensions import mypyc_attr
 
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.routing.requests import Request
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

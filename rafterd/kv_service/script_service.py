@@ -13,31 +13,31 @@ from typing import Final
 from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch, blob_of
 from rafter_core.slices import Slices
-from rafter_kv.data_commands.feeds import CREATE
-from rafter_kv.machine.admission import measured_positions
-from rafter_kv.machine.batch_rules import REFUSED
-from rafter_kv.machine.evaluated_entry import EvaluatedEntry
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import NOT_STARTED, TOGETHER, step_of
-from rafter_kv.machine.wall_times import with_group_times
+from rafter_kv.data.commands.feeds import CREATE
+from rafter_kv.data.machine.admission import measured_positions
+from rafter_kv.data.machine.batch_rules import REFUSED
+from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER, step_of
+from rafter_kv.data.machine.wall_times import with_group_times
+from rafter_kv.data.script_requests import EXECUTE, KILL, LOST, has_scripts
+from rafter_kv.data.state.string_limit import limit_at
 from rafter_kv.results import Arguments, LongCommand, Result, in_parts
-from rafter_kv.script_effects.adoption import Adoption
-from rafter_kv.script_effects.evaluator import Claim, Evaluator
-from rafter_kv.script_effects.fiber import Fiber
-from rafter_kv.script_effects.overlay import AppliedState, Overlay
-from rafter_kv.script_effects.script_run import ScriptEnvironment
-from rafter_kv.script_requests import EXECUTE, KILL, LOST, has_scripts
-from rafter_kv.state.string_limit import limit_at
+from rafter_kv.server.script_effects.adoption import Adoption
+from rafter_kv.server.script_effects.evaluator import Claim, Evaluator
+from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.overlay import AppliedState, Overlay
+from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_transport.payload import pack_item
 from rafterd.kv_service.feed_pauses import UNLOCKED
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lock_admission import refuse
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.workspaces import Workspaces
-from rafterd.library.engine.interfaces import RoundScheduler
-from rafterd.library.engine.replica import Replica
-from rafterd.library.routing.group_service import ENTRY_BYTES_MAX
-from rafterd.library.routing.requests import ReplyStatus, Request
+from rafterd.multiraft.engine.interfaces import RoundScheduler
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.routing.group_service import ENTRY_BYTES_MAX
+from rafterd.multiraft.routing.requests import ReplyStatus, Request
 
 TICK_SECONDS: Final = 0.1
 BATCHES_MAX: Final = 256

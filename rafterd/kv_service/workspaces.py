@@ -2,7 +2,7 @@
 
 A workspace lives in the leader's memory only. Each request names it by a token that changes with
 every call, so a transaction notices a new leader, an expired lease and a repeated request alike,
-and starts again. `rafter_kv.script_requests` lists the requests.
+and starts again. `rafter_kv.data.script_requests` lists the requests.
 
 A transaction runs at a fixed timestamp, so it must not find a key that another request has already
 seen expired. Its timestamp is therefore chosen after the earlier requests for its expiring keys. If
@@ -16,16 +16,12 @@ from functools import partial
 from typing import Any, Final
 
 from rafter_core.slices import Slices
-from rafter_kv.lua_runtime.runtime import ScriptStopped
-from rafter_kv.machine.effects import EFFECTS, pack_effects, time_of
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import HELD, TOGETHER, keys_of, step_of
-from rafter_kv.machine.wall_times import in_group_time
-from rafter_kv.results import CHANGED, OK, Arguments, CommandError, PagedArray, Result, in_parts
-from rafter_kv.script_effects.evaluator import Claim, Evaluator
-from rafter_kv.script_effects.fiber import Fiber
-from rafter_kv.script_effects.script_run import LocalWorkspaces
-from rafter_kv.script_requests import (
+from rafter_kv.data.lua_runtime.runtime import ScriptStopped
+from rafter_kv.data.machine.effects import EFFECTS, pack_effects, time_of
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import HELD, TOGETHER, keys_of, step_of
+from rafter_kv.data.machine.wall_times import in_group_time
+from rafter_kv.data.script_requests import (
     CALL,
     CLOSE,
     CROSS_GROUP,
@@ -35,15 +31,19 @@ from rafter_kv.script_requests import (
     OPEN,
     RUN,
 )
-from rafter_kv.state.databases import split_database
-from rafter_kv.state.transactions import hold_seconds
+from rafter_kv.data.state.databases import split_database
+from rafter_kv.data.state.transactions import hold_seconds
+from rafter_kv.results import CHANGED, OK, Arguments, CommandError, PagedArray, Result, in_parts
+from rafter_kv.server.script_effects.evaluator import Claim, Evaluator
+from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.script_run import LocalWorkspaces
 from rafterd.kv_service.entry_gate import EntryGate
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lock_admission import may_touch, refuse
 from rafterd.kv_service.long_answers import answer_in_pages
 from rafterd.kv_service.read_barrier import may_expire
-from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
-from rafterd.library.routing.requests import ReplyStatus, Request
+from rafterd.multiraft.routing.clock import LEAP_MILLISECONDS_MIN
+from rafterd.multiraft.routing.requests import ReplyStatus, Request
 
 LEASE_MILLISECONDS: Final = 1000
 """A workspace whose coordinator is silent for this long, times its `hold_seconds`, is discarded."""

@@ -9,11 +9,11 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.slices import Work
-from rafter_kv.script_requests import DIRECT_REQUESTS
-from rafterd.library.engine.interfaces import RoundScheduler
-from rafterd.library.routing.clock import Clock
-from rafterd.library.routing.group_service import SLICES_PER_KEEPALIVE, GroupService
-from rafterd.library.routing.requests import ReplyStatus, Request
+from rafter_kv.data.script_requests import DIRECT_REQUESTS
+from rafterd.multiraft.engine.interfaces import RoundScheduler
+from rafterd.multiraft.routing.clock import Clock
+from rafterd.multiraft.routing.group_service import SLICES_PER_KEEPALIVE, GroupService
+from rafterd.multiraft.routing.requests import ReplyStatus, Request
 
 SLICES_AT_ONCE: Final = 64
 

@@ -1,1 +1,1 @@
-"""The multi-raft library. It imports neither `rafter_kv` nor the rest of `rafterd`."""
+"""The public library, built on `rafterd.multiraft`. No shard imports it."""

@@ -35,7 +35,7 @@ from rafter_storage.inspection import (
 )
 from rafter_storage.log_verification import LogReport, verify_log
 from rafter_storage.record import RecordKind
-from rafterd.library.placement import shard_of_group
+from rafterd.multiraft.placement import shard_of_group
 from rafterd.offline_tools.inspection import (
     ALL_OPTION,
     FORCE_OPTION,

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.in_flight.reply_slot import PENDING, Replies
 from rafter_kv.results import Result
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
 from rafterd.pubsub.interest import OwnInterest, Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers
 

@@ -17,13 +17,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from rafter_core.features import TRACKING_LEVEL
-from rafter_kv.front_end.caching.tracked_keys import TrackedKeys
-from rafter_kv.machine.key_watch import CacheOwners
+from rafter_kv.data.machine.key_watch import CacheOwners
+from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.payload import PayloadError
-from rafterd.library.condition import condition_of
-from rafterd.library.counters import Condition, Counter, GroupCounter, GroupState
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.condition import condition_of
+from rafterd.multiraft.counters import Condition, Counter, GroupCounter, GroupState
+from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers
 

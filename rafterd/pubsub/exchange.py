@@ -11,13 +11,13 @@ from collections.abc import Callable
 from typing import Any
 
 from rafter_core.slices import Slices, Work
-from rafter_kv.front_end.in_flight.reply_slot import Replies
-from rafter_kv.front_end.message_hub import KINDS
-from rafter_kv.pubsub.local_hub import LocalHub, counted_names
 from rafter_kv.results import Result
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
+from rafter_kv.server.front_end.message_hub import KINDS
+from rafter_kv.server.pubsub.local_hub import LocalHub, counted_names
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.payload import PayloadError
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.announcements import Announcements
 from rafterd.pubsub.caches import Invalidations
 from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, OwnInterest, Peer

@@ -11,7 +11,7 @@ from binascii import crc_hqx
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 
-from rafter_kv.front_end.message_hub import CHANNEL, PATTERN
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN
 from rafter_kv.slots import SLOT_COUNT
 
 Peer: TypeAlias = tuple[int, int]

@@ -7,7 +7,7 @@ from enum import IntEnum
 from typing import Any, Final, Protocol
 
 from rafter_transport.payload import Channel
-from rafterd.library.placement import shard_of_group
+from rafterd.multiraft.placement import shard_of_group
 from rafterd.pubsub.interest import Peer
 
 MESSAGES_VERSION: Final = 5

@@ -8,8 +8,8 @@ from typing import Final
 
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.in_flight.reply_slot import PENDING, Replies
 from rafter_kv.results import Result
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
 from rafter_transport.peer_log import PeerLog
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers

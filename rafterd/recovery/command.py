@@ -21,7 +21,7 @@ from rafter_storage.identity import OtherIdentityError
 from rafter_transport.addresses import format_address
 from rafterd.cluster_map.records import NodeRecord
 from rafterd.config.schema import Config
-from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.offline_tools.data_owner import path_as_owner
 from rafterd.recovery.recovery import Recovery, open_recovery
 from rafterd.recovery.skipped_entry import CannotSkip

@@ -11,19 +11,19 @@ from rafter_core.entries import EntryKind
 from rafter_core.sessions.batch import PayloadError
 from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.state_machine import Update
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import MIGRATE
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import MIGRATE
+from rafter_kv.data.state.image_frames import FrameKind
+from rafter_kv.data.state.snapshots import read_frames
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
+from rafter_kv.data.state.transactions import Hold, Outcome
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
-from rafter_kv.state.image_frames import FrameKind
-from rafter_kv.state.snapshots import read_frames
-from rafter_kv.state.table.hashing import BUCKET_COUNT
-from rafter_kv.state.transactions import Hold, Outcome
 from rafter_storage.file_system import FileSystem
 from rafter_storage.salvage import Salvaged
 from rafter_storage.snapshot_reader import SnapshotReader
-from rafterd.library.repair.sole_member import entries_to_apply
-from rafterd.library.snapshot.taker import IMAGE_NAME
+from rafterd.multiraft.repair.sole_member import entries_to_apply
+from rafterd.multiraft.snapshot.taker import IMAGE_NAME
 from rafterd.recovery.sole_member import CannotRecover
 
 _BEFORE_SLOTS: Final = (FrameKind.HEADER, FrameKind.SESSION, FrameKind.TRANSACTION, FrameKind.PIECE)

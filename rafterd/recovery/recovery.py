@@ -35,8 +35,8 @@ from rafter_storage.shard_count import remove_other_layouts
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.cluster_map.records import MapState, create_map_command
 from rafterd.config.schema import Config
-from rafterd.library.placement import SYSTEM_GROUP, shard_of_group
-from rafterd.library.repair.sole_member import (
+from rafterd.multiraft.placement import SYSTEM_GROUP, shard_of_group
+from rafterd.multiraft.repair.sole_member import (
     install_layout,
     membership_at_end,
     rewritten,

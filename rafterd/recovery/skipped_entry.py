@@ -21,12 +21,12 @@ from rafter_core.sessions.batch import (
     unpack_payload,
     with_trailer,
 )
-from rafter_kv.machine.batch_rules import REFUSED
-from rafter_kv.machine.effects import EFFECTS
-from rafter_kv.machine.steps import FINISH, FORGET, HOLD, RESOLVE, step_of
+from rafter_kv.data.machine.batch_rules import REFUSED
+from rafter_kv.data.machine.effects import EFFECTS
+from rafter_kv.data.machine.steps import FINISH, FORGET, HOLD, RESOLVE, step_of
+from rafter_kv.data.slot_transfer.commands import ADOPT, HANDOVER
+from rafter_kv.data.state.databases import split_database
 from rafter_kv.results import Arguments
-from rafter_kv.slot_transfer.commands import ADOPT, HANDOVER
-from rafter_kv.state.databases import split_database
 from rafter_storage.layout_writer import CopiedLog
 
 _REFUSAL = (REFUSED, b"-ERR An operator skipped the log entry of this command; it was not executed")

@@ -20,7 +20,7 @@ from rafter_storage.segment import draw_seed
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.shard_count import remove_other_layouts
 from rafterd.config.schema import Config
-from rafterd.library.placement import shard_of_group
+from rafterd.multiraft.placement import shard_of_group
 from rafterd.recovery.skipped_entry import CannotSkip, replacement_for
 from rafterd.supervisor.node_identity import identity_from_config
 

@@ -13,13 +13,13 @@ from typing import Final
 
 from rafter_core.entries import EntryKind
 from rafter_core.sessions.batch import Batch, pack_commands, pack_payload
-from rafter_kv.machine.effects import SET_LIBRARY, pack_effects
-from rafter_kv.machine.steps import FINISH, MIGRATE, TOGETHER
+from rafter_kv.data.machine.effects import SET_LIBRARY, pack_effects
+from rafter_kv.data.machine.steps import FINISH, MIGRATE, TOGETHER
+from rafter_kv.data.slot_transfer.commands import ADOPT, LAST_ATTEMPT, prepared_handover
 from rafter_kv.results import Arguments
 from rafter_kv.slot_table import SlotTable
-from rafter_kv.slot_transfer.commands import ADOPT, LAST_ATTEMPT, prepared_handover
 from rafter_kv.slots import SLOT_COUNT
-from rafterd.library.repair.sole_member import Proposal
+from rafterd.multiraft.repair.sole_member import Proposal
 from rafterd.recovery.holdings import Copy, Holding
 
 _MISSING: Final = "have no data here, and begin empty in group {}."

@@ -46,9 +46,9 @@ from rafterd.cluster_map.settings_changes import ChangeSettings, Settings
 from rafterd.cluster_map.sharding import CreateGroups, ForceTable
 from rafterd.cluster_map.sharding_changes import possible_members
 from rafterd.config.schema import Config
-from rafterd.library.placement import SYSTEM_GROUP, replica_on
-from rafterd.library.repair.sole_member import Proposal, entries_to_apply
-from rafterd.library.snapshot.taker import IMAGE_NAME
+from rafterd.multiraft.placement import SYSTEM_GROUP, replica_on
+from rafterd.multiraft.repair.sole_member import Proposal, entries_to_apply
+from rafterd.multiraft.snapshot.taker import IMAGE_NAME
 
 
 class CannotRecover(Exception):

@@ -10,10 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, cast
 
-from rafter_kv.algorithms.patterns import compile_pattern
-from rafter_kv.front_end.acl.user import DEFAULT_USER
-from rafter_kv.front_end.discovery.sentinel_view import EVENT_CHANNELS
-from rafter_kv.front_end.front_end import ClientRegistry
+from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.password import Password
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.resp.push_encoding import encode_push
@@ -21,13 +18,16 @@ from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.results import OK, SYNTAX_ERROR, Result, wrong_arity
-from rafter_kv.server_commands.local_command import (
+from rafter_kv.server.commands.local_command import (
     find_subcommand,
     unknown_command,
     unknown_subcommand,
 )
-from rafter_kv.server_commands.sentinel import HELP, is_unanswerable, sentinel_reply
-from rafter_kv.server_commands.table import COMMANDS
+from rafter_kv.server.commands.sentinel import HELP, is_unanswerable, sentinel_reply
+from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.front_end.acl.user import DEFAULT_USER
+from rafter_kv.server.front_end.discovery.sentinel_view import EVENT_CHANNELS
+from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.version import REDIS_VERSION
 
 SUBSCRIPTIONS_MAX: Final = 64

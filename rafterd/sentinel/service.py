@@ -18,19 +18,19 @@ import msgspec
 
 from rafter_core.features import SENTINEL_LEVEL
 from rafter_core.log_event import LogEvent
-from rafter_kv.front_end.discovery.sentinel_view import (
+from rafter_kv.server.front_end.discovery.sentinel_view import (
     SWITCH_CHANNEL,
     SentinelNode,
     SentinelView,
     events_between,
 )
-from rafter_kv.front_end.discovery.topology import shard_identity
-from rafter_kv.front_end.message_hub import CHANNEL
+from rafter_kv.server.front_end.discovery.topology import shard_identity
+from rafter_kv.server.front_end.message_hub import CHANNEL
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.boot import ShardBoot
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.condition import condition_of
-from rafterd.library.counters import Counter, ShardState
+from rafterd.multiraft.condition import condition_of
+from rafterd.multiraft.counters import Counter, ShardState
 from rafterd.sentinel.choice import MasterChoice, Vote
 from rafterd.sentinel.port import SentinelPort
 from rafterd.serving.front import ClientFront

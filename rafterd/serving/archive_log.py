@@ -11,7 +11,7 @@ from typing import Final
 from rafter_core.log_event import LogEvent
 from rafter_storage.group_state import GroupChange
 from rafter_storage.segment_manager import SegmentManager
-from rafterd.library.engine.engine import Engine
+from rafterd.multiraft.engine.engine import Engine
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 

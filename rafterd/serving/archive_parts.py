@@ -1,4 +1,4 @@
-"""Serves logs and snapshots to archivers in chunks: see `rafter_kv.server_commands.images`.
+"""Serves logs and snapshots to archivers in chunks: see `rafter_kv.server.commands.images`.
 
 A snapshot that is being read stays open, so it remains readable after newer ones have replaced it.
 `archive_log.py` keeps the log after it.
@@ -18,9 +18,9 @@ from rafter_storage.file_system import FileSystem
 from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
 from rafter_storage.snapshot_store import SnapshotStore
 from rafter_transport.payload import PayloadError
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import SYSTEM_GROUP
-from rafterd.library.snapshot.taker import IMAGE_NAME
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.multiraft.snapshot.taker import IMAGE_NAME
 from rafterd.serving.part_requests import Answer
 
 PART_BYTES: Final = 256 << 10

@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.data_commands.images import PACKED_PREFIX, RELEASE_OFFSET
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.state.snapshots import PreparedSnapshot
+from rafter_kv.data.commands.images import PACKED_PREFIX, RELEASE_OFFSET
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.state.snapshots import PreparedSnapshot
 from rafter_transport.payload import PayloadError
-from rafterd.library.snapshot.taker import paced
+from rafterd.multiraft.snapshot.taker import paced
 from rafterd.serving.part_requests import Answer
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")

@@ -7,12 +7,12 @@ cause an eviction or the refusal of a write. Tracked keys may take half of the b
 from collections.abc import Mapping
 from typing import Final
 
-from rafter_kv.front_end.caching.tracked_keys import TrackedKeys
-from rafter_kv.front_end.client_memory import UNLIMITED, ClientMemory
-from rafter_kv.pubsub.local_hub import LocalHub
+from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
+from rafter_kv.server.front_end.client_memory import UNLIMITED, ClientMemory
+from rafter_kv.server.pubsub.local_hub import LocalHub
 from rafterd.kv_service.kv_router import KvRouter
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 
 RESERVE_BYTES_MIN: Final = 16 << 20
 """On a full node, clients may use an eighth of the limit, or this."""

@@ -12,16 +12,16 @@ from functools import partial
 from typing import Final, cast
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.connection.connection import RespConnection
-from rafter_kv.connection.endpoints import address, file_number
-from rafter_kv.connection.moved_state import pack_state, restore_state
-from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
+from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.connection.endpoints import address, file_number
+from rafter_kv.server.connection.moved_state import pack_state, restore_state
+from rafter_kv.server.front_end.front_end import ClientConnection, FrontEnd
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, ShardState
-from rafterd.library.engine.environment import Environment
-from rafterd.library.placement import shard_of_group
-from rafterd.library.shared import SharedState
 from rafterd.mailboxes import Load, Mailboxes
+from rafterd.multiraft.counters import Counter, ShardState
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.connection_placement import BUSY, BUSY_SAMPLES, Placement, first_shard
 from rafterd.serving.load_gauge import LoadGauge
 

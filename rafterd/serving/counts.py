@@ -12,19 +12,19 @@ words for its name, and one for the number of replies.
 from array import array
 from collections.abc import Callable, Iterator
 
-from rafter_kv.front_end.front_end import ClientRegistry
-from rafter_kv.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
-from rafter_kv.front_end.monitoring.client_statistics import (
+from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
+from rafter_kv.server.front_end.monitoring.client_statistics import (
     CALLS,
     ERRORS_MAX,
     REJECTED,
     ROW_WORDS,
     ClientStatistics,
 )
-from rafter_kv.pubsub.local_hub import LocalHub
-from rafter_kv.server_commands.table import COMMANDS
-from rafterd.library.counters import Counter
-from rafterd.library.shared import COUNTER_WORDS, STATISTICS_WORDS, WORD_BYTES, SharedState
+from rafter_kv.server.pubsub.local_hub import LocalHub
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import COUNTER_WORDS, STATISTICS_WORDS, WORD_BYTES, SharedState
 
 SAMPLE_SECONDS = 1.0
 """The shortest time over which a rate is measured."""

@@ -7,32 +7,32 @@ from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices
-from rafter_kv.front_end.caching.tracked_keys import TrackedKeys
-from rafter_kv.front_end.discovery.topology import ClusterView, GroupView, NodeView
-from rafter_kv.front_end.front_end import (
+from rafter_kv.data.commands.scan_walks import ScanWalks
+from rafter_kv.password import Password
+from rafter_kv.server.commands.client_queries import client_answers
+from rafter_kv.server.commands.configuration import WATCH_FIELDS
+from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.commands.user_changes import use_list
+from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
+from rafter_kv.server.front_end.discovery.topology import ClusterView, GroupView, NodeView
+from rafter_kv.server.front_end.front_end import (
     ClientConnection,
     ClientLimits,
     ClientRegistry,
 )
-from rafter_kv.front_end.in_flight.key_waiter import KeyWaits
-from rafter_kv.front_end.in_flight.reply_slot import Replies
-from rafter_kv.front_end.in_flight.scan_walks import ScanWalks
-from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
-from rafter_kv.front_end.monitoring.command_watch import (
+from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaits
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
+from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.server.front_end.monitoring.command_watch import (
     LOAD_USERS,
     SAVE_USERS,
     USE_USERS,
     WatchSettings,
 )
-from rafter_kv.password import Password
-from rafter_kv.pubsub.local_hub import LocalHub
-from rafter_kv.script_effects.script_run import ScriptEnvironment
-from rafter_kv.server_commands.client_queries import client_answers
-from rafter_kv.server_commands.configuration import WATCH_FIELDS
-from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.server_commands.user_changes import use_list
+from rafter_kv.server.pubsub.local_hub import LocalHub
+from rafter_kv.server.script_effects.script_run import ScriptEnvironment
+from rafter_kv.server.transactions.coordinator import Coordinator
 from rafter_kv.slot_table import SlotTable
-from rafter_kv.transactions.coordinator import Coordinator
 from rafter_transport.peer_log import PeerLog
 from rafter_transport.registry import Registry
 from rafterd.cluster_map.node_requests import NodeRequests
@@ -43,9 +43,9 @@ from rafterd.config.schema import Config
 from rafterd.config.size_limits import compatible_request_bytes
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
-from rafterd.library.counters import Counter
-from rafterd.library.leaders.moves import LeaderMoves
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.leaders.moves import LeaderMoves
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.client_budget import ClientBudget
 from rafterd.serving.counts import ClientCounts
 from rafterd.serving.information import node_information
@@ -96,7 +96,7 @@ def watch_settings(config: Config) -> WatchSettings:
 
 
 class ClientFront:
-    """Implements `rafter_kv.front_end.front_end.FrontEnd` for one shard."""
+    """Implements `rafter_kv.server.front_end.front_end.FrontEnd` for one shard."""
 
     def __init__(
         self,

@@ -8,7 +8,8 @@ from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from itertools import accumulate
 
-from rafter_kv.front_end.monitoring.client_statistics import (
+from rafter_kv.data.state.databases import DATABASES
+from rafter_kv.server.front_end.monitoring.client_statistics import (
     BUCKETS_AT,
     CALLS,
     FAILED,
@@ -16,10 +17,9 @@ from rafter_kv.front_end.monitoring.client_statistics import (
     REJECTED,
     bucket_end,
 )
-from rafter_kv.state.databases import DATABASES
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, GroupCounter, GroupState
-from rafterd.library.shared import TERM_BITS, SharedState
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.shared import TERM_BITS, SharedState
 from rafterd.serving.counts import CountReader, used_bytes
 from rafterd.serving.saves import save_information
 

@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import cast
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.connection.connection import RespConnection
+from rafter_kv.server.connection.connection import RespConnection
 from rafter_transport.peer_log import PeerLog
 from rafter_transport.tls import TlsError
 from rafter_transport.tls_stream import TlsStream
 from rafterd.boot import ShardBoot
 from rafterd.config.tls import TlsUpdate
-from rafterd.library.counters import Counter
-from rafterd.library.engine.environment import Environment
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.environment import Environment
 from rafterd.serving.backlog import Backlog
 from rafterd.serving.connection_mover import ConnectionMover
 from rafterd.serving.front import ClientFront

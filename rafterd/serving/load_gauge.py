@@ -8,13 +8,13 @@ the same traffic costs the other shards.
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
-from rafterd.library.counters import Counter, GroupCounter
-from rafterd.library.engine.environment import Environment
-from rafterd.library.engine.resources import Resources
-from rafterd.library.placement import shard_of_group
-from rafterd.library.shared import SharedState
+from rafter_kv.server.front_end.front_end import ClientConnection, FrontEnd
 from rafterd.mailboxes import Load
+from rafterd.multiraft.counters import Counter, GroupCounter
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.engine.resources import Resources
+from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.shared import SharedState
 
 # Typical costs, relative to a client's command without its system calls.
 SOCKET_CALL_COST: Final = 4

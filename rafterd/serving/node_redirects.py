@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
-from rafter_kv.front_end.caching.redirect import LocalRedirect, Redirect
-from rafter_kv.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.caching.redirect import LocalRedirect, Redirect
+from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafterd.serving.shard_queries import ShardQueries
 
 PIN: Final = "pin-client"

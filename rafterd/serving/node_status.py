@@ -14,14 +14,14 @@ import msgspec
 
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.replica_placement.quorum_risks import Redundancy
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import Registry
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
-from rafterd.library.engine.raft_sender import PeerLinks
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.engine.raft_sender import PeerLinks
+from rafterd.multiraft.shared import SharedState
 from rafterd.rpc import REQUESTS_MAX, Answers, RpcTracker
 from rafterd.serving.status_report import (
     MapView,

@@ -10,13 +10,13 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
-from rafter_kv.front_end.acl.user_list import UserList
-from rafter_kv.front_end.monitoring.command_watch import Later
-from rafter_kv.server_commands.user_rules import RulesError, lines_of, list_text
+from rafter_kv.server.commands.user_rules import RulesError, lines_of, list_text
+from rafter_kv.server.front_end.acl.user_list import UserList
+from rafter_kv.server.front_end.monitoring.command_watch import Later
 from rafterd.config.schema import Config
 from rafterd.config.secret_file import SecretFileError, write_secret_file
 from rafterd.config.users import FILE_BYTES_MAX, UsersError, read_users
-from rafterd.library.shared_text import SharedText
+from rafterd.multiraft.shared_text import SharedText
 
 NO_FILE: Final = (
     "This Redis instance is not configured to use an ACL file. client.acl_file of the "

@@ -9,14 +9,14 @@ from collections.abc import Callable
 from typing import Any
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.caching.redirect import Redirect
-from rafter_kv.front_end.front_end import ClientRegistry
-from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
-from rafter_kv.front_end.monitoring.command_watch import CommandWatch, Join, WatchSettings
 from rafter_kv.results import OK, Result
+from rafter_kv.server.front_end.caching.redirect import Redirect
+from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, Join, WatchSettings
 from rafter_transport.payload import Channel
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.node_redirects import PIN, NodeRedirects
 from rafterd.serving.shard_queries import ShardLinks, ShardQueries
 

@@ -9,10 +9,10 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.results import Result
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport.payload import Channel, PayloadError
-from rafterd.library.engine.raft_sender import ShardCounts
+from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.rpc import LOCAL, Answers, RpcTracker
 from rafterd.serving.shard_queries import ShardLinks
 

@@ -7,8 +7,8 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.replica_placement.quorum_risks import Redundancy
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafterd.cluster_map.node_requests import NodeRequests, number_in
 from rafterd.cluster_map.requests import REQUESTS_MAX, TOO_MANY, MapRequests
 from rafterd.serving.node_status import StatusGatherer

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
-from rafter_kv.front_end.monitoring.command_watch import Later
+from rafter_kv.server.front_end.monitoring.command_watch import Later
 from rafter_transport.payload import Channel
 from rafterd.rpc import LOCAL, RpcTracker
 

@@ -23,10 +23,10 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
-from rafterd.library.condition import condition_of
-from rafterd.library.counters import Condition, Counter, GroupCounter, GroupState, ShardState
-from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
-from rafterd.library.shared import TERM_BITS, TERM_MASK, SharedState
+from rafterd.multiraft.condition import condition_of
+from rafterd.multiraft.counters import Condition, Counter, GroupCounter, GroupState, ShardState
+from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
+from rafterd.multiraft.shared import TERM_BITS, TERM_MASK, SharedState
 
 _SHARD_FIELDS = ("shard", "state", "clients", "commands", "cpu_microseconds", "memory_bytes")
 _RATE_FIELDS = ("keyed_per_second", "cross_group_per_second")

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from rafter_kv.front_end.front_end import ClientRegistry
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 
 QUIET_SECONDS: Final = 2.0
 """How long nothing must change before a shard counts as idle."""

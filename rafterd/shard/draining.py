@@ -2,7 +2,7 @@
 
 from rafterd.boot import ShardBoot
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.counters import Counter
+from rafterd.multiraft.counters import Counter
 from rafterd.serving.front import ClientFront
 from rafterd.serving.listeners import ClientListeners
 

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.features import EVICTION_LEVEL
 from rafter_kv.costs import pages_of
-from rafter_kv.data_commands.evict import ANY, EVICT, VOLATILE
-from rafter_kv.front_end.in_flight.transaction_lanes import StepResults
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.state.databases import with_database
-from rafter_kv.state.key_usage import NO_EVICTION, UsageRules
-from rafter_kv.state.victims import Victims
+from rafter_kv.data.commands.evict import ANY, EVICT, VOLATILE
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.state.databases import with_database
+from rafter_kv.data.state.key_usage import NO_EVICTION, UsageRules
+from rafter_kv.data.state.victims import Victims
+from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults
 from rafterd.kv_service.feed_trimming import stream_bytes
 from rafterd.kv_service.lanes import NO_CLIENT
-from rafterd.library.counters import Counter
+from rafterd.multiraft.counters import Counter
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from rafter_core.slices import Work
     from rafter_kv.results import Result
     from rafterd.kv_service.kv_host import KvHost
-    from rafterd.library.engine.replica import Replica
+    from rafterd.multiraft.engine.replica import Replica
 
 HISTORY_MAX: Final = 256
 FORGET_MILLISECONDS: Final = 5000

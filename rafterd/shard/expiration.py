@@ -1,7 +1,7 @@
 """Expires keys in the groups that a shard leads, and wakes sleeping groups for it."""
 
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.engine.replica import Replica
+from rafterd.multiraft.engine.replica import Replica
 from rafterd.shard.expiry_deadlines import GroupDeadlines
 from rafterd.shard.group_metrics import GroupMetrics
 

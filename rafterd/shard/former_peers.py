@@ -17,15 +17,15 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from rafter_kv.front_end.acl.user import DEFAULT_USER
+from rafter_kv.server.front_end.acl.user import DEFAULT_USER
 from rafter_transport.dial import FAILURES, dial
 from rafter_transport.handshake import Hello, Lane
 from rafter_transport.limits import Limits
 from rafter_transport.registry import Registry, UnknownNodeError
 from rafterd.cluster_map.messages import Publication
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 
 PROOFS_MAX: Final = 15
 """This many fit in one hello."""

@@ -21,9 +21,9 @@ from rafter_storage.errors import SnapshotRefused, StorageError
 from rafter_storage.replica_marks import ReplicaMark, ReplicaMarks
 from rafterd.cluster_map.places import Places
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.replica_making import Unservable
-from rafterd.library.placement import SYSTEM_GROUP, generation_of
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.replica_making import Unservable
+from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of
 from rafterd.shard.repairs import Repairs
 
 logger = logging.getLogger(f"rafter.{__name__}")

@@ -10,9 +10,9 @@ from rafterd.cluster_map.messages import ChangeRequest, Publication
 from rafterd.cluster_map.places import Places
 from rafterd.config.joining import NEW_CLUSTER_FILE
 from rafterd.config.schema import REPLICATION_DEFAULT, Config
-from rafterd.library.counters import Counter
-from rafterd.library.placement import SYSTEM_GROUP
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.multiraft.shared import SharedState
 
 CALL_SECONDS: Final = 3.0
 """How long former peers have to call before a new cluster accepts clients."""

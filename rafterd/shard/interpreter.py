@@ -6,8 +6,8 @@ import os
 import sys
 from typing import Final
 
-from rafter_kv.state import giving_way
-from rafterd.library.snapshot.taker import rest_beside_loop
+from rafter_kv.data.state import giving_way
+from rafterd.multiraft.snapshot.taker import rest_beside_loop
 
 GC_THRESHOLDS: Final = (2500, 1, 2**31 - 1)
 """Keeps garbage collections short, and prevents full ones, which can take seconds.

@@ -31,11 +31,11 @@ from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_map.sharding import Mode, Sharding
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.cluster_map.system_members import SystemMembers
-from rafterd.library.counters import Counter, ShardingCounter
-from rafterd.library.engine.engine import Engine
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.replica_making import RecoveredReplica
-from rafterd.library.placement import SYSTEM_GROUP, generation_of
+from rafterd.multiraft.counters import Counter, ShardingCounter
+from rafterd.multiraft.engine.engine import Engine
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.replica_making import RecoveredReplica
+from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of
 from rafterd.shard.growth import GrowthWatch
 from rafterd.shard.spare_map import SpareMap
 from rafterd.shard.startup import initial_membership

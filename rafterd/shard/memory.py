@@ -24,15 +24,15 @@ from functools import partial
 from typing import Any, Final
 
 from rafter_core.features import PACKED_LEVEL
-from rafter_kv.machine.growth import UNLIMITED
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.data.machine.growth import UNLIMITED
+from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.kv_group import KvService
-from rafterd.library.counters import Counter
-from rafterd.library.engine.raft_sender import PeerLinks, ShardCounts
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import shard_of_group
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.eviction import Evictor
 from rafterd.split_policy.free_space import BUFFER_BYTES
 

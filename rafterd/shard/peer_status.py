@@ -1,8 +1,8 @@
 """Publishes the state of a shard's links to each node, for the metrics."""
 
 from rafter_transport.exchanger import Exchanger
-from rafterd.library.counters import PeerCounter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import PeerCounter
+from rafterd.multiraft.shared import SharedState
 
 
 def publish_peers(shared: SharedState, shard: int, exchanger: Exchanger) -> None:

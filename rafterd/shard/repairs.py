@@ -20,7 +20,7 @@ from rafterd.boot import ShardBoot
 from rafterd.cluster_map.layout import RebuildReplica
 from rafterd.cluster_map.places import Places
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
 from rafterd.shard.repair_advice import NO_MAJORITY, NOT_UPGRADED, bad_disk_advice
 
 logger = logging.getLogger(f"rafter.{__name__}")

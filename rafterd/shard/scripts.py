@@ -8,8 +8,8 @@ from functools import partial
 from typing import Final
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.legacy.interface import ScriptEngine
-from rafter_kv.lua_runtime.runtime import prepare_interpreter
+from rafter_kv.data.legacy.interface import ScriptEngine
+from rafter_kv.data.lua_runtime.runtime import prepare_interpreter
 from rafter_kv.slots import owned_slots
 
 logger = logging.getLogger(f"rafter.{__name__}")

@@ -11,7 +11,7 @@ from typing import Any
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices
 from rafter_kv.replica_placement.zones import zones_in
-from rafter_kv.server_commands.persistence import BEGIN_SAVE
+from rafter_kv.server.commands.persistence import BEGIN_SAVE
 from rafter_kv.slot_table import SlotTable
 from rafter_storage.quarantine import Quarantine
 from rafter_storage.replica_marks import ReplicaMarks
@@ -24,15 +24,15 @@ from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_settings.service import ShardSettings
 from rafterd.integrity.checker import Checker
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.counters import Counter
-from rafterd.library.engine.environment import Environment
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.events import GroupEvent, GroupStopped, LeaderChanged
-from rafterd.library.host.interfaces import Surroundings
-from rafterd.library.host.replica_making import Unservable
-from rafterd.library.leaders.leader_exchange import LeaderExchange
-from rafterd.library.leaders.moves import LeaderMoves
-from rafterd.library.placement import SYSTEM_GROUP, groups_of_shard
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.events import GroupEvent, GroupStopped, LeaderChanged
+from rafterd.multiraft.host.interfaces import Surroundings
+from rafterd.multiraft.host.replica_making import Unservable
+from rafterd.multiraft.leaders.leader_exchange import LeaderExchange
+from rafterd.multiraft.leaders.moves import LeaderMoves
+from rafterd.multiraft.placement import SYSTEM_GROUP, groups_of_shard
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.sentinel.service import SentinelService
 from rafterd.serving.front import ClientFront
@@ -65,7 +65,7 @@ REAL_ENVIRONMENT = Environment()
 
 
 class ShardServices:
-    """The services of one shard. Implements `rafterd.library.host.interfaces.HostOwner`.
+    """The services of one shard. Implements `rafterd.multiraft.host.interfaces.HostOwner`.
 
     Create and use it on the shard's event loop.
     """

@@ -3,11 +3,11 @@
 from collections.abc import Callable
 from functools import partial
 
-from rafter_kv.front_end.front_end import FrontEnd
+from rafter_kv.server.front_end.front_end import FrontEnd
 from rafterd.boot import ShardBoot
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.engine.environment import Environment
 from rafterd.mailboxes import Load
+from rafterd.multiraft.engine.environment import Environment
 from rafterd.split_policy.advisor import Advisor
 from rafterd.split_policy.meter import Meter
 from rafterd.split_policy.survey import Survey

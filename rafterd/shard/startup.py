@@ -12,7 +12,7 @@ from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Hello
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.system_members import SYSTEM_VOTERS_MAX
 from rafterd.config.schema import Config
-from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.multiraft.placement import SYSTEM_GROUP
 
 
 def initial_membership(

@@ -12,18 +12,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.features import PACKED_LEVEL, STREAM_CHUNKS_LEVEL
 from rafter_core.log_event import LogEvent
-from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import (
+from rafter_kv.data.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import (
     BEHIND_SCRIPT,
     FINISH,
     MIGRATE,
     RESOLVE,
     TOO_LATE,
 )
-from rafter_kv.script_effects.fiber import Fiber
-from rafter_kv.slot_table import MigrationReport
-from rafter_kv.slot_transfer.commands import (
+from rafter_kv.data.slot_transfer.commands import (
     COPY,
     DISTURBED,
     ENDED,
@@ -36,12 +34,14 @@ from rafter_kv.slot_transfer.commands import (
     SWEEP,
     prepared_handover,
 )
-from rafter_kv.slot_transfer.export import CHUNK_BYTES, Export
+from rafter_kv.data.slot_transfer.export import CHUNK_BYTES, Export
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
+from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.transactions.commit import Answer, Commit
+from rafter_kv.slot_table import MigrationReport
 from rafter_kv.slots import SLOT_COUNT
-from rafter_kv.state.table.hashing import BUCKET_COUNT
-from rafter_kv.transactions.commit import Answer, Commit
-from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
-from rafterd.library.routing.router import DISK_FULL
+from rafterd.multiraft.routing.clock import LEAP_MILLISECONDS_MIN
+from rafterd.multiraft.routing.router import DISK_FULL
 from rafterd.slot_migration.step_sender import StepError, StepSender, words
 
 if TYPE_CHECKING:

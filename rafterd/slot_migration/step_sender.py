@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.results import is_error
-from rafter_kv.transactions.commit import Answer, Lane
+from rafter_kv.server.transactions.commit import Answer, Lane
 
 if TYPE_CHECKING:
-    from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
-    from rafter_kv.script_effects.fiber import Fiber
+    from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
+    from rafter_kv.server.script_effects.fiber import Fiber
 
 
 class StepError(Exception):

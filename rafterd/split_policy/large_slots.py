@@ -6,9 +6,9 @@ from collections import Counter
 from itertools import chain, islice
 from typing import Final
 
+from rafter_kv.data.state.databases import Databases
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import Databases
-from rafter_kv.state.table.hashing import BUCKET_COUNT
 
 KEYS_MAX: Final = 1024
 """The size of the random sample. At most as many old keys are examined besides."""

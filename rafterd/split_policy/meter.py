@@ -6,17 +6,17 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.front_end.monitoring.client_statistics import ClientStatistics
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.slot_table import SlotTable
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter
-from rafterd.library.engine.environment import Environment
-from rafterd.library.engine.replica import Replica
-from rafterd.library.engine.resources import Resources
-from rafterd.library.shared import SharedState
 from rafterd.mailboxes import Load
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.engine.resources import Resources
+from rafterd.multiraft.shared import SharedState
 from rafterd.split_policy.free_space import BUFFER_BYTES
 from rafterd.split_policy.large_slots import large_slots
 from rafterd.split_policy.reports import (

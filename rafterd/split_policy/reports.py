@@ -9,9 +9,9 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from rafter_kv.front_end.monitoring.key_sampler import SAMPLES_MAX, SLOTS_MAX
+from rafter_kv.server.front_end.monitoring.key_sampler import SAMPLES_MAX, SLOTS_MAX
 from rafter_kv.slots import SLOT_COUNT
-from rafterd.library.settings import GROUPS_MAX
+from rafterd.multiraft.settings import GROUPS_MAX
 from rafterd.split_policy.free_space import FreeSpace
 
 LARGE_SLOTS_MAX: Final = 128

@@ -14,9 +14,9 @@ import msgspec
 
 from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_transport.payload import Channel, PayloadError
-from rafterd.library.engine.raft_sender import PeerLinks
-from rafterd.library.placement import SYSTEM_GROUP
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.engine.raft_sender import PeerLinks
+from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.multiraft.shared import SharedState
 from rafterd.split_policy.meter import Meter
 from rafterd.split_policy.reports import Figures, History, Place, Question, Report
 

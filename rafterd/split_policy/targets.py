@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from rafter_kv.slot_table import SlotTable
-from rafterd.library.placement import groups_of_shard, shard_of_group
+from rafterd.multiraft.placement import groups_of_shard, shard_of_group
 from rafterd.split_policy.free_space import STEPS_MAX, Members, capacity_bytes
 from rafterd.split_policy.reports import Figures, Place
 

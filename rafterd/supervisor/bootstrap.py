@@ -23,10 +23,10 @@ from rafter_storage.identity import Identity, OtherIdentityError, check_identity
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
-from rafterd.library.counters import GroupCounter, GroupState
-from rafterd.library.placement import SYSTEM_GROUP
-from rafterd.library.settings import EARLIER_GROUPS
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import GroupCounter, GroupState
+from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.multiraft.settings import EARLIER_GROUPS
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.node_identity import identity_from_config
 
 logger = logging.getLogger(f"rafter.{__name__}")

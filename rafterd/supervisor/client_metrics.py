@@ -5,7 +5,7 @@ from itertools import accumulate
 
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
 
-from rafter_kv.front_end.monitoring.client_statistics import (
+from rafter_kv.server.front_end.monitoring.client_statistics import (
     BUCKETS_AT,
     CALLS,
     FAILED,

@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from http import HTTPStatus
 from typing import NamedTuple, Protocol
 
-from rafterd.library.condition import condition_of
-from rafterd.library.counters import GroupCounter, GroupState
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.condition import condition_of
+from rafterd.multiraft.counters import GroupCounter, GroupState
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.http_server import HttpRequest, HttpResponse
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from http import HTTPStatus
 
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import (
     HealthCheck,
     HealthSource,

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import msgspec
 
-from rafter_kv.cli.options import Settings
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import Record, fetch_status, number_of
 from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.client.url import parse_servers
 from rafter_kv.terminal.output import cell_text
+from rafter_kv.tools.cli.options import Settings
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import StorageError
 from rafterd.config.check import listening_ports
@@ -28,7 +28,7 @@ from rafterd.config.loading import LoadedConfig
 from rafterd.config.password import PasswordError, with_password
 from rafterd.config.schema import Config
 from rafterd.config.secret_file import SecretFileError, write_secret_file
-from rafterd.library.address import Address
+from rafterd.multiraft.address import Address
 from rafterd.supervisor.ports import PortError, check_ports_are_free
 
 TIMEOUT_SECONDS = 15.0

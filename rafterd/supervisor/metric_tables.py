@@ -8,7 +8,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from rafterd.library.counters import Counter, GroupCounter, GroupState, PeerCounter, ShardingCounter
+from rafterd.multiraft.counters import (
+    Counter,
+    GroupCounter,
+    GroupState,
+    PeerCounter,
+    ShardingCounter,
+)
 
 MICROSECONDS = 1e-6
 

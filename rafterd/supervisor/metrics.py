@@ -24,10 +24,10 @@ from rafter_kv.compilation import is_compiled
 from rafterd import __version__
 from rafterd.config.expiry import TLS_FILES
 from rafterd.config.schema import Config
-from rafterd.library.condition import condition_of
-from rafterd.library.counters import Counter
-from rafterd.library.placement import SYSTEM_GROUP
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.condition import condition_of
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.counts import CountReader
 from rafterd.supervisor.client_metrics import collect_client_metrics
 from rafterd.supervisor.health import ShardHealth

@@ -38,8 +38,8 @@ from rafterd.config.sources import ignored_variables
 from rafterd.config.tls import NodeTls
 from rafterd.config.users import UsersError
 from rafterd.config.warnings import config_warnings
-from rafterd.library.declarations import Change
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.declarations import Change
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.bootstrap import (
     BootstrapWatch,
     correct_identity,

@@ -32,7 +32,7 @@ from rafterd import logs
 from rafterd.config.check import listening_ports
 from rafterd.config.joined import Joined
 from rafterd.config.schema import Config
-from rafterd.library.address import Address
+from rafterd.multiraft.address import Address
 from rafterd.supervisor import join
 from rafterd.supervisor.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
 from rafterd.supervisor.ports import open_listener

@@ -10,7 +10,7 @@ import stat
 from collections.abc import Iterable
 
 from rafterd.config.check import Port
-from rafterd.library.address import Address
+from rafterd.multiraft.address import Address
 
 HTTP_BACKLOG = 128
 

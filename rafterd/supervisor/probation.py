@@ -19,8 +19,8 @@ from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import DataDirectoryError
 from rafterd.config.joining import NEW_CLUSTER_FILE
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -12,7 +12,7 @@ from rafter_storage.identity import Identity
 from rafter_storage.layout_writer import ReshardingProgress
 from rafter_storage.shard_count import apply_shard_count
 from rafterd.config.schema import Config
-from rafterd.library.placement import shard_of_group
+from rafterd.multiraft.placement import shard_of_group
 from rafterd.supervisor.notify import Notifier
 
 logger = logging.getLogger(f"rafter.{__name__}")

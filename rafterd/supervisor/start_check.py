@@ -26,7 +26,7 @@ from rafterd.config.password import PasswordError, with_password
 from rafterd.config.schema import SETTINGS, Config
 from rafterd.config.tls import NodeTls
 from rafterd.config.users import UsersError, read_users
-from rafterd.library.declarations import PATH
+from rafterd.multiraft.declarations import PATH
 from rafterd.supervisor.node_identity import describe_mismatch, identity_from_config
 from rafterd.supervisor.ports import PortError, check_ports_are_free
 

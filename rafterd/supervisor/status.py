@@ -6,8 +6,8 @@ from rafter_kv.compilation import describe
 from rafter_kv.terminal.printing import printable
 from rafterd import __version__
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, GroupCounter, GroupState
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.example_commands import example_commands
 
 

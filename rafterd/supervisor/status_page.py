@@ -8,10 +8,10 @@ from typing import Any
 
 import msgspec
 
-from rafter_kv.front_end.monitoring.client_statistics import CALLS, MICROSECONDS
+from rafter_kv.server.front_end.monitoring.client_statistics import CALLS, MICROSECONDS
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, ShardingCounter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter, ShardingCounter
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.counts import CountReader
 from rafterd.supervisor.http_server import HttpResponse
 
@@ -60,10 +60,10 @@ class StatusPage:
 
 def _judge(packed: bytes) -> dict[str, Any]:
     # Importing the command line client would delay the start of every node.
-    from rafter_kv.cli.archive_status import archive_ages
-    from rafter_kv.cli.health import problems_of, warnings_of
-    from rafter_kv.cli.quorum import survival_text
     from rafter_kv.client.cluster_status import parse_status
+    from rafter_kv.tools.cli.archive_status import archive_ages
+    from rafter_kv.tools.cli.health import problems_of, warnings_of
+    from rafter_kv.tools.cli.quorum import survival_text
 
     gathered, tolerance, reply = msgspec.msgpack.decode(packed)
     status = parse_status(reply)

@@ -27,10 +27,10 @@ from rafterd.boot import EXIT_CONFIG, EXIT_FAILURE, EXIT_OK, ShardBoot
 from rafterd.config.expiry import expiry_times
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
-from rafterd.library.condition import STALLED_SECONDS
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
 from rafterd.mailboxes import Mailboxes
+from rafterd.multiraft.condition import STALLED_SECONDS
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.control import ControlError
 from rafterd.shard.links import ShardLinks
 from rafterd.supervisor.health import ShardHealth

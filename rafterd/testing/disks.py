@@ -6,7 +6,7 @@ import contextlib
 from pathlib import Path
 from typing import Any
 
-from rafterd.library.engine.flusher import Job, OnDone
+from rafterd.multiraft.engine.flusher import Job, OnDone
 from rafterd.testing.fake_disk import CrashMode
 from rafterd.testing.fake_faults import Crashed
 from rafterd.testing.fake_file_system import FakeFileSystem

@@ -16,10 +16,10 @@ from rafterd.library.api.config import NodeConfig
 from rafterd.library.api.errors import NodeClosed
 from rafterd.library.api.group import Group
 from rafterd.library.api.node import Node
-from rafterd.library.engine.environment import Environment
-from rafterd.library.engine.flusher import Flusher, OnDone
-from rafterd.library.host.events import GroupStopped, LeaderChanged
-from rafterd.library.settings import HostConfig
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.engine.flusher import Flusher, OnDone
+from rafterd.multiraft.host.events import GroupStopped, LeaderChanged
+from rafterd.multiraft.settings import HostConfig
 from rafterd.testing.clocks import Clock
 from rafterd.testing.disks import Disk, ProcessFiles, SimFlusher
 from rafterd.testing.ledger import Ledger, WatchedMachine, watched

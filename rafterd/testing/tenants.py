@@ -17,7 +17,7 @@ from typing import Any, Final
 from rafterd.library.api.errors import GroupError, GroupFailed, NotExecuted, OutcomeUnknown
 from rafterd.library.api.group import Group
 from rafterd.library.api.node import Node
-from rafterd.library.host.events import GroupStopped
+from rafterd.multiraft.host.events import GroupStopped
 from rafterd.testing.hosts import BareHost
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.network import Network

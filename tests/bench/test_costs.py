@@ -9,7 +9,7 @@ from bench.costs.__main__ import summary, too_fast_growing
 from bench.costs.data import KINDS, Placeholders
 from bench.costs.matrix import Cell, Matrix, Server
 from bench.costs.samples import SAMPLES, Sample, Work
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.data.commands.table import DATA_COMMANDS
 from tests.cluster.kit import running_cluster
 from tests.support.waiting import wait_for
 

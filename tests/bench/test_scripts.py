@@ -1,6 +1,6 @@
 from bench.scripts import RELEASE, Leader, measure
-from rafter_kv.machine.effects import EFFECTS
-from rafter_kv.state.scripts import script_name
+from rafter_kv.data.machine.effects import EFFECTS
+from rafter_kv.data.state.scripts import script_name
 
 
 def test_locks_are_released_by_scripts_and_by_commands() -> None:

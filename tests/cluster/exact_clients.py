@@ -15,7 +15,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from rafterd.library.routing.router import READ_LOST
+from rafterd.multiraft.routing.router import READ_LOST
 from tests.cluster.kit import HOST
 from tests.cluster.test_client_caches import CachingClient
 from tests.support.waiting import wait_for

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 from rafterd import GroupError, Node, NodeConfig
-from tests.daemon.library.machines import Counter
+from tests.daemon.multiraft.machines import Counter
 
 NODES = 3
 PROXY_HOST = "127.0.0.2"

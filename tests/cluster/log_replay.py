@@ -6,9 +6,9 @@ import sys
 from typing import Any
 
 from rafter_core.state_machine import Update
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.state.digest import StateDigest
 from rafter_kv.results import LongResult, finish
-from rafter_kv.state.digest import StateDigest
 
 
 def fingerprint(machine: KeyValueMachine) -> tuple[int, int]:

@@ -17,7 +17,7 @@ from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.manual import example
 from tests.cluster.test_backup import ACCOUNTS, START, cli, content, fill, money_moves
 from tests.cluster.workload import connect
-from tests.kv.cli.logged_cluster import opened
+from tests.kv.tools.cli.logged_cluster import opened
 from tests.support import warm
 from tests.support.waiting import wait_for
 

@@ -19,7 +19,7 @@ from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.test_backup import cli
 from tests.cluster.test_upgrade import packages_of
 from tests.cluster.workload import connect
-from tests.kv.cli.logged_cluster import opened
+from tests.kv.tools.cli.logged_cluster import opened
 from tests.support import warm
 from tests.support.waiting import wait_for
 

@@ -14,12 +14,12 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_kv.backup.backup_entries import snapshot_content
-from rafter_kv.backup.backup_file import BackupReader
-from rafter_kv.backup.backup_source import BackupSource
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint, Unavailable
-from rafter_kv.rdb.file_reader import Entry
+from rafter_kv.data.rdb.file_reader import Entry
+from rafter_kv.tools.backup.backup_entries import snapshot_content
+from rafter_kv.tools.backup.backup_file import BackupReader
+from rafter_kv.tools.backup.backup_source import BackupSource
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.states import stop_and_compare
 from tests.cluster.workload import connect

@@ -11,16 +11,16 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.backup.archive_check import open_restore_point
-from rafter_kv.backup.backup_entries import snapshot_content
 from rafter_kv.slots import slot_of
+from rafter_kv.tools.backup.archive_check import open_restore_point
+from rafter_kv.tools.backup.backup_entries import snapshot_content
 from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.test_archive import Archive
 from tests.cluster.test_backup import cli
 from tests.cluster.test_recovery import fill_all, join_again, recover
 from tests.cluster.test_snapshots import OPTIONS
 from tests.cluster.workload import connect, missing_writes
-from tests.kv.cli.logged_cluster import opened
+from tests.kv.tools.cli.logged_cluster import opened
 from tests.support import warm
 from tests.support.waiting import wait_for
 

@@ -11,15 +11,15 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.backup.backup_file import BackupWriter, Header, Totals
-from rafter_kv.backup.retention import dated_name
-from rafter_kv.state.databases import Databases
+from rafter_kv.data.state.databases import Databases
+from rafter_kv.tools.backup.backup_file import BackupWriter, Header, Totals
+from rafter_kv.tools.backup.retention import dated_name
 from tests.cluster.kit import running_cluster
 from tests.cluster.test_backup import cli, fill
 from tests.cluster.workload import connect
-from tests.kv.backup.test_backup_entries import image
-from tests.kv.backup.test_fingerprints import LINES
-from tests.kv.data_commands.test_keys import run
+from tests.kv.data.commands.test_keys import run
+from tests.kv.tools.backup.test_backup_entries import image
+from tests.kv.tools.backup.test_fingerprints import LINES
 from tests.support import warm
 
 

@@ -4,13 +4,13 @@ import os
 from contextlib import closing
 from pathlib import Path
 
-from rafter_kv.rdb.value_writer import write_value
-from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, Value
+from rafter_kv.data.rdb.value_writer import write_value
+from rafter_kv.data.rdb.values import HashData, ListData, SetData, SortedSetData, Value
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.workload import connect
-from tests.kv.rdb import redis_values
-from tests.kv.rdb.old_forms import string
-from tests.kv.rdb.test_file_reader import rdb_file
+from tests.kv.data.rdb import redis_values
+from tests.kv.data.rdb.old_forms import string
+from tests.kv.data.rdb.test_file_reader import rdb_file
 from tests.support import warm
 from tests.support.redis_server import running_redis
 from tests.support.waiting import wait_for

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from redis import RedisError
 
-from rafterd.library.placement import group_members
+from rafterd.multiraft.placement import group_members
 from tests.cluster.kit import STOP_SECONDS, Cluster, Node, running_cluster
 from tests.cluster.manual import ROOT
 from tests.cluster.workload import Workload, connect, missing_writes

@@ -5,7 +5,7 @@ from itertools import count, islice
 import pytest
 
 from rafter_kv.resp.slow_parser import ARGUMENTS_MAX
-from rafter_kv.server_commands.table import COMMANDS
+from rafter_kv.server.commands.table import COMMANDS
 from tests.cluster.kit import running_cluster
 from tests.cluster.workload import connect
 from tests.support.raw_client import RawClient, request

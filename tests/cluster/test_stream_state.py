@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.backup.backup_file import FORMAT, BackupReader
+from rafter_kv.tools.backup.backup_file import FORMAT, BackupReader
 from tests.cluster.kit import running_cluster
 from tests.cluster.test_archive import Archive
 from tests.cluster.test_backup import cli

@@ -15,7 +15,7 @@ import pytest
 import redis
 
 from rafter_core.features import FEATURE_LEVEL
-from rafter_kv.data_commands.declare import LEVEL_0_COMMANDS
+from rafter_kv.data.commands.declare import LEVEL_0_COMMANDS
 from tests.cluster.growing import join, settled
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.test_snapshots import OPTIONS, fill

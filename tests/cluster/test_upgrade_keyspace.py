@@ -12,17 +12,17 @@ import pytest
 
 from rafter_core.features import FEEDS_LEVEL
 from rafter_core.sessions.batch import Batch, pack_payload
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.slot_table import initial_table
-from rafter_kv.state.feed_definition import FeedDefinition
 from tests.cluster import log_replay
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.test_integrity import cli_passes
 from tests.cluster.test_upgrade import INSTALLED, packages_of
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.kv.command_templates import GENERIC, RELOCATING, TEMPLATES, Command, expand, filling
-from tests.kv.state.kit import keys_in_first_buckets
+from tests.kv.data.state.kit import keys_in_first_buckets
 from tests.support import warm
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for

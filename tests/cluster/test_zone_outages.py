@@ -14,7 +14,7 @@ from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.cluster.test_archivers import active_pid, archiver
 from tests.cluster.test_backup import cli
 from tests.cluster.workload import Workload, connect, missing_writes
-from tests.kv.cli.logged_cluster import opened
+from tests.kv.tools.cli.logged_cluster import opened
 from tests.support.waiting import wait_for
 
 ZONES = dict(enumerate("aaabbcc", 1))

@@ -24,7 +24,7 @@ BACKUP = "backup.enabled=true", "backup.existingClaim=backups"
 CREATED = "creating a cluster"
 COUNT = """
 import os
-from rafter_kv.cli.options import Settings
+from rafter_kv.tools.cli.options import Settings
 from rafter_kv.client.url import parse_servers
 settings = Settings()
 settings.endpoints = parse_servers(os.environ["RAFTERCLI_ENDPOINTS"])[0]

@@ -13,7 +13,7 @@ from rafter_core.entries import Entry, EntryKind, HardState
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.snapshot import Snapshot
 from rafter_core.state_machine import Update
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_storage.group_state import GroupChange, GroupWrite
 from rafter_storage.log_appender import LogAppender
 from rafter_storage.record import RecordKind

@@ -36,12 +36,12 @@ from rafter_storage.portable import elapsed_seconds
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.write_job import WriteJob
 from rafter_transport.payload import Channel, pack_item, unpack
-from rafterd.library.engine.engine import Engine
-from rafterd.library.engine.interfaces import EngineOwner
-from rafterd.library.engine.raft_sender import GroupMessage, JoinMessages, decode_items
-from rafterd.library.engine.replica import LOG_START, Proposal, Replica, ReplicaListener
-from rafterd.library.shared import SharedState
-from rafterd.library.snapshot.service import Recovered
+from rafterd.multiraft.engine.engine import Engine
+from rafterd.multiraft.engine.interfaces import EngineOwner
+from rafterd.multiraft.engine.raft_sender import GroupMessage, JoinMessages, decode_items
+from rafterd.multiraft.engine.replica import LOG_START, Proposal, Replica, ReplicaListener
+from rafterd.multiraft.shared import SharedState
+from rafterd.multiraft.snapshot.service import Recovered
 from tests.storage.support import has_log
 from tests.support.garbage import collected
 from tests.support.waiting import DEADLINE_SECONDS, until

@@ -15,19 +15,19 @@ from typing import Any, NamedTuple
 
 from rafter_core.features import FEATURE_LEVEL
 from rafter_core.slices import Slices, Work
-from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.front_end import ClientRegistry
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.front_end.in_flight.scan_walks import ScanWalks
-from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
-from rafter_kv.pubsub.local_hub import LocalHub
-from rafter_kv.script_effects.script_run import ScriptEnvironment
+from rafter_kv.data.commands.scan_walks import ScanWalks
+from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.server.pubsub.local_hub import LocalHub
+from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import group_by_slot
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.kv_service.kv_router import KvRouter
-from rafterd.library.engine.interfaces import RoundScheduler
-from rafterd.library.engine.replica import Replica
+from rafterd.multiraft.engine.interfaces import RoundScheduler
+from rafterd.multiraft.engine.replica import Replica
 
 ShardAddress = tuple[int, int]
 """(node, shard)."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rafter_core.slices import STEPS_PER_TURN, Slices, Work
-from rafter_kv.script_effects.fiber import PAUSE_COST
+from rafter_kv.server.script_effects.fiber import PAUSE_COST
 from tests.daemon.fakes import reraise
 from tests.daemon.script_bench import Command, ScriptBench
 

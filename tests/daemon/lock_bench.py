@@ -1,7 +1,7 @@
 """A simulated cluster in which tests lock keys by hand."""
 
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.stepped_cluster import STEP_SECONDS, Cluster
 

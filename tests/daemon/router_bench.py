@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.machine.batch_rules import KV_RULES
+from rafter_kv.data.machine.batch_rules import KV_RULES
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.kv_router import KvRouter
-from rafterd.library.counters import GroupCounter, GroupState
-from rafterd.library.routing.requests import Reply, ReplyStatus, Request, decode_request
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import GroupCounter, GroupState
+from rafterd.multiraft.routing.requests import Reply, ReplyStatus, Request, decode_request
+from rafterd.multiraft.shared import SharedState
 from tests.daemon.fakes import FakeConnection, FakeScheduler, ShardAddress
 
 TIMEOUT_SECONDS = 5.0

@@ -9,15 +9,15 @@ from typing import Any
 from rafter_core.sessions.batch import Batch
 from rafter_core.slices import Slices
 from rafter_core.state_machine import Update
-from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.script_requests import CALL, OPEN, PREPARED, RUN
 from rafter_kv.results import finish
-from rafter_kv.script_requests import CALL, OPEN, PREPARED, RUN
+from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafterd.kv_service.script_service import ScriptService
-from rafterd.library.routing.requests import ReplyStatus, Request
+from rafterd.multiraft.routing.requests import ReplyStatus, Request
 from tests.daemon.fakes import reraise, script_environment
-from tests.daemon.library.routing.test_group_service import DONE, Bench
+from tests.daemon.multiraft.routing.test_group_service import DONE, Bench
 
 Command = str | list[bytes]
 COORDINATOR = (4, 0)

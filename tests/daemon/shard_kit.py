@@ -13,7 +13,7 @@ from typing import Any, Self
 
 from rafter_core import Membership, Message, MessageKind
 from rafter_core.sessions.batch import Batch
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_storage.data_directory import shard_directory
 from rafter_storage.group_state import GroupChange, GroupWrite
 from rafter_storage.identity import Identity
@@ -25,10 +25,10 @@ from rafterd.boot import ShardBoot
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
-from rafterd.library.counters import Counter
-from rafterd.library.engine.raft_sender import decode_items
-from rafterd.library.routing.requests import Request, encode_request
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.raft_sender import decode_items
+from rafterd.multiraft.routing.requests import Request, encode_request
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.control import ControlMessage, receive_control
 from rafterd.shard.main import run_shard
 from rafterd.shard.services import ShardServices

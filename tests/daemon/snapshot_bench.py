@@ -19,12 +19,12 @@ from rafter_transport.express.send_machine import Ending, Outcome
 from rafter_transport.express.service import Transfer
 from rafter_transport.express.snapshot_io import Source
 from rafter_transport.payload import pack_item
-from rafterd.library.counters import Counter
-from rafterd.library.settings import SnapshotSection
-from rafterd.library.snapshot.express_files import ExpressFiles
-from rafterd.library.snapshot.sender import SnapshotSender
-from rafterd.library.snapshot.service import Recovered, recover
-from rafterd.library.snapshot.taker import IMAGE_NAME, SnapshotTaker
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.settings import SnapshotSection
+from rafterd.multiraft.snapshot.express_files import ExpressFiles
+from rafterd.multiraft.snapshot.sender import SnapshotSender
+from rafterd.multiraft.snapshot.service import Recovered, recover
+from rafterd.multiraft.snapshot.taker import IMAGE_NAME, SnapshotTaker
 from tests.daemon.engine_bench import MEMBERS, EngineBench, Journal, turns
 from tests.support.waiting import until
 

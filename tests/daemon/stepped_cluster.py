@@ -11,28 +11,28 @@ from rafter_core import Config, Membership, MemoryStorage, Message, RawNode, Rea
 from rafter_core.features import FEATURE_LEVEL
 from rafter_core.message_wire import messages_from_wire, messages_to_wire
 from rafter_core.slices import Slices, Work
-from rafter_kv.machine.batch_rules import KV_RULES
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.batch_rules import KV_RULES
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.server.transactions.coordinator import Coordinator
 from rafter_kv.slots import owned_slots
-from rafter_kv.transactions.coordinator import Coordinator
 from rafter_transport.payload import Channel
 from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.lanes import RouterLanes
 from rafterd.kv_service.script_service import ScriptService
-from rafterd.library.engine.interfaces import RoundScheduler
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import shard_of_group
-from rafterd.library.routing.clock import Clock
-from rafterd.library.routing.reply_sender import ReplySender
-from rafterd.library.routing.requests import (
+from rafterd.multiraft.engine.interfaces import RoundScheduler
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.routing.clock import Clock
+from rafterd.multiraft.routing.reply_sender import ReplySender
+from rafterd.multiraft.routing.requests import (
     ReplyStatus,
     decode_reply,
     decode_request,
     not_executed,
 )
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 from tests.daemon.fakes import Fabric, ShardAddress, reraise, script_environment
 
 STEP_SECONDS = 0.01

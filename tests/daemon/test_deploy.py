@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from rafterd.config.loading import load_config
-from rafterd.library.settings import SHARDS_MAX
-from rafterd.library.snapshot import service as snapshots
+from rafterd.multiraft.settings import SHARDS_MAX
+from rafterd.multiraft.snapshot import service as snapshots
 from rafterd.shard.links import ShardLinks
 from tests.daemon.supervised_node import descriptors_of
 

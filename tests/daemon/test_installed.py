@@ -16,7 +16,7 @@ def test_a_command_names_the_packages_to_install(
 ) -> None:
     monkeypatch.setitem(sys.modules, "click", None)
     for name in [
-        name for name in sys.modules if name.startswith(("rafterd.main", "rafter_kv.cli"))
+        name for name in sys.modules if name.startswith(("rafterd.main", "rafter_kv.tools.cli"))
     ]:
         monkeypatch.delitem(sys.modules, name)
     with pytest.raises(SystemExit, match=r"package click is not installed.*'\.\[server\]'"):

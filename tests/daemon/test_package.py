@@ -30,6 +30,6 @@ def test_the_library_loads_nothing_of_the_server() -> None:
 
 
 def test_the_key_value_machine_can_be_imported_from_its_package() -> None:
-    from rafter_kv.machine import KeyValueMachine, machine
+    from rafter_kv.data.machine import KeyValueMachine, machine
 
     assert KeyValueMachine is machine.KeyValueMachine

@@ -2,9 +2,9 @@
 
 from hypothesis import strategies as st
 
-from rafter_kv.rdb.payload import dump
-from rafter_kv.rdb.values import HashData, ListData
-from tests.kv.rdb.test_payload import sealed
+from rafter_kv.data.rdb.payload import dump
+from rafter_kv.data.rdb.values import HashData, ListData
+from tests.kv.data.rdb.test_payload import sealed
 
 KEY = st.sampled_from([b"k", b"other"])
 PAYLOAD = st.sampled_from(

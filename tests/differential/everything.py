@@ -8,8 +8,8 @@ from typing import Any
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 
-from rafter_kv.command_spec import CommandSpec, Routing
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.data.command_spec import CommandSpec, Routing
+from rafter_kv.data.commands.table import DATA_COMMANDS
 from tests.differential import (
     bitfields,
     bitmaps,

@@ -2,7 +2,7 @@
 
 from hypothesis import strategies as st
 
-from rafter_kv.values.registers import EMPTY, raised
+from rafter_kv.data.values.registers import EMPTY, raised
 
 KEY = st.sampled_from([b"a", b"a", b"b", b"c", b"hash", b"text"])
 ELEMENTS = st.builds(

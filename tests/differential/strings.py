@@ -4,7 +4,7 @@ import time
 
 from hypothesis import strategies as st
 
-from rafter_kv.data_commands.arguments import (
+from rafter_kv.data.commands.arguments import (
     INTEGER_MAX,
     INTEGER_MIN,
 )

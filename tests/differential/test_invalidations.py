@@ -4,8 +4,8 @@ import contextlib
 
 import pytest
 
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.server_commands.table import COMMANDS
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.server.commands.table import COMMANDS
 from tests.cluster.kit import running_cluster
 from tests.differential.everything import Commands
 from tests.differential.servers import PATIENT

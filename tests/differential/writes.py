@@ -2,7 +2,7 @@
 
 import re
 
-from rafter_kv.rdb.payload import dump
+from rafter_kv.data.rdb.payload import dump
 
 _LINES = b"""
 SET a 1; SET a 1 EX 100; SET a 1 NX; SET a 1 KEEPTTL; SETEX a 10 v; PSETEX a 1000000 v; SETNX n 1

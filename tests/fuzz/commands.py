@@ -18,15 +18,15 @@ import msgpack
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import TOGETHER, keys_of
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import TOGETHER, keys_of
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import LongResult, Result
 from tests.differential.everything import CONTAINERS, Commands
 from tests.fuzz.command_examples import EXAMPLES, EXTREMES
 from tests.fuzz.redis_formats import body_seeds
-from tests.kv.rdb.test_payload import sealed
+from tests.kv.data.rdb.test_payload import sealed
 
 ADDRESS_SPACE_BYTES = 2 << 30
 HANG_SECONDS = 60

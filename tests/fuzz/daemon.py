@@ -4,9 +4,9 @@ import random
 from typing import Any
 
 from rafter_core.sessions.batch import Batch, pack_commands
-from rafter_kv.machine.batch_rules import KV_RULES
+from rafter_kv.data.machine.batch_rules import KV_RULES
 from rafter_transport.payload import PayloadError, pack_item, unpack
-from rafterd.library.routing.requests import (
+from rafterd.multiraft.routing.requests import (
     Reply,
     ReplyStatus,
     Request,

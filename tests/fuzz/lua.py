@@ -15,7 +15,7 @@ import sys
 
 import msgpack
 
-from rafter_kv.lua_runtime.runtime import ScriptStopped, load_script
+from rafter_kv.data.lua_runtime.runtime import ScriptStopped, load_script
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import (
     CommandError,
@@ -23,8 +23,8 @@ from rafter_kv.results import (
     Result,
 )
 from tests.fuzz.lua_scripts import COSTLY_STATEMENTS, UNCOUNTED_STATEMENTS, generate
-from tests.kv.lua_runtime.kit import NOW_MS, Group
-from tests.kv.lua_runtime.runtime_kit import run, run_with_data
+from tests.kv.data.lua_runtime.kit import NOW_MS, Group
+from tests.kv.data.lua_runtime.runtime_kit import run, run_with_data
 
 ADDRESS_SPACE_BYTES = 2 << 30
 HANG_SECONDS = 60

@@ -3,9 +3,9 @@
 import random
 from collections.abc import Callable
 
-from rafter_kv.rdb.errors import RdbError
-from rafter_kv.rdb.payload import dump, load
-from rafter_kv.rdb.values import (
+from rafter_kv.data.rdb.errors import RdbError
+from rafter_kv.data.rdb.payload import dump, load
+from rafter_kv.data.rdb.values import (
     Consumer,
     ConsumerGroup,
     HashData,
@@ -18,8 +18,8 @@ from rafter_kv.rdb.values import (
     Value,
 )
 from tests.fuzz.engine import Target
-from tests.kv.rdb.old_forms import intset, string, ziplist, zipmap
-from tests.kv.rdb.test_payload import sealed
+from tests.kv.data.rdb.old_forms import intset, string, ziplist, zipmap
+from tests.kv.data.rdb.test_payload import sealed
 
 _FORMS: dict[int, Callable[[list[bytes]], bytes]] = {
     9: lambda texts: zipmap(list(zip(texts, texts, strict=True))),

@@ -8,10 +8,10 @@ import hashlib
 import random
 from collections.abc import Sequence
 
+from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.slot_table import initial_table
-from rafter_kv.state.feed_definition import FeedDefinition
+from tests.kv.data.rdb.test_payload import sealed
 from tests.kv.random_commands import name_of
-from tests.kv.rdb.test_payload import sealed
 
 Command = list[bytes]
 

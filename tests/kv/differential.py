@@ -9,11 +9,11 @@ from pathlib import Path
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.state.databases import DATABASE_PREFIXES
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import LongResult, Result
-from rafter_kv.state.databases import DATABASE_PREFIXES
 from tests.differential.replies import are_alike
 from tests.differential.trees import parse
 from tests.support.raw_client import RawClient

@@ -24,22 +24,20 @@ from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
-from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.caching.tracked_keys import TrackedKeys
-from rafter_kv.front_end.discovery.topology import ClusterView, GroupView, NodeView
-from rafter_kv.front_end.front_end import ClientConnection, ClientLimits, ClientRegistry
-from rafter_kv.front_end.in_flight.key_waiter import KeyWaiter, KeyWaits
-from rafter_kv.front_end.in_flight.reply_slot import Replies
-from rafter_kv.front_end.in_flight.scan_walks import ScanWalks
-from rafter_kv.front_end.message_hub import CHANNEL, SHARD_CHANNEL
-from rafter_kv.front_end.monitoring.command_watch import USE_USERS
-from rafter_kv.legacy.engine import ScriptEngine
-from rafter_kv.machine.batch_rules import REFUSED, check_commands, without_growth
-from rafter_kv.machine.chains import SKIPPED, chain_length, must_block
-from rafter_kv.machine.effects import EFFECTS, MESSAGES, begin_command, replay
-from rafter_kv.machine.steps import TOGETHER, TRANSACTION, VERSION, WATCH
+from rafter_kv.data.commands.scan_walks import ScanWalks
+from rafter_kv.data.legacy.engine import ScriptEngine
+from rafter_kv.data.machine.batch_rules import REFUSED, check_commands, without_growth
+from rafter_kv.data.machine.chains import SKIPPED, chain_length, must_block
+from rafter_kv.data.machine.effects import EFFECTS, MESSAGES, begin_command, replay
+from rafter_kv.data.machine.steps import TOGETHER, TRANSACTION, VERSION, WATCH
+from rafter_kv.data.script_requests import has_scripts
+from rafter_kv.data.state.databases import Databases, split_database, with_database
+from rafter_kv.data.state.key_changes import FLUSHED, KeyChange
+from rafter_kv.data.state.key_walk import keys_of
+from rafter_kv.data.state.transactions import Transactions
+from rafter_kv.data.state.watched_keys import WatchedKeys
+from rafter_kv.data.values.stream import Stream
 from rafter_kv.password import Password
-from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.results import (
     CHANGED,
     OK,
@@ -47,23 +45,25 @@ from rafter_kv.results import (
     LongResult,
     finish,
 )
-from rafter_kv.script_effects.evaluator import Evaluator
-from rafter_kv.script_effects.fiber import Fiber
-from rafter_kv.script_effects.overlay import AppliedState, Overlay
-from rafter_kv.script_effects.script_run import ScriptEnvironment
-from rafter_kv.script_requests import has_scripts
-from rafter_kv.server_commands.client_queries import client_answers
-from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.server_commands.user_changes import use_list
+from rafter_kv.server.commands.client_queries import client_answers
+from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.commands.user_changes import use_list
+from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
+from rafter_kv.server.front_end.discovery.topology import ClusterView, GroupView, NodeView
+from rafter_kv.server.front_end.front_end import ClientConnection, ClientLimits, ClientRegistry
+from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter, KeyWaits
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
+from rafter_kv.server.front_end.message_hub import CHANNEL, SHARD_CHANNEL
+from rafter_kv.server.front_end.monitoring.command_watch import USE_USERS
+from rafter_kv.server.pubsub.local_hub import LocalHub
+from rafter_kv.server.script_effects.evaluator import Evaluator
+from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.overlay import AppliedState, Overlay
+from rafter_kv.server.script_effects.script_run import ScriptEnvironment
+from rafter_kv.server.transactions.coordinator import Coordinator
 from rafter_kv.slot_table import MOVED, initial_table
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import Databases, split_database, with_database
-from rafter_kv.state.key_changes import FLUSHED, KeyChange
-from rafter_kv.state.key_walk import keys_of
-from rafter_kv.state.transactions import Transactions
-from rafter_kv.state.watched_keys import WatchedKeys
-from rafter_kv.transactions.coordinator import Coordinator
-from rafter_kv.values.stream import Stream
 from rafter_transport.tls_session import TlsSession
 from rafter_transport.tls_stream import TlsStream
 from rafterd.config.parameters import PARSERS, parameter_values
@@ -72,8 +72,8 @@ from tests.kv.fake_lanes import FakeLanes, as_of_router
 from tests.kv.fibers import run_in
 
 if TYPE_CHECKING:
-    from rafter_kv.front_end.in_flight.reply_slot import Replies, ReplySlot
     from rafter_kv.results import Result
+    from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
 
 T = TypeVar("T")
 TURNS_TO_CLOSE = 5
@@ -131,7 +131,7 @@ class FakeKeyWaits(KeyWaits):
 
 
 class FakeFrontEnd:
-    """Implements `rafter_kv.front_end.front_end.FrontEnd`."""
+    """Implements `rafter_kv.server.front_end.front_end.FrontEnd`."""
 
     def __init__(
         self,

@@ -10,18 +10,27 @@ from typing import TYPE_CHECKING
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import Outcome, Status
-from rafter_kv.front_end.in_flight.reply_slot import Replies
-from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
-from rafter_kv.lua_runtime.runtime import ScriptStopped
-from rafter_kv.machine.batch_rules import check_commands
-from rafter_kv.machine.effects import pack_effects
-from rafter_kv.machine.steps import TOGETHER, begin_batch, fit_results, step_of
+from rafter_kv.data.lua_runtime.runtime import ScriptStopped
+from rafter_kv.data.machine.batch_rules import check_commands
+from rafter_kv.data.machine.effects import pack_effects
+from rafter_kv.data.machine.steps import TOGETHER, begin_batch, fit_results, step_of
+from rafter_kv.data.script_requests import (
+    CALL,
+    CLOSE,
+    CROSS_GROUP,
+    EXECUTE,
+    KILL,
+    LOST,
+    OPEN,
+    PREPARED,
+)
+from rafter_kv.data.state.databases import split_database
+from rafter_kv.data.state.transactions import Transactions
 from rafter_kv.results import CHANGED, OK, Result
-from rafter_kv.script_effects.evaluator import Evaluator
-from rafter_kv.script_effects.fiber import Fiber
-from rafter_kv.script_requests import CALL, CLOSE, CROSS_GROUP, EXECUTE, KILL, LOST, OPEN, PREPARED
-from rafter_kv.state.databases import split_database
-from rafter_kv.state.transactions import Transactions
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
+from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.server.script_effects.evaluator import Evaluator
+from rafter_kv.server.script_effects.fiber import Fiber
 from tests.kv.fibers import run_in
 
 if TYPE_CHECKING:

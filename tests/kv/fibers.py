@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import TypeVar
 
-from rafter_kv.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.fiber import Fiber
 
 T = TypeVar("T")
 

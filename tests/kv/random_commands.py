@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any
 
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.data.commands.table import DATA_COMMANDS
 from tests.differential import everything, large, strings
 from tests.differential.everything import Command, Commands, draw
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_kv.server_commands.table import COMMANDS
+from rafter_kv.server.commands.table import COMMANDS
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.support.raw_client import RawClient, request
 from tests.support.redis_server import running_redis_cluster

@@ -7,7 +7,7 @@ from rafter_kv.compilation import describe, is_compiled
 
 PROGRAM = """
 from rafter_kv import compilation
-from rafter_kv.state import keyspace
+from rafter_kv.data.state import keyspace
 print(compilation.describe())
 print({})
 """

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.data_commands.declare import Declarations
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.server_commands.table import COMMANDS
+from rafter_kv.data.commands.declare import Declarations
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.server.commands.table import COMMANDS
 
 ROOT = Path(__file__).parents[2]
 DECLARED = [
@@ -23,11 +23,11 @@ HOMES = dict(DECLARED)
 TABLE_NAMES_MIN = 3
 """Code may treat one command, or a pair such as PUBLISH and SPUBLISH, as a special case."""
 EXEMPT = {
-    "rafter_kv/legacy/": "frozen with feature level 1",
-    "rafter_kv/data_commands/declare.py": "LEVEL_0_COMMANDS is frozen",
-    "rafter_kv/data_commands/bitfields.py": "GET, SET and INCRBY are options of BITFIELD",
-    "rafter_kv/backup/follower.py": "describes the replication stream of Redis",
-    "rafter_kv/backup/propagated.py": "likewise",
+    "rafter_kv/data/legacy/": "frozen with feature level 1",
+    "rafter_kv/data/commands/declare.py": "LEVEL_0_COMMANDS is frozen",
+    "rafter_kv/data/commands/bitfields.py": "GET, SET and INCRBY are options of BITFIELD",
+    "rafter_kv/tools/backup/follower.py": "describes the replication stream of Redis",
+    "rafter_kv/tools/backup/propagated.py": "likewise",
     "rafter_kv/client/": "the client does not load the server",
     "rafterd/sentinel/port.py": "the Sentinel port has its own commands",
 }

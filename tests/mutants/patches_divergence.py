@@ -14,14 +14,14 @@ CHAOS = Script(
 OWN_EPOCH = (
     ':\n    _EPOCH = globals().setdefault("_epochs", {}).setdefault(self, _Epoch())\n    """'
 )
-REPLICA = "rafterd.library.engine.replica:Replica."
+REPLICA = "rafterd.multiraft.engine.replica:Replica."
 
 MUTANTS = (
     Mutant(
         "epoch-per-database",
         "a moved collection keeps the epoch of its old database, and changes within a snapshot",
         tuple(
-            Change(f"rafter_kv.state.keyspace:KeySpace.{method}", ':\n    """', OWN_EPOCH)
+            Change(f"rafter_kv.data.state.keyspace:KeySpace.{method}", ':\n    """', OWN_EPOCH)
             for method in ("freeze", "take", "_fork", "changed")
         ),
         AGREEMENT,
@@ -29,7 +29,7 @@ MUTANTS = (
     Mutant(
         "resumes-within-entry",
         "a paused transaction reads within an entry, and advances the replicated random counter",
-        (Change("rafter_kv.script_effects.fiber:Fiber.pause", "self._pass_gate()", "pass"),),
+        (Change("rafter_kv.server.script_effects.fiber:Fiber.pause", "self._pass_gate()", "pass"),),
         AGREEMENT,
     ),
     Mutant(

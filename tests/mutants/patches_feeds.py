@@ -25,7 +25,7 @@ MUTANTS = (
         "events judge expiration by the time of the entry, not by that of the transaction",
         (
             Change(
-                "rafter_kv.machine.machine:KeyValueMachine._time_events",
+                "rafter_kv.data.machine.machine:KeyValueMachine._time_events",
                 "sink.now_ms = now_ms",
                 "pass",
             ),

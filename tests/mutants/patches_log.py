@@ -118,12 +118,12 @@ MUTANTS = (
         "a write is acknowledged when any entry is applied at its index",
         (
             Change(
-                "rafterd.library.engine.replica:Replica._lose_leadership",
+                "rafterd.multiraft.engine.replica:Replica._lose_leadership",
                 "lost = self._proposals\n    self._proposals = deque()",
                 "lost = ()",
             ),
             Change(
-                "rafterd.library.engine.replica:Replica._apply",
+                "rafterd.multiraft.engine.replica:Replica._apply",
                 "index != entry.index or term != entry.term",
                 "index != entry.index",
             ),

@@ -90,7 +90,7 @@ MUTANTS = (
         "a collection is changed while an image of it is made",
         (
             Change(
-                "rafter_kv.state.keyspace:KeySpace.take",
+                "rafter_kv.data.state.keyspace:KeySpace.take",
                 "value.epoch != _EPOCH.number",
                 "False",
             ),
@@ -102,7 +102,7 @@ MUTANTS = (
         "what SPOP removes depends on the reads of the replica",
         (
             Change(
-                "rafter_kv.state.keyspace:KeySpace._next_seed",
+                "rafter_kv.data.state.keyspace:KeySpace._next_seed",
                 "self.entry << 24 ^ self._draws",
                 "self.entry << 24 ^ self._draws + self.hits",
             ),
@@ -114,7 +114,7 @@ MUTANTS = (
         "a collection that was packed while a command had it in hand loses the change",
         (
             Change(
-                "rafter_kv.state.keyspace:KeySpace.changed",
+                "rafter_kv.data.state.keyspace:KeySpace.changed",
                 "self._exchange(key, value)",
                 "pass",
             ),

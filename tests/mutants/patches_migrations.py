@@ -21,7 +21,7 @@ MUTANTS = (
         "a batch with an unknown outcome is sent to the new owner, and executed twice",
         (
             Change(
-                "rafterd.library.routing.router:Router._fail",
+                "rafterd.multiraft.routing.router:Router._fail",
                 "if error == UNKNOWN_OUTCOME:",
                 "if self.is_draining and outbound.route is self._routes[outbound.route.group]:\n"
                 "        outbound.moved = [*range(len(outbound.slots))]\n"

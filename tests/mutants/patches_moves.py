@@ -87,7 +87,7 @@ MUTANTS = (
         "a new replica to which a snapshot is on its way counts as one that has the data",
         (
             Change(
-                "rafterd.library.engine.member_changes:has_caught_up",
+                "rafterd.multiraft.engine.member_changes:has_caught_up",
                 "progress is None or progress.mode is not ProgressMode.REPLICATE",
                 "progress is None",
             ),
@@ -171,7 +171,7 @@ MUTANTS = (
         "a member that the newest snapshot does not know waits until another happens to be due",
         (
             Change(
-                "rafterd.library.snapshot.sender:SnapshotSender._send",
+                "rafterd.multiraft.snapshot.sender:SnapshotSender._send",
                 "self._take_snapshot(group)",
                 "pass",
             ),

@@ -13,7 +13,7 @@ def has_plain_commands_only(plan: Plan) -> bool:
 
 
 NO_FAULTS = Sim((), has_plain_commands_only, small_with_migrations)
-ORDER = "rafter_kv.connection.command_order:CommandOrder."
+ORDER = "rafter_kv.server.connection.command_order:CommandOrder."
 
 MUTANTS = (
     Mutant(
@@ -41,7 +41,7 @@ MUTANTS = (
         "MGET returns what the groups had at different times",
         (
             Change(
-                "rafter_kv.transactions.versioned_reads:VersionedRead._answered",
+                "rafter_kv.server.transactions.versioned_reads:VersionedRead._answered",
                 "not self._is_validating",
                 "False",
             ),

@@ -9,8 +9,8 @@ from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
 from tests.sim.plans import Plan, light, quick_with_transactions, small_with_migrations
 
-ROUTER = "tests/daemon/library/routing/test_router.py::"
-AGAIN = "tests/daemon/library/routing/test_router_repetition.py::"
+ROUTER = "tests/daemon/multiraft/routing/test_router.py::"
+AGAIN = "tests/daemon/multiraft/routing/test_router_repetition.py::"
 THESIS = "tests/paper/test_thesis_6_reads.py::"
 LEASES = "tests/sim/test_leases.py::"
 CORE_LEASES = "tests/core/test_leases.py::"
@@ -80,7 +80,7 @@ MUTANTS = (
         "a write is sent while an earlier read of its connection waits at the follower",
         (
             Change(
-                "rafterd.library.routing.outbound:Route.is_reading_locally",
+                "rafterd.multiraft.routing.outbound:Route.is_reading_locally",
                 "bool(batches)",
                 "False",
             ),
@@ -134,7 +134,7 @@ MUTANTS = (
                 "if False:",
             ),
             Change(  # the service has a second guard
-                "rafterd.library.routing.group_service:GroupService.advance",
+                "rafterd.multiraft.routing.group_service:GroupService.advance",
                 "if not self._may_propose():",
                 "if self._queued_writes and not self._may_propose():",
             ),
@@ -194,7 +194,7 @@ MUTANTS = (
         "a leader that was stopped answers by a lease whose time has passed meanwhile",
         (
             Change(
-                "rafterd.library.engine.leases:LeaseGuard.has_missed_ticks",
+                "rafterd.multiraft.engine.leases:LeaseGuard.has_missed_ticks",
                 "now_seconds - self._ticked_seconds <= self._unticked_seconds_max",
                 "True",
             ),
@@ -206,7 +206,7 @@ MUTANTS = (
         "snapshots are without the sessions, so that a repeated write runs twice",
         (
             Change(
-                "rafter_kv.state.snapshots:PreparedSnapshot.__init__",
+                "rafter_kv.data.state.snapshots:PreparedSnapshot.__init__",
                 "self._session_count = len(sessions)",
                 "sessions = Sessions(); self._session_count = 0",
             ),
@@ -234,7 +234,7 @@ MUTANTS = (
     Mutant(
         "tickets-begin-anew",
         "an answer to the process before a restart is taken for one to a new request",
-        (Change("rafterd.library.routing.router:Router.__init__", "random_bits(62)", "0"),),
+        (Change("rafterd.multiraft.routing.router:Router.__init__", "random_bits(62)", "0"),),
         Script((ROUTER + "test_tickets_of_two_processes_do_not_collide",)),
     ),
     Mutant(
@@ -242,7 +242,7 @@ MUTANTS = (
         "a read is answered by a repetition after a later command has been answered",
         (
             Change(
-                "rafterd.library.routing.router:Router._finish",
+                "rafterd.multiraft.routing.router:Router._finish",
                 "poison_overtaken(route.outstanding, outbound)",
                 "pass",
             ),
@@ -256,7 +256,7 @@ MUTANTS = (
         "reads are answered by an attempt that was taken back, of which others were refused",
         (
             Change(
-                "rafterd.library.routing.router:Router.receive_reply",
+                "rafterd.multiraft.routing.router:Router.receive_reply",
                 "reply.attempt >= outbound.first_attempt",
                 "True",
             ),

@@ -91,7 +91,7 @@ MUTANTS = (
         "a cross-group script picks the same random member of a small value in every run",
         (
             Change(
-                "rafter_kv.transactions.small_values:SmallValues.__init__",
+                "rafter_kv.server.transactions.small_values:SmallValues.__init__",
                 "begin_entry(seed)",
                 "begin_entry(0)",
             ),

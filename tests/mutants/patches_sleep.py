@@ -6,7 +6,7 @@ from tests.mutants.mutant import Mutant, Script
 from tests.mutants.patching import Change
 
 SLEEP = "tests/sim/test_sleep.py::"
-ENGINE = "tests/daemon/library/engine/test_engine_sleep.py::"
+ENGINE = "tests/daemon/multiraft/engine/test_engine_sleep.py::"
 
 MUTANTS = (
     Mutant(
@@ -14,7 +14,7 @@ MUTANTS = (
         "sleeping groups do not hear that the node of their leader stands still",
         (
             Change(
-                "rafterd.library.leaders.peer_watch:PeerWatch._check_shard",
+                "rafterd.multiraft.leaders.peer_watch:PeerWatch._check_shard",
                 "self._on_silence(node, shard, peer.silent_ticks)",
                 "pass",
             ),
@@ -29,7 +29,7 @@ MUTANTS = (
     Mutant(
         "farewell-unsaid",
         "the followers of a damaged leader sleep on, since its shard lives",
-        (Change("rafterd.library.engine.engine:Engine._condemn", "replica.is_leader", "False"),),
+        (Change("rafterd.multiraft.engine.engine:Engine._condemn", "replica.is_leader", "False"),),
         Script(
             (
                 ENGINE

@@ -31,7 +31,7 @@ MUTANTS = (
         "a leader whose disk hangs or is slow keeps leading",
         (
             Change(
-                "rafterd.library.leaders.leadership:Leadership._is_unwilling",
+                "rafterd.multiraft.leaders.leadership:Leadership._is_unwilling",
                 " or self._is_sick()",
                 "",
             ),
@@ -103,7 +103,7 @@ MUTANTS = (
         "the applied index of a snapshot is not that of its state: an entry is applied twice",
         (
             Change(
-                "rafterd.library.snapshot.sender:log_position",
+                "rafterd.multiraft.snapshot.sender:log_position",
                 "LogPosition(info.index,",
                 "LogPosition(info.index - 1,",
             ),

@@ -6,8 +6,8 @@ from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
 from tests.sim.plans import quick_with_transactions
 
-STEPS = "tests/kv/machine/test_steps.py::"
-ACROSS = "tests/kv/transactions/test_static_commit.py::"
+STEPS = "tests/kv/data/machine/test_steps.py::"
+ACROSS = "tests/kv/server/transactions/test_static_commit.py::"
 HELD_KEYS = "tests/daemon/kv_service/test_lock_admission.py::"
 DETOURS = "tests/daemon/kv_service/test_detours.py::"
 REPORTS = "tests/daemon/kv_service/test_lock_reports.py::"
@@ -20,7 +20,7 @@ MUTANTS = (
         "home tells that a transaction is aborted, and executes it when it comes",
         (
             Change(
-                "rafter_kv.state.transactions:Transactions.abort",
+                "rafter_kv.data.state.transactions:Transactions.abort",
                 "aborted[number] = now_ms",
                 "pass",
             ),
@@ -32,7 +32,7 @@ MUTANTS = (
         "what a group has held is executed each time that it is told to finish",
         (
             Change(
-                "rafter_kv.machine.steps:begin_batch",
+                "rafter_kv.data.machine.steps:begin_batch",
                 "hold = transactions.holds.pop(number, None)",
                 "hold = transactions.holds.get(number)",
             ),
@@ -44,7 +44,7 @@ MUTANTS = (
         "home decides although one of the others does not hold its keys yet",
         (
             Change(
-                "rafter_kv.transactions.static_commit:StaticCommit._prepared",
+                "rafter_kv.server.transactions.static_commit:StaticCommit._prepared",
                 "self._participants[len(self._commit.locking) :]",
                 "[]",
             ),
@@ -56,7 +56,7 @@ MUTANTS = (
         "home is told to forget a transaction that one of the others may not have finished",
         (
             Change(
-                "rafter_kv.transactions.commit:Commit._finished",
+                "rafter_kv.server.transactions.commit:Commit._finished",
                 "if answer.outcome.status is Status.DONE:",
                 "if True:",
             ),
@@ -121,7 +121,7 @@ MUTANTS = (
         "a HOLD that was refused is executed when it is sent again",
         (
             Change(
-                "rafterd.library.routing.requests:Request.join",
+                "rafterd.multiraft.routing.requests:Request.join",
                 "later.batch.with_commands(self.batch.commands)",
                 "later.batch",
             ),
@@ -169,7 +169,7 @@ MUTANTS = (
         "a replica that begins with a snapshot does not know the parts that its group keeps",
         (
             Change(
-                "rafter_kv.state.transactions:Transactions.records",
+                "rafter_kv.data.state.transactions:Transactions.records",
                 "self.holds.items()",
                 "()",
             ),
@@ -181,7 +181,7 @@ MUTANTS = (
         "a batch is sent behind those that the leader is handing back",
         (
             Change(
-                "rafterd.library.routing.outbound:Route.is_being_recalled",
+                "rafterd.multiraft.routing.outbound:Route.is_being_recalled",
                 "last.wanted_attempt == last.attempt",
                 "False",
             ),
@@ -245,7 +245,7 @@ MUTANTS = (
         "home commits although a watched key of another group has expired",
         (
             Change(
-                "rafter_kv.machine.steps:begin_batch",
+                "rafter_kv.data.machine.steps:begin_batch",
                 "0 < given_ms <= now_ms",
                 "False",
             ),

@@ -13,14 +13,14 @@ from typing import NamedTuple
 
 from rafter_core.entries import Entry, EntryKind
 from rafter_core.state_machine import Update
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_storage.directory_verification import logs_below, verify_node
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.inspection import SegmentWalk, decode_body, list_log, sealed_end
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
-from rafterd.library.placement import shard_of_group
-from rafterd.library.snapshot.taker import IMAGE_NAME
+from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.snapshot.taker import IMAGE_NAME
 from tests.linear.cheap import Violation, diverged_replicas
 
 

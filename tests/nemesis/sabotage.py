@@ -52,7 +52,7 @@ Sessions.admit = admit_again
     # A replica forgets a write now and then, and goes on as if nothing were.
     "forgotten-writes": """
 import random
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 
 update = KeyValueMachine.update
 

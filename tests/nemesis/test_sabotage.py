@@ -15,7 +15,7 @@ METHODS = {
     "stale-reads": ("rafter_core.raw_node", "RawNode.read_index"),
     "stale-followers": ("rafterd.kv_service.follower_reads", "FollowerReads.take_index"),
     "double-writes": ("rafter_core.sessions.session", "Sessions.admit"),
-    "forgotten-writes": ("rafter_kv.machine.machine", "KeyValueMachine.update"),
+    "forgotten-writes": ("rafter_kv.data.machine.machine", "KeyValueMachine.update"),
 }
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.cluster import manual
 from tests.cluster.kit import HOST, Cluster, running_cluster
-from tests.kv.rdb.contents import call, contents
+from tests.kv.data.rdb.contents import call, contents
 from tests.programs.environment import next_line, running
 from tests.support.ports import free_ports
 from tests.support.redis_server import running_redis_port

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from typing import Any
 
-from rafter_kv.backup.backup_entries import snapshot_content
-from rafter_kv.backup.import_commands import whole_key
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.rdb.file_reader import Entry
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.rdb.file_reader import Entry
+from rafter_kv.tools.backup.backup_entries import snapshot_content
+from rafter_kv.tools.backup.import_commands import whole_key
 from rafterd.serving.backup_images import SnapshotLender
 from rafterd.testing.loops import EXECUTOR_SECONDS, SimLoop
 from rafterd.testing.world import NANOSECONDS, World

@@ -16,10 +16,10 @@ from xxhash import xxh3_64_intdigest
 from rafter_core import Membership, Message, MessageKind
 from rafter_core.state_machine import Update
 from rafter_core.trace import TraceEvent
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_storage.errors import CorruptionError
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import node_of
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import node_of
 from rafterd.testing.world import World
 from tests.sim.backups import Images
 from tests.sim.ownership import REROUTED, Ownership

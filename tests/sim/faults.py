@@ -27,7 +27,7 @@ from pathlib import Path
 
 from rafter_core import Message, MessageKind
 from rafter_core.features import FEATURE_LEVEL
-from rafterd.library.placement import node_of, shard_of_group
+from rafterd.multiraft.placement import node_of, shard_of_group
 from rafterd.shard.repairs import REPAIRS_MAX
 from rafterd.testing.fake_file_system import FakeFileSystem
 from rafterd.testing.network import Network

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from rafterd.library.engine.replica import Replica
+from rafterd.multiraft.engine.replica import Replica
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
 from tests.sim.nodes import SimNode

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafterd.cluster_map.records import MapState
 from rafterd.cluster_map.requests import ATTEMPT_SECONDS, ATTEMPTS

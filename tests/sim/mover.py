@@ -17,7 +17,7 @@ from rafterd.cluster_map.layout_changes import (
 from rafterd.cluster_map.records import MapState
 from rafterd.cluster_map.requests import ATTEMPT_SECONDS, ATTEMPTS
 from rafterd.cluster_map.sharding_changes import unused_groups
-from rafterd.library.placement import node_of
+from rafterd.multiraft.placement import node_of
 from rafterd.testing.world import World
 from tests.sim.clients import SimClient
 from tests.sim.growth import Growth

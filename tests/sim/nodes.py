@@ -18,12 +18,12 @@ from rafterd.cluster_map.records import MapState
 from rafterd.config.joining import JoinToken
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
-from rafterd.library.engine.environment import Environment
-from rafterd.library.engine.flusher import Flusher, OnDone
-from rafterd.library.engine.resources import Resources
-from rafterd.library.placement import shard_of_group
-from rafterd.library.shared import SharedState
-from rafterd.library.shared_text import SharedText
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.engine.flusher import Flusher, OnDone
+from rafterd.multiraft.engine.resources import Resources
+from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.shared import SharedState
+from rafterd.multiraft.shared_text import SharedText
 from rafterd.recovery.recovery import open_recovery
 from rafterd.serving.connection_mover import RESTLESS
 from rafterd.testing.clocks import Clock

@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.slot_transfer.commands import prepared_handover
+from rafter_kv.data.state.snapshots import collection_digest
 from rafter_kv.slot_table import SlotTable, initial_table
-from rafter_kv.slot_transfer.commands import prepared_handover
 from rafter_kv.slots import SLOT_COUNT, slot_of
-from rafter_kv.state.snapshots import collection_digest
 from rafterd.testing.world import World
-from tests.kv.state.kit import stored_values
+from tests.kv.data.state.kit import stored_values
 
 COPYING = "a chunk is copied"
 SOURCE_LOCKED = "the source is locked"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import random
 
-from rafter_kv.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.fiber import Fiber
 from tests.sim.intents import Intent
 
 SCRIPTS_EXECUTED = "scripts executed"

@@ -9,19 +9,19 @@ from typing import Any, TypeVar
 
 from rafter_core import Membership, Message, StateMachine
 from rafter_core.state_machine import Update
-from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
+from rafter_kv.data.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.slot_table import MOVED
 from rafter_storage.errors import CorruptionError
 from rafter_transport.handshake import LEVEL_VERSION
 from rafterd.boot import ShardBoot
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.counters import Counter, ShardState
-from rafterd.library.engine.engine import Engine
-from rafterd.library.engine.environment import Environment
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.groups import Groups
-from rafterd.library.host.interfaces import Surroundings
-from rafterd.library.host.replica_making import RecoveredReplica
+from rafterd.multiraft.counters import Counter, ShardState
+from rafterd.multiraft.engine.engine import Engine
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.groups import Groups
+from rafterd.multiraft.host.interfaces import Surroundings
+from rafterd.multiraft.host.replica_making import RecoveredReplica
 from rafterd.shard.services import ShardServices
 from rafterd.testing.disks import ProcessFiles
 from rafterd.testing.loops import SimLoop

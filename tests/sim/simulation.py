@@ -10,10 +10,10 @@ from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
 from rafter_core.features import FEATURE_LEVEL
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafterd.cluster_map.layout_changes import placement_of
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import group_members, node_of
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import group_members, node_of
 from rafterd.testing.clocks import Clock
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.loops import SimLoop

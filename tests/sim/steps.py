@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from rafterd.cluster_map.layout import Stage
 from rafterd.cluster_map.layout_changes import groups_on
 from rafterd.cluster_map.records import MapState, Phase
-from rafterd.library.placement import generation_of
+from rafterd.multiraft.placement import generation_of
 
 JOINING = "a node joins"
 FILLING = "a replica is added"

@@ -14,7 +14,7 @@ import pytest
 
 from rafter_kv.slots import slot_of
 from rafterd.kv_service.blocked_at_client import CALL_SECONDS
-from rafterd.library.counters import Counter
+from rafterd.multiraft.counters import Counter
 from tests.sim.idle import leaders, running
 from tests.sim.plans import CLIENT_PORT
 from tests.sim.simulation import Cluster

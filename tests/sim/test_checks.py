@@ -20,7 +20,7 @@ from rafter_core import (
 from rafter_core.log import RaftLog
 from rafter_core.state_machine import Update
 from rafter_core.trace import TraceEvent
-from rafter_kv.state.slot_state import SlotState
+from rafter_kv.data.state.slot_state import SlotState
 from rafter_storage.errors import CorruptionError, Damage
 from rafterd.testing.world import Violation, World
 from tests.sim.checks import Checks

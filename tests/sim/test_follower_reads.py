@@ -7,12 +7,12 @@ from collections.abc import Iterator
 import pytest
 
 from rafter_core.sessions.batch import Batch
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.plain_reads import PLAIN_READS
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.plain_reads import PLAIN_READS
 from rafterd.kv_service.follower_reads import WORDS_MIN
 from rafterd.kv_service.read_index import BURST_KEYS, KEYS_PER_SECOND, IndexRequests
-from rafterd.library.counters import Counter
-from rafterd.library.routing.batch_forming import NO_WRITES
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.routing.batch_forming import NO_WRITES
 from tests.sim.campaign import run_seed
 from tests.sim.checks import FOLLOWER_READS
 from tests.sim.plans import quick_with_transactions

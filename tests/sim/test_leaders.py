@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from rafterd.library.leaders.leadership import PAUSE_SECONDS, SETTLED_SECONDS
-from rafterd.library.placement import group_members
+from rafterd.multiraft.leaders.leadership import PAUSE_SECONDS, SETTLED_SECONDS
+from rafterd.multiraft.placement import group_members
 from tests.sim.idle import GROUPS, kill, leaders, replicas, running, sleeping
 from tests.sim.nodes import SimNode
 from tests.sim.simulation import Cluster

@@ -9,8 +9,8 @@ import pytest
 
 from rafter_core.conf_change import ChangeKind
 from rafter_storage.errors import CorruptionError, Damage
-from rafterd.library.engine.member_changes import propose_member_change
-from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.multiraft.engine.member_changes import propose_member_change
+from rafterd.multiraft.placement import SYSTEM_GROUP
 from tests.sim.idle import GROUPS, leaders, replicas, running
 from tests.sim.intents import Intent
 from tests.sim.simulation import Cluster

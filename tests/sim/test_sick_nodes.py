@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from rafterd.library.condition import condition_of
-from rafterd.library.counters import Condition
-from rafterd.library.leaders.progress_watch import IDLE_PROBE_CHECKS
+from rafterd.multiraft.condition import condition_of
+from rafterd.multiraft.counters import Condition
+from rafterd.multiraft.leaders.progress_watch import IDLE_PROBE_CHECKS
 from rafterd.supervisor.health import readiness_checks
 from tests.sim.plans import quick
 from tests.sim.scripted import ask, scripted
@@ -95,8 +95,8 @@ def test_a_hung_disk_is_found_in_an_idle_cluster() -> None:
 def test_a_follower_with_a_hung_disk_queues_a_bounded_amount_and_catches_up(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("rafterd.library.engine.log_writer.WAITING_MAX", 10)
-    monkeypatch.setattr("rafterd.library.engine.log_writer.WAITING_PER_GROUP", 0)
+    monkeypatch.setattr("rafterd.multiraft.engine.log_writer.WAITING_MAX", 10)
+    monkeypatch.setattr("rafterd.multiraft.engine.log_writer.WAITING_PER_GROUP", 0)
     with scripted() as cluster:
         sick = cluster._leader(1)[0][0] % 3 + 1
         cluster.nodes[sick].disk.is_hung = True

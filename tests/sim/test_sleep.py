@@ -7,7 +7,7 @@ from itertools import cycle
 
 import pytest
 
-from rafterd.library.counters import GroupCounter
+from rafterd.multiraft.counters import GroupCounter
 from tests.sim.idle import (
     GROUPS,
     TICK_SECONDS,

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from rafterd.library.leaders.leadership import SETTLED_SECONDS
+from rafterd.multiraft.leaders.leadership import SETTLED_SECONDS
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
 from tests.sim.idle import kill

@@ -12,9 +12,9 @@ from rafter_core import Update
 from rafter_core.entries import HardState
 from rafter_core.membership import Membership
 from rafter_core.snapshot import Snapshot
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.state.table.hashing import BUCKET_COUNT
-from rafter_kv.values.collection import Value
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
+from rafter_kv.data.values.collection import Value
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.group_metadata import GroupMetadata

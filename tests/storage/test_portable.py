@@ -60,7 +60,7 @@ def test_nodes_replicate_and_serve_a_client(tmp_path_factory, starts):
     program = """
 from pathlib import Path
 from rafterd import NodeClient, NodeConfig, SyncNode
-from tests.daemon.library.machines import Counter
+from tests.daemon.multiraft.machines import Counter
 
 path, port = Path(sys.argv[1]), int(sys.argv[2])
 peers = {node: f"127.0.0.1:{port + node - 1}" for node in (1, 2)}

@@ -4,7 +4,7 @@ import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.data.state.keyspace import KeySpace
 
 
 def freeze_survivors() -> None:

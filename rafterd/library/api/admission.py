@@ -15,10 +15,10 @@ from rafterd.library.api.targets import DELETED
 from rafterd.library.catalog.conflicts import deletion_for, informed, is_revived, prevailing
 from rafterd.library.catalog.gossip import Gossip
 from rafterd.library.catalog.records import GroupRecord, Stage, View
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.events import GroupStopped
-from rafterd.library.host.group_host import GroupHost
-from rafterd.library.placement import node_of
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.events import GroupStopped
+from rafterd.multiraft.host.group_host import GroupHost
+from rafterd.multiraft.placement import node_of
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -10,8 +10,8 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from rafterd.library.address import Address
-from rafterd.library.settings import (
+from rafterd.multiraft.address import Address
+from rafterd.multiraft.settings import (
     EARLIER_GROUPS,
     HostClient,
     HostCluster,

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from rafterd.library.host.events import GroupEvent
+from rafterd.multiraft.host.events import GroupEvent
 
 QUEUED_MAX = 1024
 """The queue length per reader. Beyond it, the oldest events are dropped."""

@@ -9,7 +9,7 @@ from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
 from rafter_storage.snapshot_files import read_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
 from rafterd.library.api.session_machine import split_header
-from rafterd.library.snapshot.taker import IMAGE_NAME
+from rafterd.multiraft.snapshot.taker import IMAGE_NAME
 
 
 def read_export(path: Path) -> Iterator[bytes]:

@@ -12,7 +12,6 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 from rafter_core import Membership, ReadDropped
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.outcome import Status, status_of
-from rafterd.library.address import Address
 from rafterd.library.api.calls import PATIENCE_SECONDS_MAX, ByteBudget, Call, in_time, value_of
 from rafterd.library.api.config import NodeConfig, check_node_id, parse_address
 from rafterd.library.api.errors import (
@@ -32,8 +31,9 @@ from rafterd.library.api.session_machine import CHECK, COMMAND, QUERY, WANTED, S
 from rafterd.library.api.status import GroupStatus
 from rafterd.library.api.targets import Lives
 from rafterd.library.api.values import pack_value
-from rafterd.library.engine.replica import Replica
-from rafterd.library.routing.router import UNKNOWN_OUTCOME
+from rafterd.multiraft.address import Address
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -9,8 +9,8 @@ from typing import NamedTuple
 from rafter_core.log_event import LogEvent
 from rafterd.library.api.events import ReplicasDiffer
 from rafterd.library.catalog.gossip import Gossip
-from rafterd.library.engine.replica import Replica
-from rafterd.library.repair.verdict import judge, partition
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.repair.verdict import judge, partition
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

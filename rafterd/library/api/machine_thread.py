@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 from rafter_core.slices import WAITING
 from rafter_core.state_machine import Update
 from rafterd.library.api.session_machine import SessionMachine
-from rafterd.library.routing.group_service import GroupService
-from rafterd.library.routing.requests import ReplyStatus, Request
+from rafterd.multiraft.routing.group_service import GroupService
+from rafterd.multiraft.routing.requests import ReplyStatus, Request
 
 T = TypeVar("T")
 THREAD_NAME = "rafter-group"

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from rafter_core import Membership
 from rafter_core.conf_change import Change, ChangeKind
-from rafterd.library.placement import nodes_of, replica_on
+from rafterd.multiraft.placement import nodes_of, replica_on
 
 VOTER = "voter"
 LEARNER = "learner"

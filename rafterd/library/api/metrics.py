@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from rafterd.library.counters import Counter
+from rafterd.multiraft.counters import Counter
 
 METRICS = {
     "proposals_total": Counter.PROPOSALS_TOTAL,

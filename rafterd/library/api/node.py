@@ -29,9 +29,9 @@ from rafterd.library.api.status import GroupStatus, StoredGroup
 from rafterd.library.api.storage import open_storage
 from rafterd.library.api.targets import Lives
 from rafterd.library.catalog.records import GroupRecord
-from rafterd.library.engine.environment import Environment
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.component_configs import peer_tls
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.component_configs import peer_tls
 
 
 class Node:

@@ -35,14 +35,14 @@ from rafterd.library.api.export import read_export
 from rafterd.library.api.session_machine import first_header
 from rafterd.library.api.storage import library_cluster_id, load_catalog, open_storage
 from rafterd.library.catalog.records import GroupRecord, Source, View, founded_record
-from rafterd.library.placement import nodes_of
-from rafterd.library.repair.sole_member import (
+from rafterd.multiraft.placement import nodes_of
+from rafterd.multiraft.repair.sole_member import (
     install_layout,
     membership_at_end,
     rewritten,
     without_others,
 )
-from rafterd.library.snapshot.taker import IMAGE_NAME
+from rafterd.multiraft.snapshot.taker import IMAGE_NAME
 
 
 class RecoveredGroup(NamedTuple):

@@ -32,7 +32,7 @@ from rafterd.library.catalog.records import (
     View,
     founded_record,
 )
-from rafterd.library.placement import nodes_of, replica_on
+from rafterd.multiraft.placement import nodes_of, replica_on
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

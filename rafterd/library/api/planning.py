@@ -10,9 +10,9 @@ from typing import Any
 from rafterd.library.api.machine_thread import ThreadedMachine
 from rafterd.library.api.session_machine import COMMAND, SessionMachine
 from rafterd.library.catalog.gossip import Gossip
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.group_host import GroupHost
-from rafterd.library.routing.group_service import GroupService
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.group_host import GroupHost
+from rafterd.multiraft.routing.group_service import GroupService
 
 
 class Planner:

@@ -20,9 +20,9 @@ from rafterd.library.api.session_machine import SessionMachine, Wanted, containe
 from rafterd.library.api.targets import Lives, Targets
 from rafterd.library.catalog.gossip import Gossip
 from rafterd.library.catalog.records import GroupRecord
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.group_host import GroupHost
-from rafterd.library.host.replica_making import Unservable
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.group_host import GroupHost
+from rafterd.multiraft.host.replica_making import Unservable
 
 NOT_OPEN = "it is not open here"
 CHANGES_MAX = 32

@@ -16,7 +16,6 @@ from rafter_core.sessions.outcome import Outcome, Status
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_transport.handshake import VERSION_MAX, Hello
 from rafter_transport.tls import PeerTls
-from rafterd.library.address import Address
 from rafterd.library.api.admission import Admission
 from rafterd.library.api.calls import ByteBudget, Call
 from rafterd.library.api.config import GROUPS_MAX, NodeConfig
@@ -34,15 +33,16 @@ from rafterd.library.api.storage import OpenedStorage
 from rafterd.library.api.targets import Lives
 from rafterd.library.catalog.gossip import Gossip
 from rafterd.library.catalog.records import Stage
-from rafterd.library.engine.environment import Environment
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.events import GroupEvent, GroupStopped, LeaderChanged, MembershipChanged
-from rafterd.library.host.group_host import GroupHost
-from rafterd.library.host.interfaces import Surroundings
-from rafterd.library.routing.group_service import GroupService
-from rafterd.library.routing.requests import ReplyStatus, Request, not_executed
-from rafterd.library.routing.router import NO_LEADER
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.address import Address
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.events import GroupEvent, GroupStopped, LeaderChanged, MembershipChanged
+from rafterd.multiraft.host.group_host import GroupHost
+from rafterd.multiraft.host.interfaces import Surroundings
+from rafterd.multiraft.routing.group_service import GroupService
+from rafterd.multiraft.routing.requests import ReplyStatus, Request, not_executed
+from rafterd.multiraft.routing.router import NO_LEADER
+from rafterd.multiraft.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

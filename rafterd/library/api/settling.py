@@ -10,10 +10,10 @@ from rafter_core.conf_change import ChangeKind
 from rafterd.library.api.members import LEARNER, next_changes
 from rafterd.library.api.session_machine import FOUND, SessionMachine
 from rafterd.library.catalog.gossip import Gossip
-from rafterd.library.engine.member_changes import has_caught_up, propose_member_change
-from rafterd.library.engine.replica import Replica
-from rafterd.library.host.group_host import GroupHost
-from rafterd.library.placement import node_of
+from rafterd.multiraft.engine.member_changes import has_caught_up, propose_member_change
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.group_host import GroupHost
+from rafterd.multiraft.placement import node_of
 
 
 class Settler:

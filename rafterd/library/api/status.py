@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from rafter_core import Membership, Role
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import node_of, nodes_of
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import node_of, nodes_of
 
 
 class GroupStatus(NamedTuple):

@@ -16,8 +16,8 @@ from rafter_storage.runs import begin_run
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.shard_count import apply_shard_count
 from rafterd.library.catalog.records import Catalog, GroupIdentity, GroupRecord
-from rafterd.library.placement import shard_of_group
-from rafterd.library.settings import HostConfig
+from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.settings import HostConfig
 
 _KIND = "rafter library"
 """Part of the cluster ID, so that a server rejects library directories and library nodes."""

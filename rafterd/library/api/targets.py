@@ -12,9 +12,9 @@ from rafter_core.features import STAMPS_LEVEL
 from rafterd.library.api.session_machine import ROLE
 from rafterd.library.catalog.gossip import Gossip
 from rafterd.library.catalog.records import GroupIdentity, GroupRecord, Stage
-from rafterd.library.host.group_host import GroupHost
-from rafterd.library.placement import nodes_of
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.host.group_host import GroupHost
+from rafterd.multiraft.placement import nodes_of
+from rafterd.multiraft.routing.requests import Request
 
 DELETED = "it was deleted; create_group and join_group can use its number again"
 REPLACED = "the handle is of an earlier group with this number, which was deleted or replaced"

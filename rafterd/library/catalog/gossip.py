@@ -21,7 +21,7 @@ from rafter_transport.handshake import Hello
 from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import NodeInfo
 from rafterd.library.catalog.records import Catalog, GroupRecord, Trust
-from rafterd.library.host.group_host import GroupHost
+from rafterd.multiraft.host.group_host import GroupHost
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

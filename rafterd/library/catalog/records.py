@@ -15,7 +15,7 @@ from rafter_core import Membership
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import DataDirectoryError
 from rafter_storage.file_system import read_exactly, replace_file
-from rafterd.library.placement import node_of, nodes_of, replica_id
+from rafterd.multiraft.placement import node_of, nodes_of, replica_id
 
 CATALOG_NAME: Final = "catalog"
 FORMAT: Final = 1

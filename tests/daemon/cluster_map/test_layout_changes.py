@@ -25,7 +25,7 @@ from rafterd.cluster_map.layout_changes import (
     serving_nodes,
 )
 from rafterd.cluster_map.records import GroupRecord, MapState, NodeRecord, Phase, Replacement
-from rafterd.library.placement import node_of, replica_id
+from rafterd.multiraft.placement import node_of, replica_id
 
 FOUNDED = MapState(
     version=9,

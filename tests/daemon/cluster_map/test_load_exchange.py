@@ -14,8 +14,8 @@ from rafterd.cluster_map.load_exchange import (
     SMOOTHING_SECONDS,
     LoadExchange,
 )
-from rafterd.library.counters import GroupCounter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import GroupCounter
+from rafterd.multiraft.shared import SharedState
 
 MIB = 1 << 20
 

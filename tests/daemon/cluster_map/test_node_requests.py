@@ -7,8 +7,8 @@ from typing import Any, cast
 
 import pytest
 
-from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafterd.cluster_map.layout import (
     AddNode,
     LayoutCommand,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from rafterd.cluster_map.layout import LayoutRecord, Placement
 from rafterd.cluster_map.places import Places
-from rafterd.library.placement import replica_id
+from rafterd.multiraft.placement import replica_id
 from tests.daemon.shard_kit import make_config
 
 NEW = replica_id(4, 7)

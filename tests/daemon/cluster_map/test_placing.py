@@ -11,9 +11,9 @@ import pytest
 from rafter_core import Config, HardState, Membership, MemoryStorage, RawNode, StepError
 from rafterd.cluster_map.layout import GroupSettled, Placement
 from rafterd.cluster_map.placing import GroupPlacer
-from rafterd.library.engine.replica import Replica
-from rafterd.library.placement import node_of, replica_id
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import node_of, replica_id
+from rafterd.multiraft.shared import SharedState
 from tests.daemon.engine_bench import Journal
 
 FOUNDING = Membership((1, 2, 3))

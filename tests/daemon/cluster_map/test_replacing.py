@@ -13,9 +13,9 @@ from rafter_core.progress import ProgressMode
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.records import NodeRecord, Phase, Replacement, ReplacementProgress
 from rafterd.cluster_map.replacing import NodeReplacer
-from rafterd.library.engine.member_changes import LAG_ENTRIES_MAX
-from rafterd.library.engine.replica import Replica
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.engine.member_changes import LAG_ENTRIES_MAX
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.shared import SharedState
 from tests.daemon.engine_bench import Journal, Waiter
 
 FOUNDING = Membership((1, 2, 3))

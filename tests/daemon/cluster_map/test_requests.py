@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
 from rafterd.cluster_map.messages import (
@@ -22,7 +22,7 @@ from rafterd.cluster_map.messages import (
 from rafterd.cluster_map.records import NodeRecord, Phase, ReplacementProgress
 from rafterd.cluster_map.requests import ATTEMPT_SECONDS, ATTEMPTS, REQUESTS_MAX, MapRequests
 from rafterd.cluster_map.system_group import SystemGroup
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 from tests.kv.fake_front_end import FakeFrontEnd
 
 NODES = [NodeRecord(node, 10 * node, "h", 5) for node in (1, 2, 3)]

@@ -30,8 +30,8 @@ from rafterd.cluster_map.sharding import CreateGroups, Mode, SetAutomatic
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
-from rafterd.library.engine.replica import Replica
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.shared import SharedState
 from tests.transport.support import make_hello
 
 

@@ -2,7 +2,7 @@ from itertools import permutations
 
 import pytest
 
-from rafter_kv.front_end.acl.user import digest_of
+from rafter_kv.server.front_end.acl.user import digest_of
 from rafterd.cluster_settings.document import Document
 from rafterd.cluster_settings.files import NodeFiles
 

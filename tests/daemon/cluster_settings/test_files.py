@@ -1,8 +1,8 @@
 import pytest
 
-from rafter_kv.front_end.acl.user import digest_of
+from rafter_kv.server.front_end.acl.user import digest_of
 from rafterd.cluster_settings.files import NodeFiles, change_files, shared_files
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 
 HASH = digest_of(b"secret")
 PROTECTED = {b"default": b"user default on #%b ~a -@all" % HASH}

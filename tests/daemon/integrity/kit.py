@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from rafterd.library.counters import Counter
+from rafterd.multiraft.counters import Counter
 from rafterd.shard.services import ShardServices
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafterd.library.counters import Counter
+from rafterd.multiraft.counters import Counter
 from tests.daemon.integrity.kit import running
 
 

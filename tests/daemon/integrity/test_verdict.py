@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafterd.library.repair.verdict import ALARM, INCOMPLETE, OK, REBUILDING, judge, partition
+from rafterd.multiraft.repair.verdict import ALARM, INCOMPLETE, OK, REBUILDING, judge, partition
 
 
 @pytest.mark.parametrize(

@@ -5,12 +5,12 @@ from typing import Any
 import msgpack
 import pytest
 
-from rafter_kv.front_end.in_flight.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
+from rafter_kv.server.front_end.in_flight.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.blocked_at_client import HURRY_SECONDS, REPLANS_MAX, ClientKeyWaits
 from rafterd.kv_service.blocked_at_leader import WaiterId, WaitingList
 from rafterd.kv_service.kv_group import KvService
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 from tests.daemon.kv_service.test_blocked_at_leader import Sizes
 
 

@@ -1,6 +1,6 @@
-from rafter_kv.front_end.in_flight.key_waiter import AwaitedKeys
-from rafter_kv.machine.keyed_machine import KeyedMachine
-from rafter_kv.state.transactions import Hold
+from rafter_kv.data.machine.keyed_machine import KeyedMachine
+from rafter_kv.data.state.transactions import Hold
+from rafter_kv.server.front_end.in_flight.key_waiter import AwaitedKeys
 from rafterd.kv_service.blocked_at_leader import WaiterId, WaitingList
 
 

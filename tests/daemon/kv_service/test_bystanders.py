@@ -3,16 +3,16 @@
 import pytest
 
 from rafter_core.features import PROGRESS_LEVEL
-from rafter_kv.machine.steps import NOT_STARTED, TOGETHER
+from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER
 from rafter_kv.results import PAGE
-from rafterd.library.routing import group_service
-from rafterd.library.routing.requests import ReplyStatus
-from rafterd.library.routing.router import UNKNOWN_OUTCOME
+from rafterd.multiraft.routing import group_service
+from rafterd.multiraft.routing.requests import ReplyStatus
+from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.kv_service.test_deadlines import Bench as TransactionBench
 from tests.daemon.kv_service.test_script_service import COUNT, SLOW_COUNT, evaluating
-from tests.daemon.library.routing.test_group_service import A, B, Bench
 from tests.daemon.lock_bench import CLIENTS
+from tests.daemon.multiraft.routing.test_group_service import A, B, Bench
 from tests.daemon.router_bench import GROUP, TIMEOUT_SECONDS, leading, only
 from tests.daemon.script_bench import ScriptBench
 

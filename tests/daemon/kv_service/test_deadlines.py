@@ -1,9 +1,9 @@
 """Routers and leaders keep the deadlines of requests, and waiters keep their positions."""
 
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.front_end.in_flight.transaction import Step, Transaction
-from rafter_kv.machine.steps import NOT_STARTED, TOO_LATE
-from rafterd.library.routing.requests import Reply, ReplyStatus
+from rafter_kv.data.machine.steps import NOT_STARTED, TOO_LATE
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafterd.multiraft.routing.requests import Reply, ReplyStatus
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.kv_service.test_script_service import COUNT, SLOW_COUNT, evaluating
 from tests.daemon.lock_bench import CLIENTS, LockBench

@@ -1,9 +1,9 @@
 """A locked key delays only the connections that touch it."""
 
-from rafter_kv.machine.steps import TOO_LATE
-from rafter_kv.script_requests import RECALL
-from rafterd.library.routing.requests import BRIEF_LOCK, ReplyStatus, Request
-from rafterd.library.routing.router import UNKNOWN_OUTCOME
+from rafter_kv.data.machine.steps import TOO_LATE
+from rafter_kv.data.script_requests import RECALL
+from rafterd.multiraft.routing.requests import BRIEF_LOCK, ReplyStatus, Request
+from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.lock_bench import LockBench
 from tests.daemon.router_bench import TIMEOUT_SECONDS, RouterBench, Sent, leading, only

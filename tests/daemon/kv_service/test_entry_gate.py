@@ -4,11 +4,11 @@ import pytest
 
 from rafter_core import InvariantError
 from rafter_core.slices import Work
-from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.script_effects.fiber import Fiber
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.server.script_effects.fiber import Fiber
 from rafterd.kv_service.entry_gate import EntryGate
 from tests.daemon.interleaved_bench import InterleavedBench
-from tests.kv.script_effects.kit import Loop
+from tests.kv.server.script_effects.kit import Loop
 
 MEMBERS = " ".join(map(str, range(100)))
 

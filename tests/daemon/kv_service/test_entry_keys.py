@@ -1,7 +1,7 @@
 from rafter_core.sessions.batch import Batch
-from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.data.machine.steps import TOGETHER
 from rafterd.kv_service.entry_keys import EntryKeys
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.routing.requests import Request
 
 
 def request(*lines: bytes) -> Request:

@@ -3,10 +3,10 @@
 import pytest
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.data_commands.feeds import CREATE, DROP
-from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.data.commands.feeds import CREATE, DROP
+from rafter_kv.data.state.feed_definition import FeedDefinition
+from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.slot_table import initial_table
-from rafter_kv.state.feed_definition import FeedDefinition
 from rafterd.kv_service.feed_trimming import FeedTrimming
 from tests.daemon.script_bench import COORDINATOR, ScriptBench
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from rafter_kv.front_end.in_flight.reply_slot import Replies
-from rafter_kv.machine.steps import FINISH, NO_SPACE, RESOLVE, UNKNOWN
+from rafter_kv.data.machine.steps import FINISH, NO_SPACE, RESOLVE, UNKNOWN
+from rafter_kv.data.state.transactions import Outcome
 from rafter_kv.results import OK, Result
-from rafter_kv.state.transactions import Outcome
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.lanes import LANES_MAX, RouterLanes
-from rafterd.library.routing.clock import Clock
-from rafterd.library.routing.group_time import GroupTime
+from rafterd.multiraft.routing.clock import Clock
+from rafterd.multiraft.routing.group_time import GroupTime
 
 
 class Service:

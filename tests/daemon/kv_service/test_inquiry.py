@@ -1,9 +1,9 @@
 """Results that are awaited beyond the router's timeout."""
 
-from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafterd.kv_service.inquiry import INQUIRY_SECONDS, NO_OP, take_over
-from rafterd.library.routing.requests import ReplyStatus
-from rafterd.library.routing.router import NO_LEADER, UNKNOWN_OUTCOME
+from rafterd.multiraft.routing.requests import ReplyStatus
+from rafterd.multiraft.routing.router import NO_LEADER, UNKNOWN_OUTCOME
 from tests.daemon.router_bench import GROUP, TIMEOUT_SECONDS, RouterBench, leading, only
 
 POP = [b"BLPOP", b"q", b"0"]

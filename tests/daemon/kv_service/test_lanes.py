@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.front_end.in_flight.reply_slot import Replies
-from rafter_kv.machine.steps import FORGET, TOGETHER
+from rafter_kv.data.machine.steps import FORGET, TOGETHER
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafterd.kv_service import lanes
 from rafterd.kv_service.lanes import RouterLanes
-from rafterd.library.routing.clock import Clock
+from rafterd.multiraft.routing.clock import Clock
 from tests.daemon.lock_bench import COORDINATOR, LockBench
 
 

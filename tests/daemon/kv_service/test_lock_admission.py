@@ -6,12 +6,12 @@ import pytest
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.legacy import script_reach
-from rafter_kv.machine.batch_rules import REFUSED
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import HELD, TOGETHER, TOO_LATE
+from rafter_kv.data.legacy import script_reach
+from rafter_kv.data.machine.batch_rules import REFUSED
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import HELD, TOGETHER, TOO_LATE
 from rafterd.kv_service.lock_admission import KEYS_MAX, WAIT_MILLISECONDS_MAX, LockedKeys
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.routing.requests import Request
 
 
 class Leader:

@@ -1,9 +1,9 @@
 """What a leader tells routers about locks, and what it hands back."""
 
 from rafter_core.sessions.batch import Batch
-from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.script_requests import RECALL
-from rafterd.library.routing.requests import ReplyStatus, Request
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.script_requests import RECALL
+from rafterd.multiraft.routing.requests import ReplyStatus, Request
 from tests.daemon.script_bench import COORDINATOR, ScriptBench
 
 

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from rafter_core.sessions.batch import Batch
 from rafterd.kv_service.lock_table import STALE_MILLISECONDS, KeyLocks
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.routing.requests import Request
 
 
 def request(ticket: int, origin: tuple[int, int] | None = None) -> Request:

@@ -8,16 +8,16 @@ from typing import Any
 import pytest
 
 from rafter_core.sessions.batch import Batch
-from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.rdb.payload import dump
-from rafter_kv.rdb.primitives import write_length
-from rafter_kv.rdb.types import ValueType
-from rafter_kv.rdb.values import SetData, StreamData, StreamEntry
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.rdb.payload import dump
+from rafter_kv.data.rdb.primitives import write_length
+from rafter_kv.data.rdb.types import ValueType
+from rafter_kv.data.rdb.values import SetData, StreamData, StreamEntry
 from rafter_kv.results import OK
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.routing.requests import Request
 from tests.daemon.script_bench import COORDINATOR, Command, ScriptBench, script
-from tests.kv.rdb.test_inflation import compressed
-from tests.kv.rdb.test_payload import sealed
+from tests.kv.data.rdb.test_inflation import compressed
+from tests.kv.data.rdb.test_payload import sealed
 
 MIB = 1 << 20
 FREE_BYTES = MIB

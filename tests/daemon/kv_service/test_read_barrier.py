@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.machine.steps import HELD
+from rafter_kv.data.machine.steps import HELD
+from rafter_kv.data.script_requests import CALL, CLOSE
 from rafter_kv.results import OK
-from rafter_kv.script_requests import CALL, CLOSE
 from rafterd.kv_service.read_barrier import WAITING_MAX
-from rafterd.library.counters import Counter
-from rafterd.library.routing.requests import ReplyStatus
-from tests.daemon.library.routing.test_group_service import DONE, B
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.routing.requests import ReplyStatus
+from tests.daemon.multiraft.routing.test_group_service import DONE, B
 from tests.daemon.script_bench import NOW_MS, Command, ScriptBench, script
 
 RENEWALS = ("PEXPIRE k 9000", "HPEXPIRE h 9000 FIELDS 1 f")

@@ -16,14 +16,14 @@ import pytest
 
 from rafter_core.sessions.batch import Batch
 from rafter_core.state_machine import Update
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import HELD, TOGETHER, keys_of
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import HELD, TOGETHER, keys_of
+from rafter_kv.data.script_requests import CLOSE, CROSS_GROUP, RUN
+from rafter_kv.data.state.databases import with_database
+from rafter_kv.data.state.digest import StateDigest
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.results import finish, is_error
-from rafter_kv.script_requests import CLOSE, CROSS_GROUP, RUN
-from rafter_kv.state.databases import with_database
-from rafter_kv.state.digest import StateDigest
-from rafter_kv.state.table.hashing import BUCKET_COUNT
 from tests.daemon.interleaved_bench import InterleavedBench
 from tests.daemon.script_bench import NOW_MS, ScriptBench, script
 from tests.kv.command_templates import (

@@ -3,10 +3,10 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.slot_table import MOVED, initial_table
 from rafterd.kv_service.rerouter import Rerouter
-from rafterd.library.routing.requests import Reply, ReplyStatus
+from rafterd.multiraft.routing.requests import Reply, ReplyStatus
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.router_bench import TIMEOUT_SECONDS, Sent, leading, only
 from tests.daemon.slot_migration.kit import LOWER, UPPER, Shard, on_shard

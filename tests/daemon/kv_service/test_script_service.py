@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from rafter_core import MessageKind
+from rafter_kv.data.script_requests import CROSS_GROUP, FUNCTION_KIND, SCRIPT_KIND
 from rafter_kv.results import OK
-from rafter_kv.script_requests import CROSS_GROUP, FUNCTION_KIND, SCRIPT_KIND
 from rafterd.kv_service.script_service import BATCHES_MAX
-from rafterd.library.routing.group_service import ENTRY_BYTES_MAX
-from rafterd.library.routing.requests import ReplyStatus
-from rafterd.library.routing.router import UNKNOWN_OUTCOME
-from tests.daemon.library.routing.test_group_service import DONE, B
+from rafterd.multiraft.routing.group_service import ENTRY_BYTES_MAX
+from rafterd.multiraft.routing.requests import ReplyStatus
+from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
+from tests.daemon.multiraft.routing.test_group_service import DONE, B
 from tests.daemon.router_bench import is_open, leading, only
 from tests.daemon.script_bench import NOW_MS, ScriptBench, script
 

@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.machine.steps import TOO_LATE
+from rafter_kv.data.machine.steps import TOO_LATE
 from rafter_kv.results import CHANGED
-from rafter_kv.transactions.division import GroupPart
-from rafter_kv.transactions.static_commit import StaticCommit
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.transactions.division import GroupPart
+from rafter_kv.server.transactions.static_commit import StaticCommit
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.lock_bench import CLIENTS, COORDINATOR, LockBench
 

@@ -6,12 +6,12 @@ from collections.abc import Callable
 
 import pytest
 
-from rafter_kv.machine.steps import HELD, TOGETHER, TOO_LATE
+from rafter_kv.data.machine.steps import HELD, TOGETHER, TOO_LATE
+from rafter_kv.data.script_requests import CLOSE, FUNCTION_KIND, KILLED, LOST, SCRIPT_KIND
 from rafter_kv.results import OK
-from rafter_kv.script_requests import CLOSE, FUNCTION_KIND, KILLED, LOST, SCRIPT_KIND
 from rafterd.kv_service.workspaces import LEASE_MILLISECONDS
-from rafterd.library.routing.requests import ReplyStatus
-from tests.daemon.library.routing.test_group_service import DONE, B
+from rafterd.multiraft.routing.requests import ReplyStatus
+from tests.daemon.multiraft.routing.test_group_service import DONE, B
 from tests.daemon.script_bench import COORDINATOR, ScriptBench, script
 
 DECIDE = "RAFTER.DECIDE 7"

@@ -7,12 +7,12 @@ import pytest
 from rafter_core.long_bytes import chunks_of
 from rafter_core.sessions.batch import Batch, pack_commands
 from rafter_kv.costs import CHECKS_PER_PAGE
-from rafter_kv.machine.batch_rules import refuse_all
-from rafter_kv.machine.steps import NOT_STARTED, TOGETHER
+from rafter_kv.data.machine.batch_rules import refuse_all
+from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER
+from rafter_kv.data.script_requests import KILL, RENEW, SCRIPT_KIND
 from rafter_kv.results import OK
-from rafter_kv.script_requests import KILL, RENEW, SCRIPT_KIND
 from rafterd.kv_service import write_checks
-from rafterd.library.routing.requests import ReplyStatus
+from rafterd.multiraft.routing.requests import ReplyStatus
 from tests.daemon.script_bench import ScriptBench, script
 
 COUNT = (write_checks.SLICES_AT_ONCE + 2) * CHECKS_PER_PAGE // 3

@@ -7,13 +7,13 @@ from collections import deque
 from collections.abc import Callable
 
 from rafter_core.slices import Slices
-from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
-from rafter_kv.front_end.message_hub import CHANNEL, Subscriber
 from rafter_kv.results import Result
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.server.front_end.message_hub import CHANNEL, Subscriber
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_ranges
 from rafter_transport.payload import Channel
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import MESSAGES_VERSION

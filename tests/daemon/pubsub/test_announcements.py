@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from rafter_kv.front_end.in_flight.reply_slot import PENDING
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
 from rafterd.pubsub.peers import WAIT_SECONDS
 from tests.daemon.pubsub.kit import NODES, STEPS_PER_SECOND, Listener, World, message
 

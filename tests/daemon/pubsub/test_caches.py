@@ -2,9 +2,9 @@
 
 import pytest
 
-from rafter_kv.front_end.caching.client_tracking import ClientTracking
+from rafter_kv.server.front_end.caching.client_tracking import ClientTracking
 from rafter_kv.slot_table import SlotTable
-from rafterd.library.counters import Condition, Counter, GroupCounter, GroupState
+from rafterd.multiraft.counters import Condition, Counter, GroupCounter, GroupState
 from tests.daemon.pubsub.kit import NODES, STEPS_PER_SECOND, Listener, World
 
 FORGET_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"

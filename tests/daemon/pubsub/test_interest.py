@@ -2,7 +2,7 @@
 
 from binascii import crc_hqx
 
-from rafter_kv.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
 from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, OwnInterest
 
 SLOT = crc_hqx(b"a", 0) % 16384

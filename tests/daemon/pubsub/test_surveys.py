@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from rafter_kv.front_end.message_hub import CHANNEL, PATTERN
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN
 from tests.daemon.pubsub.kit import NODES, Listener, World
 
 

@@ -7,13 +7,13 @@ from functools import cache
 
 from rafter_core.entries import Entry, EntryKind
 from rafter_core.state_machine import Update
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import initial_table
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.salvage import EditedLog, Salvaged, absent
 from rafterd.recovery.holdings import Holding, read_holding
-from tests.kv.cli.logged_cluster import LoggedCluster
-from tests.kv.state.kit import stored_values
+from tests.kv.data.state.kit import stored_values
+from tests.kv.tools.cli.logged_cluster import LoggedCluster
 
 KEYS = [b"key%d" % number for number in range(24)]
 FOUNDING = initial_table(1)

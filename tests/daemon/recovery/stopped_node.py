@@ -26,7 +26,7 @@ from rafterd.cluster_map.records import (
 )
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
-from rafterd.library.placement import shard_of_group
+from rafterd.multiraft.placement import shard_of_group
 from rafterd.supervisor.node_identity import identity_from_config
 from tests.storage.support import SEGMENT_BYTES, all_entries, entries
 

@@ -20,7 +20,7 @@ from rafterd.cluster_map.records import Command, RaiseLevel, pack_command
 from rafterd.cluster_map.sharding import CreateGroups, SpreadSlots, StartMigration
 from rafterd.cluster_map.sharding_changes import table_of
 from rafterd.config.schema import Config
-from rafterd.library.placement import node_of
+from rafterd.multiraft.placement import node_of
 from rafterd.recovery.recovery import open_recovery
 from rafterd.recovery.sole_member import map_at_end
 from rafterd.testing.fake_disk import CrashMode
@@ -36,7 +36,7 @@ from tests.daemon.recovery.stopped_node import (
     map_entries,
     usual_logs,
 )
-from tests.kv.cli.logged_cluster import LoggedCluster
+from tests.kv.tools.cli.logged_cluster import LoggedCluster
 from tests.storage.fake_support import once_per_disk
 
 

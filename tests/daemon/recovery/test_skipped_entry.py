@@ -13,8 +13,8 @@ from rafter_core.sessions.batch import (
     with_trailer,
 )
 from rafter_core.state_machine import Update
-from rafter_kv.machine.effects import pack_effects
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.effects import pack_effects
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_storage.salvage import EditedLog
 from rafterd.recovery.skipped_entry import CannotSkip, Replacement, replacement_for
 

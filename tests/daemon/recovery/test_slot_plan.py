@@ -7,9 +7,9 @@ import random
 import pytest
 
 from rafter_core.sessions.batch import pack_commands
-from rafter_kv.machine.effects import SET_LIBRARY, pack_effects
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import DECIDE, HOLD
+from rafter_kv.data.machine.effects import SET_LIBRARY, pack_effects
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import DECIDE, HOLD
 from rafterd.recovery.slot_plan import SlotPlan
 from tests.daemon.recovery.migrated_logs import (
     FOUNDING,
@@ -21,7 +21,7 @@ from tests.daemon.recovery.migrated_logs import (
     logs_of,
     stored,
 )
-from tests.kv.cli.logged_cluster import LoggedCluster
+from tests.kv.tools.cli.logged_cluster import LoggedCluster
 
 
 def recovered(logs: Logs) -> tuple[SlotPlan, dict[int, KeyValueMachine]]:

@@ -24,8 +24,8 @@ from rafterd.cluster_map.records import (
     UpdateNode,
     pack_command,
 )
-from rafterd.library.placement import node_of
-from rafterd.library.repair.sole_member import without_others
+from rafterd.multiraft.placement import node_of
+from rafterd.multiraft.repair.sole_member import without_others
 from rafterd.recovery.sole_member import AloneMap, own_replica
 from tests.daemon.recovery.stopped_node import INCARNATIONS, make_config, map_entries
 

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from rafter_kv.front_end.discovery.sentinel_view import SentinelView
-from rafter_kv.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.discovery.sentinel_view import SentinelView
+from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafterd.sentinel.port import SUBSCRIPTIONS_MAX, SentinelPort
 from tests.daemon.engine_bench import run
-from tests.kv.server_commands.test_sentinel import VIEW
+from tests.kv.server.commands.test_sentinel import VIEW
 from tests.support.waiting import until
 
 

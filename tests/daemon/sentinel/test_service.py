@@ -5,10 +5,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from rafter_kv.front_end.discovery.sentinel_view import SWITCH_CHANNEL, SentinelNode, SentinelView
-from rafter_kv.front_end.message_hub import CHANNEL
+from rafter_kv.server.front_end.discovery.sentinel_view import (
+    SWITCH_CHANNEL,
+    SentinelNode,
+    SentinelView,
+)
+from rafter_kv.server.front_end.message_hub import CHANNEL
 from rafter_transport.payload import PayloadError
-from rafterd.library.counters import Counter, ShardState
+from rafterd.multiraft.counters import Counter, ShardState
 from rafterd.sentinel.service import ANNOUNCE_POLLS
 from tests.daemon.engine_bench import run
 from tests.daemon.serving.test_node_watch import Monitor

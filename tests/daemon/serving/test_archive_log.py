@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from rafter_storage.file_system import RealFileSystem
-from rafterd.library.snapshot import taker
+from rafterd.multiraft.snapshot import taker
 from tests.daemon.engine_bench import run
 from tests.daemon.serving.test_archive_parts import VALUE, Reader
 from tests.daemon.shard_kit import RunningServices, make_config

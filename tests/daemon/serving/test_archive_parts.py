@@ -10,9 +10,9 @@ import pytest
 
 from rafter_core.sessions.batch import Batch
 from rafter_core.state_machine import Update
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_transport.payload import PayloadError
-from rafterd.library.routing.requests import Request
+from rafterd.multiraft.routing.requests import Request
 from rafterd.serving import archive_parts
 from rafterd.serving.archive_parts import PART_BYTES, ArchiveParts
 from tests.daemon.engine_bench import run

@@ -12,12 +12,12 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.data_commands.images import RELEASE_OFFSET
-from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.state.snapshots import read_frames
+from rafter_kv.data.commands.images import RELEASE_OFFSET
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.state.snapshots import read_frames
 from rafterd.serving import backup_images
 from rafterd.serving.backup_images import IDLE_SECONDS, PART_BYTES, BackupImages
-from tests.kv.machine.test_machine import Log, image, read, write
+from tests.kv.data.machine.test_machine import Log, image, read, write
 from tests.support.garbage import uncollected
 
 VALUE = b"x" * (PART_BYTES + 1000)

@@ -10,17 +10,17 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.connection.connection import RespConnection
 from rafter_kv.password import Password
+from rafter_kv.server.connection.connection import RespConnection
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, ShardState
-from rafterd.library.engine.environment import Environment
-from rafterd.library.engine.resources import Resources
-from rafterd.library.shared import SharedState
 from rafterd.mailboxes import Mailboxes
+from rafterd.multiraft.counters import Counter, ShardState
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.engine.resources import Resources
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.connection_mover import COMMANDS_PER_POLL_MIN, ConnectionMover
-from tests.kv.connection.test_connection import client_count
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
+from tests.kv.server.connection.test_connection import client_count
 from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for
 

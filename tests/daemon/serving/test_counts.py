@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_kv.front_end.front_end import ClientRegistry
-from rafter_kv.front_end.monitoring.client_statistics import BUCKETS_AT, CALLS, CommandCount
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.monitoring.client_statistics import BUCKETS_AT, CALLS, CommandCount
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.counts import SAMPLE_SECONDS, ClientCounts, CountReader
 from tests.daemon.fakes import lone_hub
 

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from rafter_core.slices import Slices
-from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.caching.tracked_keys import TrackedKeys
-from rafter_kv.front_end.in_flight.key_waiter import KeyWaits
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
+from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaits
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafter_transport import Registry
@@ -23,9 +23,9 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
-from rafterd.library.counters import Counter, GroupCounter, GroupState
-from rafterd.library.leaders.moves import LeaderMoves
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.leaders.moves import LeaderMoves
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.front import CONNECTING_SECONDS, ClientFront, client_limits
 from rafterd.serving.node_status import StatusGatherer
 from rafterd.serving.part_requests import PartRequests

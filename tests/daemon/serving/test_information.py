@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.front_end.front_end import ClientRegistry
-from rafter_kv.front_end.monitoring.client_statistics import CommandCount, bucket_of
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.monitoring.client_statistics import CommandCount, bucket_of
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.counts import ClientCounts
 from rafterd.serving.information import node_information
 from tests.daemon.fakes import lone_hub

@@ -2,11 +2,11 @@
 
 import pytest
 
-from rafter_kv.connection.connection import RespConnection
-from rafterd.library.counters import Counter, GroupCounter
-from rafterd.library.engine.environment import Environment
-from rafterd.library.shared import SharedState
+from rafter_kv.server.connection.connection import RespConnection
 from rafterd.mailboxes import Load
+from rafterd.multiraft.counters import Counter, GroupCounter
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.load_gauge import LoadGauge
 from tests.kv.fake_front_end import FakeFrontEnd
 

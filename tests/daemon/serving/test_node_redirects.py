@@ -5,12 +5,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.caching.redirect import Redirect
-from rafter_kv.front_end.front_end import ClientRegistry
-from rafter_kv.front_end.monitoring.command_watch import WatchSettings
+from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.front_end.caching.redirect import Redirect
+from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.monitoring.command_watch import WatchSettings
 from rafter_transport import Channel
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.node_redirects import ATTEMPTS
 from rafterd.serving.node_watch import NodeWatch
 from tests.kv.fake_front_end import FakeFrontEnd

@@ -10,15 +10,15 @@ import hiredis
 import pytest
 
 from rafter_core.slices import Slices
-from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.resp.reply_encoding import encode
+from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport import Channel, PayloadError, Registry
 from rafter_transport.payload import pack_item, unpack
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
-from rafterd.library.counters import GroupState, ShardState
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import GroupState, ShardState
+from rafterd.multiraft.shared import SharedState
 from rafterd.rpc import REQUESTS_MAX
 from rafterd.serving.node_status import WAIT_SECONDS, StatusGatherer
 from rafterd.serving.status_report import local_report

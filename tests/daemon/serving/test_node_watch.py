@@ -5,15 +5,19 @@ from __future__ import annotations
 from collections import deque
 from typing import Any
 
-from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.front_end import ClientRegistry
-from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.front_end.message_hub import Subscriber
-from rafter_kv.front_end.monitoring.client_statistics import NEVER
-from rafter_kv.front_end.monitoring.command_watch import ALWAYS, SLOW_COMMANDS_COUNT, WatchSettings
+from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.front_end.message_hub import Subscriber
+from rafter_kv.server.front_end.monitoring.client_statistics import NEVER
+from rafter_kv.server.front_end.monitoring.command_watch import (
+    ALWAYS,
+    SLOW_COMMANDS_COUNT,
+    WatchSettings,
+)
 from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.node_watch import MONITOR_BYTES_MAX, NodeWatch
 from tests.kv.fake_front_end import FakeFrontEnd
 

@@ -1,7 +1,7 @@
 """Administrative commands at a server while a node is down or damaged."""
 
 from rafterd.cluster_map.requests import REQUESTS_MAX
-from rafterd.library.counters import GroupCounter, GroupState
+from rafterd.multiraft.counters import GroupCounter, GroupState
 from tests.sim.idle import kill
 from tests.sim.scripted import ask, scripted
 

@@ -2,8 +2,8 @@ from collections.abc import Callable
 
 import pytest
 
-from rafterd.library.counters import Counter
-from rafterd.library.shared import COUNTER_WORDS
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import COUNTER_WORDS
 from rafterd.serving.saves import Saves
 
 

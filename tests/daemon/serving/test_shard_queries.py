@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from rafter_kv.front_end.monitoring.command_watch import Later
+from rafter_kv.server.front_end.monitoring.command_watch import Later
 from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
 from rafterd.rpc import REQUESTS_MAX

@@ -17,9 +17,9 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, GroupCounter, GroupState, ShardState
-from rafterd.library.placement import SYSTEM_GROUP, replica_id
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState, ShardState
+from rafterd.multiraft.placement import SYSTEM_GROUP, replica_id
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.status_report import (
     is_valid_report,
     local_report,

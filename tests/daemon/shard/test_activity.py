@@ -1,8 +1,8 @@
 import pytest
 
-from rafter_kv.front_end.front_end import ClientRegistry
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.activity import QUIET_SECONDS, Activity
 
 

@@ -2,13 +2,13 @@
 
 import pytest
 
-from rafter_kv.front_end.acl.user import digest_of
+from rafter_kv.server.front_end.acl.user import digest_of
 from rafter_transport.handshake import Hello, Lane, validate_hello
 from rafterd.cluster_map.layout import LayoutRecord
 from rafterd.cluster_map.messages import Publication
 from rafterd.config.loading import load_config
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.former_peers import FormerPeers
 
 HELLO = Hello(3, 6, load_config().config.cluster_id, 2, 7, 0, 1, "", 0)

@@ -10,7 +10,7 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import NodeRecord
 from rafterd.config.joining import NEW_CLUSTER_FILE
 from rafterd.config.loading import load_config
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.growth import GrowthWatch, client_delay_seconds
 
 WILDCARD = {"peer.listen": "0.0.0.0:17379", "peer.insecure": "true"}

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from rafterd.library.counters import GroupCounter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import GroupCounter
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.key_counts import COUNTS_MAX, PERIOD_SECONDS, KeyCounts
 
 

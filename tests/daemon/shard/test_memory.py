@@ -9,9 +9,9 @@ import pytest
 
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.kv_group import KvService
-from rafterd.library.counters import Counter
-from rafterd.library.engine.replica import Replica
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.eviction import Evictor
 from rafterd.shard.memory import FULL_SECONDS, SLACK_BYTES, ShardMemory
 

@@ -1,8 +1,8 @@
 """Tests of rafterd.shard.peer_status."""
 
 from rafter_transport import Channel
-from rafterd.library.counters import PeerCounter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import PeerCounter
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.peer_status import publish_peers
 from tests.transport.support import Peer, addresses, make_hello, run
 

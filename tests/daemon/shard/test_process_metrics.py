@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.process_metrics import ProcessMetrics
 
 

@@ -2,7 +2,7 @@ import logging
 
 import pytest
 
-from rafter_kv.legacy.engine import ScriptEngine
+from rafter_kv.data.legacy.engine import ScriptEngine
 from rafter_kv.slots import group_by_slot
 from rafterd.shard.scripts import connect_scripts
 

@@ -8,9 +8,9 @@ import pytest
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_transport import Channel
-from rafterd.library.counters import Counter, GroupCounter, GroupState
-from rafterd.library.routing.requests import Request
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.routing.requests import Request
+from rafterd.multiraft.shared import SharedState
 from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import (
     RunningServices,

@@ -5,15 +5,15 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from rafter_kv.connection.sampled_commands import sample_transaction
-from rafter_kv.front_end.monitoring.client_statistics import ClientStatistics
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.server.connection.sampled_commands import sample_transaction
+from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.config.schema import Config, NodeSection, ShardingSection
-from rafterd.library.engine.environment import Environment
-from rafterd.library.engine.resources import Resources
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.engine.resources import Resources
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.sharding import ShardSharding
 from rafterd.split_policy.moves import Move
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from rafter_kv.data.state.databases import Databases
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import Databases
 from rafterd.split_policy.large_slots import large_slots
 
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from rafterd.config.loading import load_config
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.metrics import NodeCollector
 

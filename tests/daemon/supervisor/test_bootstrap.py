@@ -12,9 +12,9 @@ from rafter_storage.identity import Identity
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
 from rafterd.library.api.config import NodeConfig
-from rafterd.library.counters import GroupCounter, GroupState
-from rafterd.library.shared import SharedState
 from rafterd.main import main
+from rafterd.multiraft.counters import GroupCounter, GroupState
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor import bootstrap
 from rafterd.supervisor.bootstrap import BootstrapWatch, correct_identity, with_stored_groups
 from rafterd.supervisor.node import _load_identity

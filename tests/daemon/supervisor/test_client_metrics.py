@@ -1,9 +1,9 @@
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.registry import Collector
 
-from rafter_kv.front_end.front_end import ClientRegistry
-from rafter_kv.front_end.monitoring.client_statistics import CommandCount, bucket_of
-from rafterd.library.shared import SharedState
+from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.monitoring.client_statistics import CommandCount, bucket_of
+from rafterd.multiraft.shared import SharedState
 from rafterd.serving.counts import ClientCounts
 from rafterd.supervisor.client_metrics import collect_client_metrics
 from tests.daemon.fakes import lone_hub

@@ -2,8 +2,8 @@ from http import HTTPStatus
 
 import pytest
 
-from rafterd.library.counters import GroupCounter, GroupState
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import GroupCounter, GroupState
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import (
     HealthCheck,
     ShardHealth,

@@ -6,8 +6,8 @@ from http import HTTPStatus
 import pytest
 
 from rafterd.config.loading import load_config
-from rafterd.library.counters import Counter, GroupCounter, GroupState
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.http_handler import make_http_handler
 from rafterd.supervisor.http_server import HttpError, HttpResponse, parse_request

@@ -6,12 +6,12 @@ import pytest
 
 from rafterd.config.joined import JOINED_FILE
 from rafterd.config.loading import load_config
-from rafterd.library.address import Address
+from rafterd.multiraft.address import Address
 from rafterd.supervisor.join import JoinError, join_cluster
 from tests.daemon.config.test_joined import TOKEN
-from tests.kv.cli.test_commands import server
-from tests.kv.cli.test_nodes import answer_status, asked, node_row
 from tests.kv.resp_server import RespServer, encode
+from tests.kv.tools.cli.test_commands import server
+from tests.kv.tools.cli.test_nodes import answer_status, asked, node_row
 from tests.support.ports import free_ports
 
 __all__ = ["server"]

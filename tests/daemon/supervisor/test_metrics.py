@@ -9,8 +9,8 @@ from prometheus_client.parser import text_string_to_metric_families as parse_tex
 from rafter_kv.compilation import is_compiled
 from rafterd import __version__
 from rafterd.config.loading import load_config
-from rafterd.library.counters import Counter, GroupCounter, GroupState, PeerCounter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState, PeerCounter
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.metric_tables import (
     GROUP_GAUGES,

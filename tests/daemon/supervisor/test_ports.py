@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from rafterd.config.check import Port
-from rafterd.library.address import Address
+from rafterd.multiraft.address import Address
 from rafterd.supervisor.ports import (
     PortError,
     check_ports_are_free,

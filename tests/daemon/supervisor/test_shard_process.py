@@ -10,8 +10,8 @@ from rafter_storage.identity import Identity
 from rafterd.boot import ShardBoot
 from rafterd.config.loading import load_config
 from rafterd.config.tls import NodeTls
-from rafterd.library.counters import Counter
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.shared import SharedState
 from rafterd.shard.control import send_control
 from rafterd.supervisor.shard_process import (
     FATAL_COUNT_MAX,

@@ -1,8 +1,8 @@
 from rafter_kv.compilation import describe
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, GroupCounter, GroupState
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.example_commands import example_commands
 from rafterd.supervisor.status import banner, status_line
 

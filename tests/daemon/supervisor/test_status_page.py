@@ -6,7 +6,7 @@ import time
 import msgspec
 
 from rafterd.config.loading import load_config
-from rafterd.library.shared import SharedState
+from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.status_page import STALE_SECONDS, StatusPage
 
 

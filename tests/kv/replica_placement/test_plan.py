@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from rafter_kv.replica_placement import all_moves, next_move
 from rafter_kv.replica_placement.spread import Load
-from rafterd.library.placement import group_members
+from rafterd.multiraft.placement import group_members
 
 
 def first(

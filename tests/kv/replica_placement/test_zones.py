@@ -12,7 +12,7 @@ import pytest
 from rafter_kv.replica_placement import all_moves
 from rafter_kv.replica_placement.spread import Load
 from rafter_kv.replica_placement.zones import choose_voters
-from rafterd.library.placement import members_across_zones
+from rafterd.multiraft.placement import members_across_zones
 from tests.support.scale import scaled
 
 

@@ -8,7 +8,7 @@ import shutil
 
 from rafterd import Node
 from tests.daemon.library.api.test_node import configs
-from tests.daemon.library.machines import Counter
+from tests.daemon.multiraft.machines import Counter
 
 
 class Nodes:

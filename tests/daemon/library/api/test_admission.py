@@ -6,7 +6,7 @@ import pytest
 
 from rafterd import GroupFailed, NotExecuted, OutcomeUnknown
 from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.library.machines import Counter, Ledger
+from tests.daemon.multiraft.machines import Counter, Ledger
 from tests.support.waiting import until
 
 

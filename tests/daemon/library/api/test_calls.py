@@ -10,7 +10,7 @@ import pytest
 from rafterd.library.api.calls import ByteBudget, Call, value_of
 from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
 from rafterd.library.api.values import pack_value
-from rafterd.library.routing import router
+from rafterd.multiraft.routing import router
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from rafterd import (
 from rafterd.prometheus import NodeCollector
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.library.api.test_node import configs
-from tests.daemon.library.machines import Counter
+from tests.daemon.multiraft.machines import Counter
 
 
 @with_nodes
@@ -126,7 +126,7 @@ PROGRAM = """
 import atexit, os, sys
 from pathlib import Path
 from rafterd import NodeConfig, SyncNode
-from tests.daemon.library.machines import Counter
+from tests.daemon.multiraft.machines import Counter
 
 node = SyncNode(NodeConfig(node_id=1, peers={1: sys.argv[1]}, data=Path(sys.argv[2])))
 node.start()

@@ -35,7 +35,7 @@ from rafterd.library.catalog.records import (
     View,
 )
 from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.library.machines import Counter
+from tests.daemon.multiraft.machines import Counter
 from tests.storage.snapshot_support import manifest_of
 from tests.support.waiting import until
 

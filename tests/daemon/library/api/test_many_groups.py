@@ -16,7 +16,7 @@ from rafterd.testing.network import Network
 from rafterd.testing.run import DELAY_SECONDS, outside_of_loops
 from rafterd.testing.world import World
 from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.library.machines import Counter
+from tests.daemon.multiraft.machines import Counter
 from tests.storage.snapshot_support import open_store, take
 from tests.support.waiting import until
 

@@ -13,8 +13,8 @@ from rafter_core.progress import ProgressMode
 from rafterd.library.api.members import LEARNER, NOTHING, VOTER, is_as_wanted, next_changes
 from rafterd.library.api.session_machine import SessionMachine, Wanted
 from rafterd.library.api.settling import Settler
-from rafterd.library.placement import replica_id
-from tests.daemon.library.machines import Counter
+from rafterd.multiraft.placement import replica_id
+from tests.daemon.multiraft.machines import Counter
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from rafterd.library.api.node import Node
 from tests.daemon.library.api.test_node import configs
-from tests.daemon.library.machines import Counter
+from tests.daemon.multiraft.machines import Counter
 
 
 def test_commands_are_counted_and_totals_only_grow(tmp_path: Path) -> None:

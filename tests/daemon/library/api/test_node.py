@@ -14,8 +14,8 @@ from rafterd.library.api.errors import GroupError, GroupFailed
 from rafterd.library.api.group import Group
 from rafterd.library.api.machine import Machine
 from rafterd.library.api.node import Node
-from rafterd.library.host.events import GroupStopped
-from tests.daemon.library.machines import Counter
+from rafterd.multiraft.host.events import GroupStopped
+from tests.daemon.multiraft.machines import Counter
 from tests.support.ports import free_ports
 
 

@@ -23,7 +23,7 @@ from rafterd.library.api.session_machine import (
     check_commands,
     pack_nodes,
 )
-from tests.daemon.library.machines import Counter, Ledger
+from tests.daemon.multiraft.machines import Counter, Ledger
 
 INITIAL_MEMBERS = (1, 2, 3)
 

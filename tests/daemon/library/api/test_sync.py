@@ -11,7 +11,7 @@ from rafter_storage.errors import StorageError
 from rafterd.library.api.errors import NodeClosed, NotExecuted
 from rafterd.library.api.sync import SyncNode
 from tests.daemon.library.api.test_node import configs
-from tests.daemon.library.machines import Counter
+from tests.daemon.multiraft.machines import Counter
 
 
 def test_commands_of_many_threads_are_applied_once_and_survive_a_restart(tmp_path: Path) -> None:

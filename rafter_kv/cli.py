@@ -1,0 +1,5 @@
+"""`python -m rafter_kv.cli` is rafter-cli."""
+
+from rafter_kv.tools.cli.commands import main
+
+main()

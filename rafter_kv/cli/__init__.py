@@ -1,5 +1,0 @@
-"""rafter-cli. `main` is the entry point, and `cli` its click group."""
-
-from rafter_kv.cli.commands import cli, main
-
-__all__ = ["cli", "main"]

@@ -1,5 +1,0 @@
-"""`python -m rafter_kv.cli` is rafter-cli."""
-
-from rafter_kv.cli.commands import main
-
-main()

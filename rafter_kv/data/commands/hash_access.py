@@ -1,0 +1,48 @@
+"""How commands reach a hash, so that they never see an expired field."""
+
+from collections.abc import Callable
+
+from rafter_kv.costs import Incremental
+from rafter_kv.data.commands.long_commands import run_inline
+from rafter_kv.data.state.expired_fields import remove_named_fields
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.collection import Value
+from rafter_kv.data.values.expiring_hash import ExpiringHash
+from rafter_kv.data.values.hash_value import HashValue
+from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, LongCommand, Result
+
+
+def _as_hash(value: Value | None) -> HashValue | None:
+    if value is None or isinstance(value, HashValue):
+        return value
+    raise CommandError(WRONG_TYPE)
+
+
+def read_hash(keyspace: KeySpace, key: bytes, now_ms: int) -> HashValue | None:
+    """Return a hash for `get_at` or `of_live_fields`. Raises CommandError for another type."""
+    return _as_hash(keyspace.read(key, now_ms))
+
+
+def take_hash(keyspace: KeySpace, key: bytes, names: Arguments, now_ms: int) -> HashValue | None:
+    """Return a hash for a write; none of `names` is an expired field of it. Raises CommandError."""
+    fields = _as_hash(keyspace.take(key, now_ms))
+    if isinstance(fields, ExpiringHash) and remove_named_fields(fields, names, now_ms):
+        keyspace.changed(key, fields, b"hexpired")
+    return fields
+
+
+def of_live_fields(fields: HashValue, now_ms: int, read: Callable[[HashValue], Result]) -> Result:
+    """Apply `read` to a hash without its expired fields."""
+    if isinstance(fields, ExpiringHash) and fields.expired_count(now_ms):
+        return run_inline(_reading_copy(fields, now_ms, read))
+    return read(fields)
+
+
+def _reading_copy(
+    fields: ExpiringHash, now_ms: int, read: Callable[[HashValue], Result]
+) -> Incremental[Result]:
+    live = yield from fields.without_expired(now_ms)
+    result = read(live)
+    if isinstance(result, LongCommand):
+        return (yield from result.executed())
+    return result

@@ -1,0 +1,124 @@
+"""The HyperLogLog commands. The value is a string, which GET, SET and DUMP can use."""
+
+from typing import Final
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.costs import BYTES_PER_STEP, CHANGES_PER_PAGE, COMPARED_PER_STEP, Incremental
+from rafter_kv.data.command_spec import Access, Division, Joining, Trait
+from rafter_kv.data.commands.declare import EACH, GROW, GROW_FAST, READ, data_commands
+from rafter_kv.data.commands.long_commands import incremental
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.registers import (
+    EMPTY,
+    count_of,
+    estimate,
+    is_dense,
+    is_valid,
+    larger,
+    merged,
+    place_of,
+    raised,
+    registers_of,
+    sparse_estimate,
+    sparse_merged,
+    sparse_union,
+)
+from rafter_kv.data.values.sparse_registers import REGISTERS, CorruptError
+from rafter_kv.results import OK, Arguments, CommandError, Result
+
+_CORRUPT: Final = "-INVALIDOBJ Corrupted HLL object detected"
+_PER_ELEMENT: Final = "O(N) where N is the number of elements given."
+_PER_KEY: Final = "O(N) where N is the number of keys, with a high constant."
+
+command: Final = data_commands(group="hyperloglog")
+
+
+def _checked(value: bytes | None) -> bytes | None:
+    if value is None or is_valid(value):
+        return value
+    raise CommandError("-WRONGTYPE Key is not a valid HyperLogLog string value.")
+
+
+def _union(values: list[bytes]) -> Incremental[bytes]:
+    """Return the merged registers. Raises CorruptError."""
+    union = bytes(REGISTERS)
+    for at, value in enumerate(values):
+        union = larger(union, registers_of(value)) if at else registers_of(value)
+        yield STEPS_PER_SLICE
+    return union
+
+
+@command(b"PFADD", -2, GROW_FAST, "2.8.9", "Adds elements to a HyperLogLog.", _PER_ELEMENT,
+         division=Division(joining=Joining.ANY), access=Access.WRITE)  # fmt: skip
+@incremental
+def pfadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
+    """PFADD key [element ...]."""
+    key = arguments[1]
+    old = _checked(keyspace.take_string(key, now_ms))
+    value, at = old or EMPTY, 2
+    try:
+        while at < len(arguments):
+            count, steps = CHANGES_PER_PAGE, STEPS_PER_SLICE
+            if not is_dense(value):
+                # The register of each element is searched for in the runs.
+                count, steps = 1, len(value) // COMPARED_PER_STEP
+            value = raised(value, [place_of(element) for element in arguments[at : at + count]])
+            at += count
+            if at < len(arguments):
+                yield steps
+    except CorruptError:
+        return _CORRUPT
+    if value is old:
+        return 0
+    keyspace.replace(key, value, b"pfadd")
+    return 1
+
+
+@command(b"PFCOUNT", -2, READ, "2.8.9", "Estimates the cardinality of the union of HyperLogLogs.",
+         _PER_KEY, positions=EACH, traits=Trait.MAY_REPLICATE | Trait.PLAIN_READ,
+         differs="Does not cache the estimate in the value. An estimate cached by Redis is "
+                 "returned until an element is added.")  # fmt: skip
+@incremental
+def pfcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
+    """PFCOUNT key [key ...]."""
+    values: list[bytes] = []
+    for key in arguments[1:]:
+        value = _checked(keyspace.get(key, now_ms))
+        if value is not None:
+            values.append(value)
+            yield len(value) // BYTES_PER_STEP
+    try:
+        if len(arguments) == 2 and values:
+            return count_of(values[0])
+        few = sparse_union(values)
+        if few is not None:
+            return sparse_estimate(few)
+        union = yield from _union(values)
+        return estimate(union)
+    except CorruptError:
+        return _CORRUPT
+
+
+@command(b"PFMERGE", -2, GROW, "2.8.9", "Merges HyperLogLogs into one.", _PER_KEY, positions=EACH,
+         access=Access.MERGE, added_bytes=13 << 10)  # fmt: skip
+@incremental
+def pfmerge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
+    """PFMERGE destination [source ...]. The destination is one of the sources."""
+    key = arguments[1]
+    old = _checked(keyspace.take_string(key, now_ms)) or EMPTY
+    values = [old]
+    for source in arguments[2:]:
+        value = _checked(keyspace.get(source, now_ms))
+        if value is not None:
+            values.append(value)
+            yield len(value) // BYTES_PER_STEP
+    try:
+        few = sparse_union(values)
+        value = None if few is None else sparse_merged(old, few)
+        if value is None:
+            union = yield from _union(values)
+            value = yield from merged(old, union, any(map(is_dense, values)))
+    except CorruptError:
+        return _CORRUPT
+    keyspace.replace(key, value, b"pfadd")
+    return OK

@@ -1,0 +1,149 @@
+"""Runs commands whose cost grows with the data: inline within a budget, then incrementally.
+
+See `rafter_kv.costs`. Commands that take constant time are plain functions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, TypeAlias
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.costs import CHANGES_PER_PAGE, COPIES, INLINE_BUDGET, PICK_COST, Incremental
+from rafter_kv.data.command_spec import Operation
+from rafter_kv.data.commands.long_replies import reply_in_parts
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.state.seeded_random import SeededRandom
+from rafter_kv.data.values.collection import Collection
+from rafter_kv.data.values.hash_value import HashValue
+from rafter_kv.data.values.set_value import SetValue
+from rafter_kv.data.values.sorted_set import SortedSet
+from rafter_kv.data.values.table import Table
+from rafter_kv.results import OK, PAIRS, Arguments, CommandError, LongCommand, LongResult, Result
+
+Members: TypeAlias = HashValue | SetValue | SortedSet
+Change: TypeAlias = Callable[[Any, Arguments, int, int], int]
+"""Applies `arguments[begin:end]` to a value, and returns what that adds to the reply."""
+
+
+def run_inline(work: Incremental[Result]) -> Result:
+    """Return the result of work or, if the budget does not suffice, the rest as a `LongCommand`."""
+    results: list[Result] = []
+    rest, cost = _keeping_result(work, results), 0
+    for spent in rest:
+        cost += spent
+        if cost >= INLINE_BUDGET:
+            return LongCommand(rest)
+    return results[0]
+
+
+def _keeping_result(work: Incremental[Result], results: list[Result]) -> Incremental[Result]:
+    """Also append the result to a list: catching StopIteration would build a traceback."""
+    result = yield from work
+    results.append(result)
+    return result
+
+
+def incremental(handler: Callable[[KeySpace, Arguments, int], Incremental[Result]]) -> Operation:
+    """Turn a generator function into a command handler."""
+
+    def operation(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+        return run_inline(handler(keyspace, arguments, now_ms))
+
+    return operation
+
+
+def call_metered(
+    operation: Operation, keyspace: KeySpace, arguments: Arguments, now_ms: int
+) -> Result:
+    """Call a handler for a script, which is paced by cost and not by the clock.
+
+    An error becomes the result. When COPIES add up, it returns a `LongCommand` with their cost.
+    """
+    before = COPIES.cost
+    try:
+        result = operation(keyspace, arguments, now_ms)
+    except CommandError as error:
+        result = error.line
+    keyspace.copy_cost += COPIES.cost - before
+    if keyspace.copy_cost < INLINE_BUDGET or isinstance(result, LongResult):
+        return result
+    cost, keyspace.copy_cost = keyspace.copy_cost, 0
+    return LongCommand(_charging(cost, result))
+
+
+def _charging(cost: int, result: Result) -> Incremental[Result]:
+    yield cost
+    return result
+
+
+def change_members(
+    keyspace: KeySpace, arguments: Arguments, value: Members, change: Change, event: bytes
+) -> Result:
+    """Execute a command that lists members after its key. A single page needs no generator."""
+    if len(arguments) > 2 + CHANGES_PER_PAGE:
+        return run_inline(_change_pages(keyspace, arguments, value, change, event))
+    return _changed(keyspace, arguments, value, change(value, arguments, 2, len(arguments)), event)
+
+
+def _change_pages(
+    keyspace: KeySpace, arguments: Arguments, value: Members, change: Change, event: bytes
+) -> Incremental[Result]:
+    count = 0
+    for begin in range(2, len(arguments), CHANGES_PER_PAGE):
+        count += change(value, arguments, begin, min(begin + CHANGES_PER_PAGE, len(arguments)))
+        yield CHANGES_PER_PAGE * value.table.change_cost
+    return _changed(keyspace, arguments, value, count, event)
+
+
+def _changed(
+    keyspace: KeySpace, arguments: Arguments, value: Collection, count: int, event: bytes
+) -> Result:
+    is_hset = event == b"hset"  # which does not count the fields that it overwrites
+    if count or is_hset:
+        keyspace.changed(arguments[1], value, event)
+    return OK if is_hset and arguments[0] == b"HMSET" else count
+
+
+def remove_members(value: Members, arguments: Arguments, begin: int, end: int) -> int:
+    """Remove members: the `Change` of HDEL, SREM and ZREM."""
+    return sum([value.remove(arguments[at]) for at in range(begin, end)])
+
+
+def count_pages(pages: Iterator[list[Any]], limit: int) -> Incremental[Result]:
+    """Count the items of pages, up to `limit` unless that is 0."""
+    count = 0
+    for page in pages:
+        count += len(page)
+        if limit and count >= limit:
+            return limit
+        yield STEPS_PER_SLICE
+    return count
+
+
+def reply_of_pages(
+    mark: str, pages: Iterator[list[Any]], cost: int, sources: Sequence[Collection]
+) -> Result:
+    """Return the items of pages; lazily, from `sources` as they are now, if `cost` is high."""
+    if cost > INLINE_BUDGET:
+        return reply_in_parts(mark, pages, sources)
+    reply: list[Result] = [mark] if mark else []
+    for page in pages:
+        reply += page
+    return reply
+
+
+def random_members(
+    value: Members, count: int, rng: SeededRandom, has_values: bool = False
+) -> Result:
+    """Return the reply of SRANDMEMBER, HRANDFIELD or ZRANDMEMBER with a count."""
+    pages = value.table.sample(count, rng.below)
+    cost = PICK_COST * abs(min(count, len(value)))
+    if has_values:
+        return reply_of_pages(PAIRS, _with_values(value.table, pages), cost, [value])
+    return reply_of_pages("", pages, cost, [value])
+
+
+def _with_values(table: Table, pages: Iterator[list[bytes]]) -> Iterator[list[Any]]:
+    for page in pages:
+        yield [word for member in page for word in (member, table.get(member))]

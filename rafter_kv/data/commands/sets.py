@@ -1,0 +1,321 @@
+"""Set commands."""
+
+from collections.abc import Iterator, Sequence
+from itertools import chain
+from typing import Final
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.costs import CHANGE_COST, PICK_COST, Incremental, pages_of
+from rafter_kv.data.command_spec import Access, Stores, Trait
+from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
+from rafter_kv.data.commands.declare import (
+    COUNTED,
+    EACH,
+    GROW,
+    GROW_FAST,
+    LISTED,
+    NONE,
+    READ,
+    READ_FAST,
+    TWO,
+    VARIES,
+    VARIES_IN_ORDER,
+    WRITE_FAST,
+    counted_keys,
+    data_commands,
+)
+from rafter_kv.data.commands.long_commands import (
+    change_members,
+    count_pages,
+    incremental,
+    random_members,
+    remove_members,
+    reply_of_pages,
+    run_inline,
+)
+from rafter_kv.data.commands.long_replies import reply_of
+from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.collection import Value
+from rafter_kv.data.values.set_value import SetValue
+from rafter_kv.data.values.table import Table
+from rafter_kv.results import (
+    NOT_AN_INTEGER,
+    NOT_POSITIVE,
+    OUT_OF_RANGE,
+    SET,
+    SYNTAX_ERROR,
+    TOO_FEW_KEYS,
+    WRONG_TYPE,
+    Arguments,
+    CommandError,
+    PagedArray,
+    Result,
+)
+
+_REPEATED_MAX: Final = 1 << 20
+"""Members that one SRANDMEMBER with a negative count returns."""
+
+_PER_MEMBER: Final = "O(N) where N is the number of members given."
+_PER_SIZE: Final = "O(N) where N is the size of the set."
+_PER_CHOSEN: Final = "O(N) where N is the number of members returned."
+_PER_SMALLEST: Final = "O(N*M) where N is the size of the smallest set and M is the number of sets."
+_PER_SIZES: Final = "O(N) where N is the number of members of all sets."
+
+command: Final = data_commands(group="set")
+
+
+def _as_set(value: Value | None) -> SetValue | None:
+    if value is None or isinstance(value, SetValue):
+        return value
+    raise CommandError(WRONG_TYPE)
+
+
+def _read(keyspace: KeySpace, key: bytes, now_ms: int) -> SetValue | None:
+    return _as_set(keyspace.read(key, now_ms))
+
+
+def _take(keyspace: KeySpace, key: bytes, now_ms: int) -> SetValue | None:
+    return _as_set(keyspace.take(key, now_ms))
+
+
+@command(b"SADD", -3, GROW_FAST, "1.0.0", "Adds members to a set.", _PER_MEMBER, division=COUNTED,
+         access=Access.WRITE, traits=Trait.DEFERRABLE)  # fmt: skip
+def sadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SADD key member [member ...]."""
+    members = _take(keyspace, arguments[1], now_ms)
+    if members is None:
+        members = SetValue()
+    return change_members(keyspace, arguments, members, _add, b"sadd")
+
+
+def _add(members: SetValue, arguments: Arguments, begin: int, end: int) -> int:
+    return sum([members.add(arguments[at]) for at in range(begin, end)])
+
+
+@command(b"SREM", -3, WRITE_FAST, "1.0.0",
+         "Removes members from a set, and the set if none remain.", _PER_MEMBER, division=COUNTED,
+         access=Access.WRITE, traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
+def srem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SREM key member [member ...]."""
+    members = _take(keyspace, arguments[1], now_ms)
+    if members is None:
+        return 0
+    return change_members(keyspace, arguments, members, remove_members, b"srem")
+
+
+@command(b"SISMEMBER", 3, READ_FAST, "1.0.0", "Checks whether a set contains a member.",
+         access=Access.METADATA, traits=Trait.PLAIN_READ)  # fmt: skip
+def sismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SISMEMBER key member."""
+    members = _read(keyspace, arguments[1], now_ms)
+    return int(members is not None and members.has(arguments[2]))
+
+
+@command(b"SMISMEMBER", -3, READ_FAST, "6.2.0", "Checks which of the given members a set contains.",
+         _PER_MEMBER, division=LISTED, traits=Trait.PLAIN_READ)  # fmt: skip
+def smismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SMISMEMBER key member [member ...]."""
+    members = _read(keyspace, arguments[1], now_ms)
+    if members is None:
+        return [0] * (len(arguments) - 2)
+    return [int(members.has(member)) for member in arguments[2:]]
+
+
+@command(b"SCARD", 2, READ_FAST, "1.0.0", "Returns the number of members of a set.",
+         access=Access.METADATA, traits=Trait.PLAIN_READ)  # fmt: skip
+def scard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SCARD key."""
+    members = _read(keyspace, arguments[1], now_ms)
+    return 0 if members is None else len(members)
+
+
+@command(b"SMEMBERS", 2, READ, "1.0.0", "Returns all members of a set.", _PER_SIZE,
+         tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
+def smembers(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SMEMBERS key."""
+    members = _read(keyspace, arguments[1], now_ms)
+    if members is None:
+        return [SET]
+    return reply_of(members, SET, len(members), members.table.members())
+
+
+@command(b"SPOP", -2, WRITE_FAST, "1.0.0", "Pops random members from a set.", _PER_CHOSEN,
+         tips=VARIES, traits=Trait.TAKES_VALUE | Trait.REMOVES)  # fmt: skip
+def spop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SPOP key [count]. Removes members at random, the same at all replicas."""
+    if len(arguments) > 3:
+        return SYNTAX_ERROR
+    count = parse_integer(arguments[2]) if len(arguments) == 3 else 1
+    if count is None or count < 0:
+        return NOT_POSITIVE
+    key = arguments[1]
+    members = _take(keyspace, key, now_ms)
+    if members is None or not count:
+        return [SET] if len(arguments) == 3 else None
+    below = keyspace.rng_for_write().below
+    if len(arguments) == 3:
+        return run_inline(_pop(keyspace, key, members, members.table.sample(count, below)))
+    member = members.table.pick(below)
+    members.remove(member)
+    keyspace.changed(key, members, b"spop")
+    return member
+
+
+def _pop(
+    keyspace: KeySpace, key: bytes, members: SetValue, chosen: Iterator[list[bytes]]
+) -> Incremental[Result]:
+    popped = PagedArray(SET)
+    for page in chosen:
+        popped.add_page(page)
+        yield PICK_COST * len(page) or STEPS_PER_SLICE
+    if popped.count == len(members):
+        keyspace.notify(b"spop", key)
+        keyspace.remove(key)
+        return popped.result()
+    for page in pages_of(chain.from_iterable(popped.pages()), CHANGE_COST):
+        for member in page:
+            members.remove(member)
+        yield len(page) * members.table.change_cost
+    keyspace.changed(key, members, b"spop")
+    return popped.result()
+
+
+@command(b"SRANDMEMBER", -2, READ, "1.0.0", "Returns random members of a set.", _PER_CHOSEN,
+         tips=VARIES, differs="A negative count returns at most 1,048,576 members.")  # fmt: skip
+def srandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SRANDMEMBER key [count]. A negative count may return a member several times."""
+    rng = keyspace.rng_for_read()
+    if len(arguments) == 2:
+        members = _read(keyspace, arguments[1], now_ms)
+        return None if members is None else members.table.pick(rng.below)
+    if len(arguments) > 3:
+        return SYNTAX_ERROR
+    count = parse_integer(arguments[2])
+    if count is None:
+        return NOT_AN_INTEGER
+    if count < -INTEGER_MAX:
+        return f"{OUT_OF_RANGE}, value must between {-INTEGER_MAX} and {INTEGER_MAX}"
+    if count < -_REPEATED_MAX:
+        return OUT_OF_RANGE
+    members = _read(keyspace, arguments[1], now_ms)
+    return [] if members is None else random_members(members, count, rng)
+
+
+@command(b"SSCAN", -3, READ, "2.8.0", "Iterates over the members of a set.", "O(1) for every call.",
+         tips=VARIES, first_glob=4)  # fmt: skip
+def sscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SSCAN key cursor [MATCH pattern] [COUNT count]."""
+    position = parse_cursor(arguments[2])
+    members = _read(keyspace, arguments[1], now_ms)
+    table = None if members is None else members.table
+    return run_inline(scan_members(table, position, arguments[3:], lambda _, found: [*found]))
+
+
+@command(b"SMOVE", 4, WRITE_FAST, "1.0.0", "Moves a member from one set to another.", positions=TWO,
+         access=Access.MOVE)  # fmt: skip
+def smove(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SMOVE source destination member."""
+    _, source_key, destination_key, member = arguments
+    source_value = keyspace.take(source_key, now_ms)
+    if source_value is None:
+        return 0
+    destination = _take(keyspace, destination_key, now_ms)
+    source = _as_set(source_value)
+    assert source is not None, "the key is there"
+    if source_key == destination_key:
+        return int(source.has(member))
+    if not source.remove(member):
+        return 0
+    keyspace.changed(source_key, source, b"srem")
+    if destination is None:
+        destination = SetValue()
+    if destination.add(member):
+        keyspace.changed(destination_key, destination, b"sadd")
+    return 1
+
+
+# -- several sets
+
+
+def _read_all(keyspace: KeySpace, keys: Sequence[bytes], now_ms: int) -> list[SetValue]:
+    """Return the sets of keys, an empty one for a missing key."""
+    return [_read(keyspace, key, now_ms) or SetValue() for key in keys]
+
+
+def _combined(name: bytes, sets: list[SetValue]) -> Iterator[list[bytes]]:
+    """Yield the result of a set operation in pages, which may be empty."""
+    if name.startswith(b"SUNION"):
+        seen, is_stored = Table(), name == b"SUNIONSTORE"  # storing drops repetitions anyway
+        for each in sets:
+            for page in pages_of(each.table.members()):
+                yield page if is_stored else [member for member in page if seen.put(member, True)]
+        yield from seen.discard()
+        return
+    is_shared = name.startswith(b"SINTER")
+    if is_shared:
+        sets = sorted(sets, key=len)
+    for page in pages_of(sets[0].table.members(), len(sets)):
+        kept = page
+        for other in sets[1:]:
+            other.table.expect(len(kept))
+            kept = [member for member in kept if other.has(member) == is_shared]
+        yield kept
+
+
+@command(b"SINTER", -2, READ, "1.0.0", "Returns the intersection of sets.", _PER_SMALLEST,
+         positions=EACH, tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
+@command(b"SUNION", -2, READ, "1.0.0", "Returns the union of sets.", _PER_SIZES, positions=EACH,
+         tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
+@command(b"SDIFF", -2, READ, "1.0.0", "Returns the difference of sets.", _PER_SIZES, positions=EACH,
+         tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
+def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SINTER, SUNION and SDIFF key [key ...]."""
+    sets = _read_all(keyspace, arguments[1:], now_ms)
+    cost = sum(map(len, sets)) + len(sets[0]) * (len(sets) - 1)
+    return reply_of_pages(SET, _combined(arguments[0], sets), cost, sets)
+
+
+@command(b"SINTERCARD", -3, (*READ, "movablekeys"), "7.0.0",
+         "Returns the size of the intersection of sets.", _PER_SMALLEST, positions=NONE,
+         find_keys=counted_keys(1), traits=Trait.PLAIN_READ)  # fmt: skip
+def sintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """SINTERCARD numkeys key [key ...] [LIMIT limit]."""
+    count = parse_integer(arguments[1])
+    if count is None or count < 1:
+        return TOO_FEW_KEYS
+    if count > len(arguments) - 2:
+        return "-ERR Number of keys can't be greater than number of args"
+    limit = 0
+    options = iter(arguments[2 + count :])
+    for option in options:
+        text = next(options, None)
+        if text is None or option.upper() != b"LIMIT":
+            return SYNTAX_ERROR
+        number = parse_integer(text)
+        if number is None or number < 0:
+            return "-ERR LIMIT can't be negative"
+        limit = number
+    sets = _read_all(keyspace, arguments[2 : 2 + count], now_ms)
+    return run_inline(count_pages(_combined(arguments[0], sets), limit))
+
+
+@command(b"SINTERSTORE", -3, GROW, "1.0.0", "Stores the intersection of sets.", _PER_SMALLEST,
+         positions=EACH, access=Access.WRITE_FIRST, stores=Stores.INTERSECTION)  # fmt: skip
+@command(b"SUNIONSTORE", -3, GROW, "1.0.0", "Stores the union of sets.", _PER_SIZES, positions=EACH,
+         access=Access.WRITE_FIRST, stores=Stores.UNION)  # fmt: skip
+@command(b"SDIFFSTORE", -3, GROW, "1.0.0", "Stores the difference of sets.", _PER_SIZES,
+         positions=EACH, access=Access.WRITE_FIRST, stores=Stores.SELECTION)  # fmt: skip
+@incremental
+def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
+    """SINTERSTORE, SUNIONSTORE and SDIFFSTORE destination key [key ...]."""
+    result = SetValue()
+    for page in _combined(arguments[0], _read_all(keyspace, arguments[2:], now_ms)):
+        for member in page:
+            result.add(member)
+        yield STEPS_PER_SLICE + len(page)
+    if len(result):
+        keyspace.put(arguments[1], result, arguments[0].lower())
+    else:
+        keyspace.remove(arguments[1])
+    return len(result)

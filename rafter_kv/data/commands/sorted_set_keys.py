@@ -1,0 +1,94 @@
+"""Key access and reply helpers for the sorted set commands."""
+
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from operator import itemgetter
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.costs import Incremental
+from rafter_kv.data.commands.long_replies import is_long, long_reply
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
+from rafter_kv.data.values.sorted_set import Entry, SortedSet
+from rafter_kv.data.values.table import Table
+from rafter_kv.results import (
+    PAIRS,
+    WRONG_TYPE,
+    CommandError,
+    Result,
+)
+
+
+def _as_sorted_set(value: Value | None) -> SortedSet | None:
+    if value is None or isinstance(value, SortedSet):
+        return value
+    raise CommandError(WRONG_TYPE)
+
+
+def read_sorted_set(keyspace: KeySpace, key: bytes, now_ms: int) -> SortedSet | None:
+    """Return the sorted set of a key for reading. Raises CommandError for another type."""
+    return _as_sorted_set(keyspace.read(key, now_ms))
+
+
+def take_sorted_set(keyspace: KeySpace, key: bytes, now_ms: int) -> SortedSet | None:
+    """Return a key's sorted set for writing. Raises CommandError for another type."""
+    return _as_sorted_set(keyspace.take(key, now_ms))
+
+
+def as_added(entries: Iterable[Entry], expected: int) -> Iterator[Entry]:
+    """Yield entries as a set sized for `expected` members stores them when filled in order.
+
+    A score of -0 is 0 as long as the set is compact.
+    """
+    remaining = iter(entries)
+    for count, (score, member) in enumerate(remaining, 1):
+        if max(count, expected) > LISTPACK_MEMBERS_MAX or len(member) > LISTPACK_MEMBER_BYTES_MAX:
+            yield score, member
+            break
+        yield score or 0.0, member
+    yield from remaining
+
+
+def gather(pages: Iterable[list[Entry]]) -> Incremental[Table]:
+    """Return the scores by member, given pages of entries."""
+    scores = Table()
+    for entries in pages:
+        for score, member in entries:
+            scores.put(member, score)
+        yield STEPS_PER_SLICE + len(entries)
+    return scores
+
+
+def store(
+    keyspace: KeySpace, key: bytes, gathering: Incremental[Table], now_ms: int, event: bytes
+) -> Incremental[Result]:
+    """Replace the value of a key by a sorted set and return its size. An empty set deletes it."""
+    scores = yield from gathering
+    result = SortedSet()
+    yield from result.adopt(scores)
+    if len(result):
+        result.settle_zeros()
+        keyspace.put(key, result, event)
+    else:
+        # As any write, it counts a key past its deadline as one that has expired.
+        keyspace.take(key, now_ms)
+        keyspace.remove(key)
+    return len(result)
+
+
+def range_reply(
+    members: SortedSet, start: int, stop: int, is_reverse: bool, has_scores: bool
+) -> Result:
+    """Return the members from position `start` to before `stop`."""
+    if is_long(members, (stop - start) * (2 if has_scores else 1)):
+        lazy = members.between(start, stop, is_reverse)
+        if has_scores:
+            return long_reply(members, PAIRS, chain.from_iterable(map(itemgetter(1, 0), lazy)))
+        return long_reply(members, "", map(itemgetter(1), lazy))
+    entries: list[Entry] = members.order().between(start, stop)
+    reply: list[Result] = [PAIRS] if has_scores else []
+    for score, member in entries[::-1] if is_reverse else entries:
+        reply.append(member)
+        if has_scores:
+            reply.append(score)
+    return reply

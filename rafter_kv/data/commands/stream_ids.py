@@ -1,0 +1,76 @@
+"""IDs of entries as clients write them: `ms-sequence`, `ms`, `-`, `+` and `(id`."""
+
+import re
+from typing import Final
+
+from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
+from rafter_kv.results import CommandError
+
+INVALID_ID: Final = "-ERR Invalid stream ID specified as stream command argument"
+
+_NUMBER: Final = re.compile(rb"[ \t-\r]*\+?[0-9]+")
+_LENGTH_MAX: Final = 127
+
+
+def id_text(entry_id: int) -> bytes:
+    """Return an ID as clients read it."""
+    return b"%d-%d" % (entry_id >> SEQUENCE_BITS, entry_id & SEQUENCE_MAX)
+
+
+def parse_id(text: bytes, missing_sequence: int = 0) -> int:
+    """Return the ID of one entry; without a sequence it has `missing_sequence`.
+
+    Raises CommandError for anything else.
+    """
+    if len(text) <= _LENGTH_MAX:
+        ms_text, dash, sequence_text = text.partition(b"-")
+        ms = _parse_word(ms_text)
+        sequence = _parse_word(sequence_text) if dash else missing_sequence
+        if ms >= 0 and sequence >= 0:
+            return ms << SEQUENCE_BITS | sequence
+    raise CommandError(INVALID_ID)
+
+
+def parse_bound(text: bytes, missing_sequence: int = 0) -> int:
+    """Like `parse_id`, but accept `-` and `+` for the lowest and the highest ID."""
+    if text == b"-":
+        return 0
+    if text == b"+":
+        return ID_MAX
+    return parse_id(text, missing_sequence)
+
+
+def parse_interval(first_text: bytes, last_text: bytes) -> tuple[int, int]:
+    """Return the first and the last ID of an interval; `(` before an ID leaves it out.
+
+    Raises CommandError.
+    """
+    first = parse_start(first_text)
+    if not _is_open(last_text):
+        return first, parse_bound(last_text, SEQUENCE_MAX)
+    last = parse_id(last_text[1:], SEQUENCE_MAX)
+    if last == 0:
+        raise CommandError("-ERR invalid end ID for the interval")
+    return first, last - 1
+
+
+def parse_start(text: bytes) -> int:
+    """Return the first ID of an interval. Raises CommandError."""
+    if not _is_open(text):
+        return parse_bound(text)
+    first = parse_id(text[1:])
+    if first == ID_MAX:
+        raise CommandError("-ERR invalid start ID for the interval")
+    return first + 1
+
+
+def _is_open(text: bytes) -> bool:
+    return len(text) > 1 and text.startswith(b"(")
+
+
+def _parse_word(text: bytes) -> int:
+    """Parse an unsigned 64-bit integer, or return -1. Like C, accept spaces and a plus sign."""
+    if not text.isdigit() and not _NUMBER.fullmatch(text):
+        return -1
+    value = int(text)
+    return value if value <= SEQUENCE_MAX else -1

@@ -1,0 +1,511 @@
+"""The replicated state machine of a key-value group.
+
+It applies each committed batch exactly once, even if a router repeats it. The state depends only on
+the log: the time is the entry's timestamp, and the decoded batches that the leader attaches are
+only an optimization.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from mypy_extensions import mypyc_attr
+
+from rafter_core.entries import new_tuple
+from rafter_core.features import EVENT_TIME_LEVEL, NEWER_PAYLOADS_LEVEL, SORT_LIMIT_LEVEL
+from rafter_core.sessions.batch import (
+    Batch,
+    BatchError,
+    Payload,
+    PayloadError,
+    gather_chunks,
+    unpack_commands,
+    unpack_payload,
+    unpacking_commands,
+)
+from rafter_core.sessions.batch import BatchOutcome as BatchOutcome  # noqa: PLC0414 - re-exported
+from rafter_core.sessions.session import BatchStatus, Session
+from rafter_core.slices import STEPS_PER_SLICE, slice_end
+from rafter_core.state_machine import Update
+from rafter_kv.costs import Incremental
+from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.long_commands import run_inline
+from rafter_kv.data.commands.newer_payloads import RESTORING
+from rafter_kv.data.commands.table import OPERATIONS, READ_OPERATIONS
+from rafter_kv.data.machine.admission import (
+    admitted,
+    are_plain,
+    with_bounded_sorts,
+    with_newer_payloads,
+)
+from rafter_kv.data.machine.batch_rules import REFUSED
+from rafter_kv.data.machine.chains import SKIPPED, chain_length, must_block
+from rafter_kv.data.machine.effects import EFFECTS, MESSAGES, replay
+from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
+from rafter_kv.data.machine.feed_writer import FeedWriter
+from rafter_kv.data.machine.growth import Allowance
+from rafter_kv.data.machine.key_watch import KeyWatch
+from rafter_kv.data.machine.machine_state import MachineState
+from rafter_kv.data.machine.reply_budget import ReplyBudget
+from rafter_kv.data.machine.steps import (
+    HOLD,
+    TOGETHER,
+    TRANSACTION,
+    VERSION,
+    WATCH,
+    begin_batch,
+    fit_results,
+    step_of,
+)
+from rafter_kv.data.machine.store_budget import StoreBudget
+from rafter_kv.data.script_requests import RUN
+from rafter_kv.data.slot_transfer.commands import (
+    COPY,
+    EXPIRE,
+    MIGRATION_COMMANDS,
+    execute_migration,
+)
+from rafter_kv.data.state.databases import count_names, split_database
+from rafter_kv.data.state.event_sink import EventSink
+from rafter_kv.data.state.expired_fields import remove_expired_fields
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.state.string_limit import STRING_BYTES_MAX, limit_at
+from rafter_kv.results import (
+    OK,
+    Arguments,
+    CommandError,
+    LongCommand,
+    LongResult,
+    PagedArray,
+    Result,
+    finish,
+    word_at,
+)
+
+DUE_KEYS_PER_UPDATE_MAX: Final = 64
+"""Expired keys that one slice removes from each database. Below level 4, an entry has one slice."""
+
+_UNPACKED_BYTES_MAX: Final = 256 << 10
+"""A longer batch is unpacked and freed incrementally."""
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class KeyValueMachine(MachineState):
+    """Implements `rafter_core.state_machine.StateMachine`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._watch: KeyWatch | None = None
+        self.publish: Callable[[Arguments], None] | None = None
+        """Receives the messages that scripts publish, for entries that this replica proposed."""
+        self.value_bytes_max = 0
+        """The setting of this node, for the entries that it proposes: see `string_limit`."""
+        self.may_stop = False
+        """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
+        self.has_expired_data = False
+        """Whether the last entry had more expired keys or fields than it could remove."""
+        self.running_batch = self.running_command = 0
+        """While an entry is suspended: the positions of the batch and of its last command."""
+        self.evaluated: EvaluatedEntry | None = None
+        """What the leader has computed for the entry that it expects next."""
+        self._entry_level = 0
+        """The `Payload.level` of the entry that is being applied."""
+        self._chain_end = 0
+        """The position behind the latest chain of the batch that is being applied."""
+        self._emits_events = False
+        self._feed_writer: FeedWriter | None = None
+        self._replies = ReplyBudget()
+        self._stores = StoreBudget()
+        self._suspended: Incremental[list[BatchOutcome]] | None = None
+
+    def watch_with(self, watch: KeyWatch) -> None:
+        """Report the changes of entries to a watch."""
+        self._watch = watch
+
+    def admit(
+        self, batch: Batch, pending: Sequence[Batch], allowance: Allowance | None = None
+    ) -> Incremental[Batch]:
+        """Return the batch to propose after `pending`: see `rafter_kv.data.machine.admission`."""
+        names = yield from count_names(batch.commands)
+        if are_plain(names):
+            return batch
+        if self.feature_level() >= NEWER_PAYLOADS_LEVEL and not RESTORING.isdisjoint(names):
+            batch = yield from with_newer_payloads(batch)
+        allowance = allowance or Allowance()
+        batch = yield from admitted(batch, pending, self._databases, self._timestamp_ms, allowance)
+        if self.feature_level() >= SORT_LIMIT_LEVEL and b"SORT" in names:
+            batch = yield from with_bounded_sorts(batch, allowance)
+        return batch
+
+    def rest(self, live_bytes_max: int) -> bool:
+        """See `MachineState`. A value that a command has half changed must not be packed."""
+        return self.is_mid_entry or super().rest(live_bytes_max)
+
+    def open(self) -> int:
+        """Start from nothing: the log and the snapshot under it are the only copy on disk."""
+        return 0
+
+    def update(self, updates: list[Update]) -> list[object]:
+        """Apply entries in order; for each, return the list of its batches' `BatchOutcome`.
+
+        `Update.context`, if there is one, is the list of the entry's batches in their order.
+        Raises PayloadError for an entry that cannot be read; the replica must then stop.
+
+        With `may_stop`, it can stop within a long entry and return fewer outcomes.
+        `update_in_slices` must then finish the first entry without an outcome.
+        """
+        results: list[object] = []
+        for update in updates:
+            outcomes: list[BatchOutcome] = []
+            work = self._apply(update, False, outcomes)
+            if next(work, None) is None:  # catching StopIteration would build a traceback
+                results.append(outcomes)
+                continue
+            if self.may_stop:
+                self._suspended = work
+                break
+            results.append(finish(work))
+        return results
+
+    def update_in_slices(self, update: Update) -> Incremental[list[BatchOutcome]]:
+        """Apply one entry as `update` does; each yield reports a cost.
+
+        While suspended, the entry is partly applied. Do not read the state or prepare a snapshot
+        until it finishes.
+        """
+        work, self._suspended = self._suspended, None
+        return self._apply(update, True, []) if work is None else work
+
+    def _apply(
+        self, update: Update, is_large: bool, outcomes: list[BatchOutcome]
+    ) -> Incremental[list[BatchOutcome]]:
+        """Apply an entry. Unless it `is_large`, only a long command or the clock makes it yield."""
+        if not update.payload:
+            return outcomes
+        batches = update.context
+        assert batches is None or isinstance(batches, list), "an entry's context is its batches"
+        payload = unpack_payload(update.payload)
+        items = self._begin_entry(update.index, payload, batches)
+        expiry_ms, removals = min(self._timestamp_ms, payload.expiry_ms), payload.removals
+        while self._remove_expired(expiry_ms) and removals > DUE_KEYS_PER_UPDATE_MAX:
+            removals -= DUE_KEYS_PER_UPDATE_MAX
+            if self.is_late():
+                yield 1
+        self._sessions.evict(self._timestamp_ms)
+        evaluated = self._take_evaluated(batches)
+        if evaluated is not None:
+            for cost in evaluated.adopt(self._effect_applied):
+                if is_large or self.is_late():
+                    yield cost
+        for at in range(len(items) // 4):
+            identity, sequence, acknowledged_below, blob = items[4 * at : 4 * at + 4]
+            batch: Batch | None = batches[at] if batches else None
+            self.running_batch, self.running_command = at, 0
+            status, session = self._sessions.admit(
+                identity, sequence, acknowledged_below, self._timestamp_ms
+            )
+            written = None if evaluated is None else evaluated.results[at]
+            if written is not None:
+                assert session is not None, "the leader has predicted that the session exists"
+                session.record(sequence, written)
+                if batch is not None and batch.write_positions is not None:
+                    written = (yield from self._repeat_batch(batch, written)).results
+                outcomes.append(new_tuple(BatchOutcome, (status, written)))
+            elif session is None:
+                outcomes.append(BatchOutcome(status, []))
+            elif status is BatchStatus.DUPLICATE:
+                repeated = yield from self._repeat_batch(batch, session.results[sequence])
+                outcomes.append(repeated)
+            else:
+                results = yield from self._run_batch(session, sequence, batch, blob, is_large)
+                outcomes.append(new_tuple(BatchOutcome, (status, results)))
+        writer = self._feed_writer
+        if writer is not None and all(each.status is BatchStatus.RUN for each in outcomes):
+            writer.resume()
+        while not self._append_to_feeds():
+            yield STEPS_PER_SLICE
+        self._end_entry(batches)
+        return outcomes
+
+    def _begin_entry(self, index: int, payload: Payload, batches: list[Batch] | None) -> list[Any]:
+        """Advance the clock to an entry's timestamp, and return the fields of its batches."""
+        timestamp_ms, items, _, paused, level, _, resumed, string_bytes_max = payload
+        if self.evaluated is not None and not self.evaluated.follows(self._databases):
+            self.evaluated = None
+        self._entry_level = self._databases.level = level
+        self._databases.string_bytes_max = limit_at(level, string_bytes_max)
+        self.running_batch = self.running_command = 0
+        self._is_mid_entry = True
+        if self._chunks or (items and items[0] is None):
+            items = gather_chunks(self._chunks, items)
+        assert batches is None or 4 * len(batches) == len(items), "the batches are not the entry's"
+        self._counted = None
+        self.scripts.is_heard = batches is not None
+        self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
+        if self._watch is not None:
+            self._watch.begin_entry(self._databases)
+        for keyspace in self._databases.used():
+            keyspace.begin_entry(index)
+        self._begin_events(paused, resumed)
+        return items
+
+    def _take_evaluated(self, batches: list[Batch] | None) -> EvaluatedEntry | None:
+        """Return `evaluated` if it may be adopted. Writes would remove expired data."""
+        evaluated, self.evaluated = self.evaluated, None
+        if evaluated is None or 0 < (self.next_deadline_ms or 0) <= self._timestamp_ms:
+            return None
+        return evaluated if evaluated.may_adopt(batches, self._timestamp_ms) else None
+
+    def _remove_expired(self, expiry_ms: int) -> bool:
+        """Remove one slice of the keys and fields that expired by then; return if more are left."""
+        deadline_ms = self.next_deadline_ms
+        if deadline_ms is not None and deadline_ms <= expiry_ms:
+            for keyspace in self._databases.used():
+                keyspace.remove_due(expiry_ms, DUE_KEYS_PER_UPDATE_MAX)
+                remove_expired_fields(keyspace, expiry_ms)
+            if self._watch is not None:
+                self._watch.collect(self._databases)
+            deadline_ms = self.next_deadline_ms
+        self.has_expired_data = deadline_ms is not None and deadline_ms <= expiry_ms
+        return self.has_expired_data
+
+    def _begin_events(self, paused: Sequence[bytes], resumed: Sequence[bytes]) -> None:
+        """Direct the keyspace events of the entry to subscribers and feeds, if there are any."""
+        databases, watch, now_ms = self._databases, self._watch, self._timestamp_ms
+        deliver: Callable[[int, bytes, bytes], None] | None = None
+        if watch is not None and watch.events is not None and self.scripts.is_heard:
+            deliver = watch.events.publish
+        if databases.feeds.feeds:
+            self._feed_writer = FeedWriter(databases, now_ms, paused, resumed, deliver)
+            deliver = self._feed_writer.record
+        if deliver is None and not self._emits_events:
+            return
+        self._emits_events = deliver is not None
+        sink = None if deliver is None else EventSink(deliver, now_ms)
+        for keyspace in databases.used():
+            keyspace.events = sink
+
+    def _time_events(self, now_ms: int) -> None:
+        """Have events judge expiration by the time of the commands that follow."""
+        sink = self._databases.first.events
+        is_replicated = self._feed_writer is not None
+        if sink is not None and (self._entry_level >= EVENT_TIME_LEVEL or not is_replicated):
+            sink.now_ms = now_ms
+
+    def _append_to_feeds(self, before: Arguments | None = None) -> bool:
+        """Append some recorded changes; return whether the next command may run.
+
+        They wait for a run of SETs to end, since those cannot tell.
+        """
+        writer, feeds = self._feed_writer, self._databases.feeds
+        if writer is None and feeds.feeds:  # this entry has brought the first feed
+            self._begin_events((), ())
+        if writer is None or not feeds.is_due:
+            return True
+        is_set = before is not None and word_at(before, 0) == b"SET"
+        if before is not None and is_set and word_at(before, 1) not in feeds.streams:
+            return True
+        return writer.append_some()
+
+    def _end_entry(self, batches: list[Batch] | None) -> None:
+        self._is_mid_entry = False
+        self._databases.string_bytes_max = STRING_BYTES_MAX
+        if self._feed_writer is not None:
+            self._feed_writer = None
+            for keyspace in self._databases.used():
+                keyspace.events = None
+        if self._watch is not None:
+            self._watch.entry_ended(self._databases)
+        if batches is None:
+            self.take_counts()
+        self._counted = None
+
+    def _repeat_batch(
+        self, batch: Batch | None, written: list[Result]
+    ) -> Incremental[BatchOutcome]:
+        """Answer a duplicate with the recorded results of its writes; evaluate its reads again."""
+        self.has_long_results |= any(isinstance(each, PagedArray) for each in written)
+        if batch is not None and len(batch.writes()) != len(written):
+            # Its router used a number twice. What it asks about now was never applied.
+            return BatchOutcome(BatchStatus.EXPIRED, [])
+        if batch is None or batch.write_positions is None:
+            return BatchOutcome(BatchStatus.DUPLICATE, written)
+        recorded = dict(zip(batch.write_positions, written, strict=True))
+        results: list[Result] = []
+        for at, command in enumerate(batch.commands):
+            result = recorded[at] if at in recorded else self._look_up([command], 0, False)[0]
+            if isinstance(result, LongCommand):
+                result = yield from result.executed()
+            results.append(result)
+            if self.is_late():
+                yield 1
+        return BatchOutcome(BatchStatus.DUPLICATE, results)
+
+    def _run_batch(
+        self, session: Session, sequence: int, batch: Batch | None, blob: object, is_large: bool
+    ) -> Incremental[list[Result]]:
+        """Execute a new batch, and record the results of its writes in its session."""
+        is_huge = not isinstance(blob, bytes) or len(blob) > _UNPACKED_BYTES_MAX
+        commands: Sequence[Arguments]
+        try:
+            if batch is not None:
+                commands = batch.commands
+            elif is_huge:
+                commands = yield from unpacking_commands(blob)
+            else:
+                commands = unpack_commands(blob)
+        except BatchError as error:  # the leader has checked it, so it is not a client's fault
+            raise PayloadError(f"a batch is unreadable: {error}") from error
+        self._replies.begin(_logged_positions(batch))
+        self._stores.begin()
+        self._chain_end = 0
+        self._transactions.timestamp_ms = 0
+        known: list[Result] | None = None
+        waiting = commands
+        if len(commands) > 0 and commands[0][0] == TOGETHER:
+            if step_of(commands)[0] == HOLD:
+                self._replies.begin([])  # a dropped value would look like a missing key
+            known, waiting = begin_batch(
+                self._transactions, commands, self._timestamp_ms, self._databases
+            )
+            self._databases.repeat_reads(True)
+        self._time_events(self._transactions.timestamp_ms or self._timestamp_ms)
+        results: list[Result] = []
+        is_paged, has_yielded = is_large or is_huge, False
+        while len(results) < len(waiting):
+            end, cost = slice_end(waiting, len(results)) if is_paged else (len(waiting), 1)
+            count = len(results)
+            is_done = self._execute(waiting, end, results)
+            if is_paged or not is_done:
+                has_yielded = True
+                self.running_command = max(0, len(results) - 1)
+                yield cost if is_done else 1
+                if len(results) > count and isinstance(results[-1], LongResult):
+                    yield from self._complete(waiting[len(results) - 1], results)
+            if self._watch is not None:
+                self._watch.collect(self._databases)
+        if self._watch is not None:
+            self._watch.set_writer(self._databases, b"")
+        if known is not None:
+            self._databases.repeat_reads(False)
+            results = fit_results(known + results, len(commands))
+        positions = None if batch is None else batch.write_positions
+        written = results if positions is None else [results[at] for at in positions]
+        if has_yielded:
+            yield from session.record_incrementally(sequence, written)
+        else:
+            session.record(sequence, written)
+        if is_huge:
+            self.lazy_free(commands)
+        return results
+
+    def _complete(self, marked: Arguments, results: list[Result]) -> Incremental[None]:
+        """Finish the command whose `LongResult` is the last of `results`."""
+        name, result = split_database(marked)[1][0], results.pop()
+        if isinstance(result, LongCommand):
+            result = yield from result.executed()
+        if isinstance(result, PagedArray) and not self._replies.drops(name, result, len(results)):
+            self.has_long_results = True
+            # Sessions keep the replies of transactions and of writes, so these cannot be lazy.
+            is_kept = self._databases.first.repeats_reads or name not in READ_OPERATIONS
+            if is_kept and not result.is_stored:
+                lazy = result
+                result = yield from lazy.stored()
+                self.lazy_free_source(lazy)
+        results.append(self._replies.take(name, result, len(results)))
+        self._ends_chain(marked, result, results)
+
+    def _ends_chain(self, marked: Arguments, result: Result, results: list[Result]) -> bool:
+        """Skip the rest of a chain if its last command must block; return whether it does."""
+        if len(results) >= self._chain_end or not must_block(marked, result):
+            return False
+        while len(results) < self._chain_end:
+            results.append(SKIPPED)
+        return True
+
+    def _execute(self, commands: Sequence[Arguments], end: int, results: list[Result]) -> bool:
+        """Run the commands without a result, up to `end` or a chain's early end. The hot loop.
+
+        Returns False if it has stopped: after a `LongResult`, or because the time is over.
+        """
+        databases, now_ms = self._databases, self._transactions.timestamp_ms or self._timestamp_ms
+        for marked in commands[len(results) : end]:
+            if not self._append_to_feeds(marked):
+                return False
+            keyspace = databases.first
+            if _set_plainly(keyspace, marked, now_ms):
+                results.append(OK)
+                continue
+            command, name = marked, word_at(marked, 0)
+            operation = OPERATIONS.get(name)
+            if operation is None:
+                if name == REFUSED:
+                    results.append(command[1].decode())
+                    continue
+                if name == TRANSACTION:
+                    results.append(OK)
+                    self._chain_end = min(len(results) + chain_length(marked), len(commands))
+                    continue
+                database, command = split_database(marked)
+                keyspace, operation = databases.open(database), OPERATIONS.get(command[0])
+            try:
+                if operation is not None:
+                    keyspace.note_command(command, now_ms)
+                    result = self._stores.execute(operation, keyspace, command, now_ms)
+                else:
+                    result = self._execute_internal(marked, command)
+            except CommandError as error:
+                result = error.line
+            if isinstance(result, LongResult):
+                results.append(result)
+                return False
+            results.append(self._replies.take(word_at(command, 0), result, len(results)))
+            if self._chain_end and self._ends_chain(marked, result, results):
+                break
+            if self.is_late():
+                return False
+        return True
+
+    def _execute_internal(self, marked: Arguments, command: Arguments) -> Result:
+        """Execute a command that no client can send."""
+        name = marked[0]
+        if name == EFFECTS:
+            return run_inline(replay(self._databases, command, self._effect_applied))
+        if command[0] in (WATCH, VERSION, RUN):  # a read of the leader, between writes
+            return self._read_for_router(marked, self._timestamp_ms)
+        if name not in MIGRATION_COMMANDS:
+            raise PayloadError(f"an entry holds {name!r}, unknown to this version")
+        if name in (COPY, EXPIRE):
+            self._timestamp_ms = max(self._timestamp_ms, int(command[4 if name == COPY else 3]))
+        return execute_migration(self._databases, self.holds, command, self._timestamp_ms)
+
+    def _effect_applied(self, command: Arguments) -> None:
+        if command[0] in MESSAGES:
+            if self.publish is not None and self.scripts.is_heard:
+                self.publish(command)
+        elif self._watch is not None:
+            self._watch.collect(self._databases)
+
+
+def _set_plainly(keyspace: KeySpace, command: Arguments, now_ms: int) -> bool:
+    """Execute a command if it is a SET with at most an ordinary TTL; tell whether it is."""
+    if word_at(command, 0) != b"SET":
+        return False
+    if len(command) == 3:
+        keyspace.put(word_at(command, 1), word_at(command, 2), b"set")
+        return True
+    unit = word_at(command, 3)
+    if len(command) != 5 or unit not in (b"EX", b"PX"):
+        return False
+    key, amount = word_at(command, 1), parse_integer(word_at(command, 4))
+    if amount is None or not 0 < amount < 1 << 30:
+        return False
+    keyspace.put(key, word_at(command, 2), b"set", now_ms + amount * (1000 if unit == b"EX" else 1))
+    keyspace.notify(b"expire", key)
+    return True
+
+
+def _logged_positions(batch: Batch | None) -> list[int] | None:
+    """Return which commands all replicas execute; None for all, with those that a HOLD kept."""
+    if batch is None or batch.write_positions is None:
+        return None
+    return batch.write_positions if len(batch.write_positions) < len(batch.commands) else None

@@ -1,0 +1,238 @@
+"""The files that SAVE, BGSAVE and `redis-cli --rdb` write: key after key."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import BinaryIO, Final
+
+from rafter_kv.data.rdb.errors import RdbError, RdbFileError
+from rafter_kv.data.rdb.payload import is_known
+from rafter_kv.data.rdb.primitives import read_integer, read_length, read_string
+from rafter_kv.data.rdb.source import Source
+from rafter_kv.data.rdb.types import Record, ValueType
+from rafter_kv.data.rdb.value_reader import PART_BYTES, check_dialect, read_value, unread_kind
+from rafter_kv.data.rdb.values import Value, is_empty
+
+_MAGIC: Final = re.compile(rb"(?:REDIS|VALKEY)([0-9]+)")
+_MAGIC_BYTES: Final = 9
+_VERSION_WITH_CHECKSUM: Final = 5
+
+_MARK_BYTES: Final = 40
+_END_OF_TRANSFER: Final = re.compile(rb"([0-9a-f]{%d})?" % _MARK_BYTES)
+"""The end marker of a diskless transfer, which `redis-cli --rdb -` passes through."""
+
+NAMED_KEYS_MAX: Final = 10
+MODULE_KEYS: Final = "keys of modules"
+ARRAYS: Final = "arrays"
+EMPTY_KEYS: Final = "keys without members"
+FUNCTIONS: Final = "libraries of functions"
+MODULE_DATA: Final = "auxiliary module data"
+COMMANDS: Final = "trailing commands, as in an append-only file"
+
+
+@dataclass
+class Entry:
+    """A key of a file."""
+
+    database: int
+    key: bytes
+    expires_ms: int | None
+    """Unix time."""
+    value: Value
+    """All of it, or its first part."""
+    more: Iterator[Value]
+    """The remaining chunks; see `value_reader`. Reading the next entry skips unread ones."""
+
+
+class RdbFile:
+    """Reads an RDB file once, holding at most one chunk of a value in memory.
+
+    `size_bytes` is the file's length, if known. Raises RdbFileError for another format or for
+    corruption, possibly after many keys; the checksum is verified last. The base file of an
+    append-only directory is incomplete by itself, and needs `may_be_base`. A key of a type that
+    rafter lacks is counted only if it `is_chosen`, given its database and name.
+    """
+
+    def __init__(
+        self,
+        file: BinaryIO,
+        size_bytes: int | None = None,
+        *,
+        may_be_base: bool = False,
+        is_chosen: Callable[[int, bytes], bool] | None = None,
+    ) -> None:
+        self._may_be_base = may_be_base
+        self._is_chosen = is_chosen
+        self._source = Source(b"", file, size_bytes)
+        self._key: bytes | None = None
+        self.passed_over: Counter[str] = Counter()
+        """The number of skipped records that are not keys, by kind."""
+        self.unread_keys: list[bytes] = []
+        """The first keys whose types rafter lacks."""
+        self.libraries: list[bytes] = []
+        """The sources of the function libraries so far."""
+        self.is_of_cluster = False
+        """Whether it names slots, as Redis Cluster does from 7.4 on."""
+        self.stream_database = 0
+        """The database that the replication stream has selected after this file."""
+        self.version = self._read_version()
+
+    @property
+    def offset(self) -> int:
+        """How many bytes were read."""
+        return self._source.offset
+
+    def entries(self) -> Iterator[Entry]:
+        """Yield the keys in the order of the file."""
+        try:
+            yield from self._entries()
+        except RdbError as error:
+            raise self._located(error) from error
+
+    def _located(self, error: RdbError) -> RdbFileError:
+        if isinstance(error, RdbFileError):
+            return error
+        reason = str(error)
+        if not is_known(self.version):
+            reason += f"; the file has version {self.version}, which this rafter does not know"
+        return RdbFileError(reason, self._source.offset, self._key)
+
+    def _read_version(self) -> int:
+        try:
+            magic = _MAGIC.fullmatch(self._source.take(_MAGIC_BYTES))
+        except RdbError:
+            magic = None
+        if magic is None:
+            raise RdbFileError("not an RDB file: it must start with REDIS or VALKEY", 0, None)
+        return int(magic[1])
+
+    def _entries(self) -> Iterator[Entry]:
+        source = self._source
+        database = 0
+        expires_ms: int | None = None
+        while True:
+            kind = source.take_byte()
+            if kind == Record.END:
+                self._finish()
+                return
+            if kind == Record.DATABASE:
+                database = read_length(source)
+            elif kind == Record.EXPIRY_MS:
+                expires_ms = read_integer(source, 8)
+            elif kind == Record.EXPIRY_SECONDS:
+                expires_ms = read_integer(source, 4) * 1000
+            elif kind >= Record.SLOT:
+                self._pass_over(kind)
+            else:
+                self._key = read_string(source)
+                yield from self._entry(kind, database, self._key, expires_ms)
+                self._key = None
+                expires_ms = None
+
+    def _entry(
+        self, kind: int, database: int, key: bytes, expires_ms: int | None
+    ) -> Iterator[Entry]:
+        check_dialect(kind, self.version)
+        if kind in (ValueType.MODULE, ValueType.ARRAY):
+            if kind == ValueType.ARRAY:
+                self._pass_over_array()
+            else:
+                read_length(self._source)  # The name of the module's type, in 54 bits.
+                self._pass_over_module_data()
+            if self._is_chosen is not None and not self._is_chosen(database, key):
+                return
+            self.passed_over[ARRAYS if kind == ValueType.ARRAY else MODULE_KEYS] += 1
+            if len(self.unread_keys) < NAMED_KEYS_MAX:
+                self.unread_keys.append(key)
+            return
+        parts = self._located_parts(read_value(kind, self._source, PART_BYTES))
+        value = next(parts)
+        if is_empty(value):
+            self.passed_over[EMPTY_KEYS] += 1
+            return
+        yield Entry(database, key, expires_ms, value, parts)
+        for _ in parts:
+            pass
+
+    def _located_parts(self, parts: Iterator[Value]) -> Iterator[Value]:
+        try:
+            yield from parts
+        except RdbError as error:
+            raise self._located(error) from error
+
+    def _pass_over(self, kind: int) -> None:
+        source = self._source
+        match kind:
+            case Record.INFORMATION:
+                self._take_information(read_string(source), read_string(source))
+            case Record.SIZES:
+                read_length(source)
+                read_length(source)
+            case Record.IDLE:
+                read_length(source)
+            case Record.FREQUENCY:
+                source.take_byte()
+            case Record.FUNCTION:
+                self.libraries.append(read_string(source))
+            case Record.MODULE:
+                read_length(source)
+                self._pass_over_module_data()
+                self.passed_over[MODULE_DATA] += 1
+            case Record.SLOT:
+                self.is_of_cluster = True
+                for _ in range(3):
+                    read_length(source)
+            case _:
+                raise RdbError(unread_kind(kind))
+
+    def _take_information(self, name: bytes, value: bytes) -> None:
+        if name == b"repl-stream-db" and value.isdigit():
+            self.stream_database = int(value[:10])
+        elif name == b"slot-info":
+            self.is_of_cluster = True
+        elif name == b"aof-base" and value == b"1" and not self._may_be_base:
+            raise RdbError(
+                "this is the base file of an append-only directory, without the later changes: "
+                "import the directory"
+            )
+
+    def _pass_over_array(self) -> None:
+        source = self._source
+        count = read_length(source)
+        if read_length(source):
+            read_length(source)  # where ARINSERT continues
+        for _ in range(count):
+            read_length(source)  # the index
+            if read_length(source) in (1, 2):  # an integer, a double
+                source.take(8)
+            else:
+                read_string(source)
+
+    def _pass_over_module_data(self) -> None:
+        source = self._source
+        while form := read_length(source):
+            match form:
+                case 1 | 2:
+                    read_length(source)
+                case 3:
+                    source.take(4)
+                case 4:
+                    source.take(8)
+                case 5:
+                    read_string(source)
+                case _:
+                    raise RdbError(f"data of a module have the unknown form {form}")
+
+    def _finish(self) -> None:
+        source = self._source
+        if self.version >= _VERSION_WITH_CHECKSUM:
+            computed = source.checksum()
+            told = int.from_bytes(source.take(8), "little")
+            # Redis writes 0 if checksums are disabled.
+            if told not in (0, computed):
+                raise RdbError("the checksum at the end is wrong: some of the file is damaged")
+        if not _END_OF_TRANSFER.fullmatch(source.take_up_to(_MARK_BYTES + 1)):
+            self.passed_over[COMMANDS] += 1

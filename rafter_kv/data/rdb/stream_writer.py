@@ -1,0 +1,185 @@
+"""Streams in the form of Redis: entries in listpacks, then IDs, groups and consumers."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Generator, Iterator
+from itertools import islice
+from typing import Final
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.data.rdb.listpack_writer import ListpackWriter
+from rafter_kv.data.rdb.primitives import write_length
+from rafter_kv.data.rdb.types import ValueType
+from rafter_kv.data.rdb.values import (
+    ID_ZERO,
+    NOBODY,
+    ConsumerGroup,
+    ProducerData,
+    StreamData,
+    StreamEntry,
+    StreamId,
+    entries_read_until,
+)
+
+_UINT64_MAX: Final = (1 << 64) - 1
+_NODE_BYTES_MAX: Final = 4096
+_NODE_ENTRIES_MAX: Final = 100
+"""As Redis fills the listpacks of streams."""
+_SAME_FIELDS: Final = 2
+_PENDING_PER_SLICE: Final = 64
+_CHUNK_BYTES: Final = 64 << 10
+
+
+def write_stream(
+    parts: Iterator[StreamData], take_node: Callable[[bytes], None] | None = None
+) -> Generator[int, None, tuple[int, list[bytes]]]:
+    """Return the number of the form and the chunks of a stream in it, in slices.
+
+    `parts` are as `read_stream` yields them: the last one has the metadata. `take_node` receives
+    the chunks with entries instead; they belong after the first chunk.
+    """
+    stream = StreamData([])
+    chunks: list[bytes] = []
+    take_node, nodes = take_node or chunks.append, 0
+    node: list[StreamEntry] = []
+    count, size_bytes, first_id = 0, 0, ID_ZERO
+    for stream in parts:
+        for entry in stream.entries:
+            if not count:
+                first_id = entry.id
+            count += 1
+            if len(node) == _NODE_ENTRIES_MAX or size_bytes >= _NODE_BYTES_MAX:
+                take_node((yield from _stream_node(node)))
+                node, size_bytes = [], 0
+            nodes += not node
+            node.append(entry)
+            size_bytes += sum(map(len, entry.fields))
+        yield STEPS_PER_SLICE
+    if node:
+        take_node((yield from _stream_node(node)))
+    kind = ValueType.STREAM if _is_plain(stream, count, first_id) else ValueType.STREAM_2
+    if any(group.released for group in stream.groups):
+        kind = ValueType.STREAM_5
+    elif stream.producers != ProducerData():
+        kind = ValueType.STREAM_4
+    chunks.insert(0, write_length(nodes))
+    chunks += (write_length(count), _write_id(stream.last_id))
+    if kind >= ValueType.STREAM_2:
+        chunks += (_write_id(first_id), _write_id(stream.max_deleted_id))
+        chunks.append(write_length(stream.entries_added))
+    chunks.append(write_length(len(stream.groups)))
+    for group in stream.groups:
+        chunks += (write_length(len(group.name)), group.name, _write_id(group.last_id))
+        if kind >= ValueType.STREAM_2:
+            read = group.entries_read
+            chunks.append(write_length(_UINT64_MAX if read is None else read))
+        yield from _write_consumers(kind, group, chunks)
+    if kind >= ValueType.STREAM_4:
+        yield from _write_producers(stream.producers, chunks)
+    return kind, chunks
+
+
+def _is_plain(stream: StreamData, count: int, first_id: StreamId) -> bool:
+    """Return whether the Redis 5 format, which has no counters, loses nothing."""
+    if stream.entries_added != count or stream.max_deleted_id != ID_ZERO:
+        return False
+    return all(
+        group.entries_read == entries_read_until(stream, count, first_id, group.last_id)
+        for group in stream.groups
+    )
+
+
+def _write_id(entry_id: StreamId) -> bytes:
+    return write_length(entry_id[0]) + write_length(entry_id[1])
+
+
+def _raw_id(entry_id: StreamId) -> bytes:
+    return entry_id[0].to_bytes(8, "big") + entry_id[1].to_bytes(8, "big")
+
+
+def _write_consumers(
+    kind: int, group: ConsumerGroup, chunks: list[bytes]
+) -> Generator[int, None, None]:
+    released: set[StreamId] = set()
+    released_chunks = [write_length(len(group.released))]
+    for begin in range(0, len(group.released), _PENDING_PER_SLICE):
+        ids = group.released[begin : begin + _PENDING_PER_SLICE]
+        released.update(ids)
+        released_chunks.append(b"".join(map(_raw_id, ids)))
+        yield STEPS_PER_SLICE
+    chunks.append(write_length(len(group.pending)))
+    owned = {consumer.name: [bytearray()] for consumer in group.consumers}
+    pending = iter(group.pending)
+    while part := [*islice(pending, _PENDING_PER_SLICE)]:
+        chunk = bytearray()
+        for entry in part:
+            raw_id = _raw_id(entry.id)
+            raw_ids = owned[entry.consumer]
+            if len(raw_ids[-1]) >= _CHUNK_BYTES:
+                raw_ids.append(bytearray())
+            if entry.id not in released:
+                raw_ids[-1] += raw_id
+            chunk += raw_id + struct.pack("<q", entry.delivered_ms)
+            chunk += write_length(entry.deliveries)
+        chunks.append(bytes(chunk))
+        yield STEPS_PER_SLICE
+    consumers = [each for each in group.consumers if not (released and each == NOBODY)]
+    chunks.append(write_length(len(consumers)))
+    for consumer in consumers:
+        raw_ids = owned[consumer.name]
+        chunks += (write_length(len(consumer.name)), consumer.name)
+        chunks.append(struct.pack("<q", consumer.seen_ms))
+        if kind >= ValueType.STREAM_3:
+            chunks.append(struct.pack("<q", consumer.active_ms))
+        chunks.append(write_length(sum(map(len, raw_ids)) // 16))
+        for chunk in raw_ids:
+            chunks.append(bytes(chunk))
+            chunk.clear()
+            yield STEPS_PER_SLICE
+    if kind >= ValueType.STREAM_5:
+        chunks += released_chunks
+
+
+def _write_producers(producers: ProducerData, chunks: list[bytes]) -> Generator[int, None, None]:
+    by_producer: dict[bytes, list[bytes]] = {}
+    for producer, name, entry_id in producers.requests:
+        record = write_length(len(name)) + name + _write_id(entry_id)
+        by_producer.setdefault(producer, []).append(record)
+        yield 1
+    chunks += map(write_length, (producers.duration_seconds, producers.count_max, len(by_producer)))
+    for producer, records in by_producer.items():
+        head = write_length(len(producer)) + producer + write_length(len(records))
+        chunks.append(b"".join([head, *records]))
+        yield 1 + len(records) // 8
+        records.clear()
+    chunks += (write_length(producers.added_count), write_length(producers.duplicate_count))
+
+
+def _stream_node(entries: list[StreamEntry]) -> Generator[int, None, bytes]:
+    """Return the first ID of a node and its listpack, each as a string, in slices."""
+    names = entries[0].fields[::2]
+    base = entries[0].id
+    writer = ListpackWriter()
+    writer.numbers(len(entries), 0, len(names))
+    writer.strings(names)
+    writer.numbers(0)
+    for entry in entries:
+        is_same = entry.fields[::2] == names
+        writer.numbers(_SAME_FIELDS if is_same else 0)
+        writer.numbers(_wrapped(entry.id[0] - base[0]), _wrapped(entry.id[1] - base[1]))
+        if is_same:
+            writer.strings(entry.fields[1::2])
+            writer.numbers(len(names) + 3)
+        else:
+            writer.numbers(len(entry.fields) // 2)
+            writer.strings(entry.fields)
+            writer.numbers(len(entry.fields) + 4)
+        yield len(entry.fields)
+    listpack = writer.finish()
+    return b"".join((write_length(16), _raw_id(base), write_length(len(listpack)), listpack))
+
+
+def _wrapped(difference: int) -> int:
+    """Wrap a number to a signed 64-bit integer."""
+    return (difference + (1 << 63) & _UINT64_MAX) - (1 << 63)

@@ -1,0 +1,254 @@
+"""The copy of moving keys, made by the leader of their source while it serves them.
+
+All keys are sent once, and then, round by round, those that have changed. A large collection would
+never catch up that way. So it is *followed*: its writes are recorded, and the target repeats them.
+It has no deadline there until the last round, since it must not expire between two of them.
+
+Nothing here is replicated: another leader starts again.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.slot_transfer import chunks
+from rafter_kv.data.slot_transfer.narrowing import narrowed
+from rafter_kv.data.state.key_frames import chunked_parts
+from rafter_kv.data.state.slot_state import KeyObserver
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT, bucket_of
+from rafter_kv.data.state.table.records import keys_in
+from rafter_kv.data.values.collection import PART_BYTES, Collection
+from rafter_kv.data.values.kinds import NUMBERS, STRING_KIND
+from rafter_kv.data.values.long_string import LongString
+from rafter_kv.data.values.packed_collection import PackedCollection, pack
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterator
+
+    from rafter_kv.data.state.databases import Databases
+    from rafter_kv.data.values.collection import Value
+    from rafter_kv.results import Arguments
+
+CHUNK_BYTES: Final = 256 << 10
+_RECORD_BYTES: Final = 64
+"""The fixed cost of building and applying a record, in bytes."""
+_KEYS_PER_BLANK: Final = 32
+_PAGES_PER_RECORD: Final = 32
+_WRITE_BYTES_MAX: Final = 1 << 20
+
+_encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
+
+
+class _Followed:
+    """The unsent writes to a large collection."""
+
+    def __init__(self) -> None:
+        self.records: list[bytes] = []
+        self.size_bytes = 0
+
+
+class Export(KeyObserver):
+    """One attempt to copy the moving keys of `databases`. Use it between entries; close it.
+
+    A *name* is a key with the number of its database in a byte before it.
+    """
+
+    def __init__(
+        self,
+        databases: Databases,
+        follows_all: bool = False,
+        is_packed: bool = False,
+        has_stream_chunks: bool = False,
+    ) -> None:
+        """With `follows_all` small collections are treated as large ones: correct, but slow.
+
+        `is_packed` selects the records of feature level 3, `has_stream_chunks` those of level 4.
+        """
+        moving = databases.migration.moving
+        assert moving is not None, "EXPORT was applied"
+        moving.observer = self
+        self._moving = moving
+        self._databases = databases
+        self._follows_all = follows_all
+        self._is_packed = is_packed
+        self._has_stream_chunks = has_stream_chunks
+        self.walked = 0
+        """The buckets that the first round has reached."""
+        self.is_round_over = self.has_begun_rest = False
+        self._changed: list[dict[bytes, None]] = [{} for _ in range(BUCKET_COUNT)]
+        self._followed: dict[bytes, _Followed] = {}
+        self._expiring: dict[bytes, int] = {}
+        """The deadlines of followed keys."""
+        # The latest command, and the followed keys that it has touched or changed.
+        self._command: Arguments = ()
+        self._now_ms = self._seed = 0
+        self._touched: dict[bytes, bool] = {}
+        self._records: Generator[bytes, None, None] = self._all_keys()
+
+    def next_chunk(self, cost_max: int = CHUNK_BYTES) -> bytes:
+        """Return the next chunk of the round, which takes a few milliseconds. It may be empty."""
+        self._end_command()
+        records: list[bytes] = []
+        cost = 0
+        while cost < cost_max:
+            record = next(self._records, None)
+            if record is None:
+                self.is_round_over = True
+                break
+            records.append(record)
+            cost += len(record) + _RECORD_BYTES
+        return b"".join(records)
+
+    def begin_round(self) -> None:
+        """Start resending the keys that have changed. The previous round must be complete."""
+        self.is_round_over, self._records = False, self._changed_keys()
+
+    def begin_rest(self, *, has_scripts: bool, has_functions: bool) -> None:
+        """After the last round, send deadlines and feeds, and scripts and functions if asked."""
+        self.has_begun_rest = True
+        self.is_round_over, self._records = False, self._rest(has_scripts, has_functions)
+
+    def close(self) -> None:
+        """Stop observing the keys."""
+        self._records.close()
+        if self._moving.observer is self:
+            self._moving.observer = None
+        self._databases.lazy_free([*self._changed])
+
+    # Changes ----------------------------------------------------------------------------------
+
+    def command_begins(self, command: Arguments, now_ms: int, seed: int) -> None:
+        self._end_command()
+        self._command, self._now_ms, self._seed = command, now_ms, seed
+
+    def touched(self, database: int, key: bytes, is_changed: bool) -> None:
+        name = self._mark(database, key)
+        if name in self._followed:
+            self._touched[name] = is_changed or self._touched.get(name, False)
+
+    def replaced(self, database: int, key: bytes) -> None:
+        self._followed.pop(self._mark(database, key), None)
+
+    def _mark(self, database: int, key: bytes) -> bytes:
+        name, number = bytes([database]) + key, bucket_of(key)
+        if number < self.walked:
+            self._changed[number][name] = None
+        return name
+
+    def _end_command(self) -> None:
+        """Record the last command's effect on followed keys, or mark them to be resent."""
+        if self._touched and not self._moving.is_disturbed:
+            for name, is_changed in self._touched.items():
+                followed = self._followed.get(name)
+                if followed is not None and not self._record(followed, name, is_changed):
+                    del self._followed[name]
+            self._touched.clear()
+        self._command = ()
+
+    def _record(self, followed: _Followed, name: bytes, is_changed: bool) -> bool:
+        database, key, command = name[0], name[1:], self._command
+        if not command or sum(map(len, command)) > _WRITE_BYTES_MAX:
+            return False
+        value = self._databases.open(database).look_at(key, 0)
+        assert isinstance(value, Collection), "otherwise it was replaced"
+        write = narrowed(DATA_COMMANDS[command[0]], command, key, value, is_changed)
+        if write:
+            record = _encode((chunks.REPLAY, database, key, self._now_ms, self._seed, write))
+            followed.records.append(record)
+            followed.size_bytes += len(record) + _RECORD_BYTES
+        return write is not None and followed.size_bytes <= max(value.size_bytes, CHUNK_BYTES // 8)
+
+    # Records; an empty one stands for work without a result -----------------------------------
+
+    def _all_keys(self) -> Generator[bytes, None, None]:
+        for number in range(BUCKET_COUNT):
+            self.walked = number + 1
+            for database, keyspace in [*self._databases.numbered()]:
+                if keyspace.moving_counts[number]:
+                    yield from self._bucket(database, number)
+                    yield from [b""] * (keyspace.table.count_in(number) // _KEYS_PER_BLANK)
+
+    def _bucket(self, database: int, number: int) -> Iterator[bytes]:
+        table, mask = self._databases.open(database).table, self._moving.mask
+        pages, keys = table.slot_records(number, mask), table.slot_objects(number, mask)
+        del table  # a flush frees it incrementally
+        for first in range(0, len(pages), _PAGES_PER_RECORD):
+            page = b"".join(pages[first : first + _PAGES_PER_RECORD])
+            if not self._is_packed:
+                keys += keys_in(page)
+            elif page:
+                yield _encode((chunks.RECORDS, database, number, page))
+        for key in keys:
+            yield from self._whole(database, key, False)
+
+    def _changed_keys(self) -> Generator[bytes, None, None]:
+        for number in range(BUCKET_COUNT):
+            names = self._changed[number]
+            for name in [*names]:
+                del names[name]
+                database, key, followed = name[0], name[1:], self._followed.get(name)
+                self._expiring.pop(name, None)
+                if followed is None:
+                    yield from self._whole(database, key, True)
+                else:
+                    self._follow(name, self._databases.open(database).deadline_ms(key))
+                    yield from followed.records
+
+    def _follow(self, name: bytes, deadline_ms: int | None) -> None:
+        self._followed[name] = _Followed()
+        if deadline_ms is not None:
+            self._expiring[name] = deadline_ms
+
+    def _whole(self, database: int, key: bytes, is_hot: bool) -> Iterator[bytes]:
+        keyspace = self._databases.open(database)
+        value, deadline_ms = keyspace.table.get(key), keyspace.deadline_ms(key)
+        if isinstance(value, Collection) and not isinstance(value, PackedCollection):
+            packed = None if self._follows_all else pack(value)
+            if packed is not None:
+                value = packed
+            elif is_hot or deadline_ms is None:
+                self._follow(bytes([database]) + key, deadline_ms)
+                deadline_ms = None
+        if value is None or (isinstance(value, bytes) and len(value) <= PART_BYTES):
+            yield _encode((chunks.PUT, database, key, deadline_ms, value))
+        elif isinstance(value, PackedCollection):
+            fields = (value.number, 0 if self._is_packed else len(value), value.data)
+            yield _encode((chunks.PACKED, database, key, deadline_ms, *fields))
+        else:
+            yield from _parts(value, self._is_packed, self._has_stream_chunks)
+            yield _encode((chunks.BUILT, database, key, deadline_ms))
+
+    def _rest(self, has_scripts: bool, has_functions: bool) -> Generator[bytes, None, None]:
+        store = self._databases.scripts
+        for name, deadline_ms in self._expiring.items():
+            yield _encode((chunks.DEADLINE, name[0], name[1:], deadline_ms))
+        for source in [*store.sources()] if has_scripts else []:
+            yield _encode((chunks.SCRIPT, source))
+        for records in [feed.records() for feed in self._databases.feeds.feeds]:
+            for record in records:
+                yield _encode((chunks.FEED, record))
+        if has_functions:
+            yield _encode((chunks.LIBRARIES, store.libraries))
+
+
+def _parts(value: Value, is_packed: bool, has_stream_chunks: bool) -> Iterator[bytes]:
+    """Yield the parts of a value as it is now, whatever is written to it meanwhile."""
+    if isinstance(value, bytes):
+        for begin in range(0, len(value), PART_BYTES):
+            yield _encode((chunks.PART, STRING_KIND, value[begin : begin + PART_BYTES]))
+    elif isinstance(value, LongString):
+        for block in [*value.blocks()]:
+            yield _encode((chunks.PART, STRING_KIND, block))
+    else:
+        value.readers += 1
+        try:
+            kind = NUMBERS[type(value)]
+            parts = chunked_parts(value, has_stream_chunks) if is_packed else value.image_parts()
+            for part in parts:
+                yield _encode((chunks.PART, -kind if is_packed else kind, _encode(part)))
+                yield from [b""] * 256
+        finally:
+            value.readers -= 1

@@ -1,0 +1,238 @@
+"""The databases of one group. Each has a keyspace, created on first use.
+
+In batches and in the log, a command for a database other than 0 has a prefix: `[b"@3", b"SET",
+b"key", b"value"]`.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Sequence, Sized
+from typing import Final
+
+from rafter_core.features import FEATURE_LEVEL
+from rafter_kv.costs import CHECKS_PER_PAGE, Incremental
+from rafter_kv.data.state.feed_set import FeedSet
+from rafter_kv.data.state.key_changes import FLUSHED
+from rafter_kv.data.state.key_usage import KeyUsage, UsageRules
+from rafter_kv.data.state.keyspace import KeySpace, Siblings
+from rafter_kv.data.state.scripts import ScriptStore
+from rafter_kv.data.state.slot_state import MovingSlots, SlotState
+from rafter_kv.data.state.string_limit import LimitedStrings
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
+from rafter_kv.results import Arguments, word_at
+
+DATABASES: Final = 16
+"""Their numbers are 0 to 15, as in Redis by default."""
+
+DATABASE_PREFIXES: Final = tuple(b"@%d" % number for number in range(DATABASES))
+"""The command prefix of each database; empty for database 0."""
+
+DATABASE_NUMBERS: Final = {b"%d" % number: number for number in range(DATABASES)}
+"""The databases by their numbers in text."""
+
+_NUMBERS: Final = {mark: number for number, mark in enumerate(DATABASE_PREFIXES) if number}
+
+
+def split_database(command: Arguments) -> tuple[int, Arguments]:
+    """Return a command's database, and the command without its prefix."""
+    name = word_at(command, 0)
+    number = _NUMBERS.get(name, 0) if name.startswith(b"@") else 0
+    return (number, command[1:]) if number else (0, command)
+
+
+def names_in(commands: Sequence[Arguments]) -> list[bytes]:
+    """Return the name of each command, whatever its database. Cheap enough for a million."""
+    return [word_at(each, 1) if each[0] in _NUMBERS else word_at(each, 0) for each in commands]
+
+
+def count_names(commands: Sequence[Arguments]) -> Incremental[dict[bytes, int]]:
+    """Return how many commands have each name, whatever their database."""
+    counts: dict[bytes, int] = {}
+    for begin in range(0, len(commands), CHECKS_PER_PAGE):
+        if begin:
+            yield CHECKS_PER_PAGE // 4
+        for name in names_in(commands[begin : begin + CHECKS_PER_PAGE]):
+            counts[name] = counts.get(name, 0) + 1
+    return counts
+
+
+def with_database(database: int, command: list[bytes]) -> list[bytes]:
+    """Return a command with the prefix of a database."""
+    return [DATABASE_PREFIXES[database], *command] if database else command
+
+
+def _keep_none(_name: bytes) -> None:
+    """Stand in for a callback that is not set."""
+
+
+class Databases(LimitedStrings):
+    """The key spaces by number. `first` is the one of database 0, and always there."""
+
+    __slots__ = (
+        "_empty",
+        "_others",
+        "feeds",
+        "first",
+        "keep_image",
+        "lazy_free",
+        "level",
+        "mark",
+        "migration",
+        "script_host",
+        "scripts",
+        "set_writer",
+    )
+
+    def __init__(self, first: KeySpace | None = None) -> None:
+        super().__init__()
+        self._others: dict[int, KeySpace] = {}
+        # What reads find in databases that have no key space.
+        self._empty: KeySpace | None = None
+        self.first = KeySpace() if first is None else first
+        self.first.databases = self
+        self.lazy_free = self.first.lazy_free
+        self.scripts = ScriptStore()
+        self.script_host = None
+        self.keep_image = _keep_none
+        self.mark = self.set_writer = _keep_none
+        self.level = FEATURE_LEVEL
+        """The feature level whose rules commands follow: that of the entry being applied."""
+        self.feeds = FeedSet()
+        self.migration = SlotState()
+
+    def set_moving(self, moving: MovingSlots | None) -> None:
+        """Begin or end a migration in all databases."""
+        self.migration.moving = moving
+        for keyspace in self.used():
+            keyspace.set_moving(moving)
+
+    def track_usage(self, rules: UsageRules | None) -> None:
+        """Track the use of keys for eviction, or with None stop that. Idempotent."""
+        for keyspace in self.used():
+            if rules is not None and keyspace.usage is None:
+                keyspace.usage = KeyUsage(rules, BUCKET_COUNT)
+            elif rules is None and keyspace.usage is not None:
+                self.lazy_free([keyspace.usage.clear()])
+                keyspace.usage = None
+
+    def free_with(self, lazy_free: Callable[[list[Sized]], None]) -> None:
+        """Set the function that frees large values incrementally."""
+        self.lazy_free = lazy_free
+        for keyspace in self.used():
+            keyspace.lazy_free = lazy_free
+
+    def used(self) -> Sequence[KeySpace]:
+        """Return the existing keyspaces, database 0 first."""
+        if not self._others:
+            return (self.first,)
+        return (self.first, *(self._others[number] for number in sorted(self._others)))
+
+    def numbered(self) -> Iterator[tuple[int, KeySpace]]:
+        """Iterate over the existing keyspaces with their numbers, in order."""
+        yield 0, self.first
+        for number in sorted(self._others):
+            yield number, self._others[number]
+
+    def open(self, number: int) -> KeySpace:
+        """Return a database's keyspace, creating it if necessary."""
+        if not number:
+            return self.first
+        keyspace = self._others.get(number)
+        if keyspace is None:
+            keyspace = self._others[number] = KeySpace(self.first.table.emptied())
+            keyspace.lazy_free = self.lazy_free
+            keyspace.databases = self
+            keyspace.begin_entry(self.first.entry)
+            keyspace.changes = None if self.first.changes is None else []
+            keyspace.events = self.first.events
+            keyspace.repeats_reads = self.first.repeats_reads
+            keyspace.on_miss = self.first.on_miss
+            keyspace.number = number
+            keyspace.set_moving(self.first.moving)
+            if self.first.usage is not None:
+                self.track_usage(self.first.usage.rules)
+        return keyspace
+
+    def find(self, number: int) -> KeySpace:
+        """Return the key space of a database for reading."""
+        if not number:
+            return self.first
+        keyspace = self._others.get(number) or self._empty
+        if keyspace is None:
+            keyspace = self._empty = KeySpace()
+            keyspace.databases = self
+        return keyspace
+
+    def repeat_reads(self, is_so: bool) -> bool:
+        """Turn deterministic reads on or off; return the previous setting."""
+        before = self.first.repeats_reads
+        if not self._others:
+            self.first.repeats_reads = is_so
+        elif before != is_so:
+            for keyspace in self.used():
+                keyspace.repeats_reads = is_so
+        return before
+
+    def counted(self) -> Sequence[KeySpace]:
+        """Return the keyspaces that count hits and misses."""
+        used = self.used()
+        return used if self._empty is None else (*used, self._empty)
+
+    def swap(self, one: int, other: int) -> None:
+        if one == other:
+            return
+        first, second = self.open(one), self.open(other)
+        # A watched key that is absent from both databases stays unchanged.
+        watched = [_absent(keyspace.watched, first, second) for keyspace in (second, first)]
+        # Blocked clients keep waiting in the same database number.
+        first.awaited, second.awaited = second.awaited, first.awaited
+        for keyspace in (first, second):
+            keyspace.touched = dict.fromkeys(sorted(keyspace.awaited))
+        for keyspace, unchanged in zip((first, second), watched, strict=True):
+            keyspace.note(FLUSHED, b"")
+            keyspace.watched = OrderedDict(unchanged)
+        self._set(one, second)
+        self._set(other, first)
+
+    def clear(self) -> None:
+        for keyspace in self.used():
+            keyspace.clear()
+
+    def close(self, successor: Siblings | None = None) -> None:
+        """End the reference cycle with the key spaces, which are not used any more.
+
+        A read that is still in flight in them finds the other databases in `successor`.
+        """
+        for keyspace in self.counted():
+            keyspace.databases = successor or Siblings()
+
+    def discard(self) -> None:
+        """Free all keys part by part, and `close`. Frozen keys can be read to their end."""
+        self.clear()
+        self.close()
+        self.keep_image = self.mark = self.set_writer = _keep_none
+
+    def _set(self, number: int, keyspace: KeySpace) -> None:
+        keyspace.number = number
+        if number:
+            self._others[number] = keyspace
+        else:
+            self.first = keyspace
+
+
+def entry_level(keyspace: KeySpace) -> int:
+    """Return the feature level whose rules apply to a write."""
+    try:
+        databases = keyspace.databases
+    except AttributeError:  # it holds copies of values, and belongs to no group
+        return FEATURE_LEVEL
+    return databases.level if isinstance(databases, Databases) else FEATURE_LEVEL
+
+
+def _absent(watched: dict[bytes, int], *keyspaces: KeySpace) -> dict[bytes, int]:
+    return {
+        key: number
+        for key, number in watched.items()
+        if not any(keyspace.table.get(key) is not None for keyspace in keyspaces)
+    }

@@ -1,0 +1,151 @@
+"""The digest by which replicas are compared while they serve. See docs/guides/integrity.md.
+
+It covers content, never representation: replicas may have built their state from different
+snapshots, and with different versions. Nodes compare it, so a change needs a new feature level.
+"""
+
+from collections.abc import Generator, Iterator
+from typing import Any, Final
+
+import msgspec
+from xxhash import xxh3_64, xxh3_64_intdigest
+
+from rafter_core.long_bytes import views_of
+from rafter_kv.data.state.databases import Databases
+from rafter_kv.data.state.removed import dropped
+from rafter_kv.data.state.table.frozen_keys import REPLICA_CHECK, FrozenKeys
+from rafter_kv.data.values.collection import Collection, Value
+from rafter_kv.data.values.entry_chunk import pack_fields
+from rafter_kv.data.values.kinds import EXPIRING_HASH, NUMBERS
+from rafter_kv.data.values.long_string import LongString
+from rafter_kv.data.values.packed_collection import PackedCollection
+from rafter_kv.data.values.stream import Stream
+
+STEP_BYTES: Final = 4096
+"""Hashing this many bytes counts as one step, as a key or a member does."""
+_MASK: Final = (1 << 64) - 1
+_encode: Final = msgspec.msgpack.Encoder().encode
+
+
+class StateDigest:
+    """Freezes a range of buckets in all databases until `close`. Use it on the owner's thread.
+
+    A state has one at a time, independently of snapshots and backups.
+    """
+
+    def __init__(self, databases: Databases, timestamp_ms: int, first: int, end: int) -> None:
+        self._databases = databases
+        self._timestamp_ms = timestamp_ms
+        self._first = first
+        self._end = end
+        self._views = [
+            (number, keyspace, keyspace.freeze(REPLICA_CHECK).narrow(first, end))
+            for number, keyspace in databases.numbered()
+        ]
+        self._libraries = {} if first else {**databases.scripts.libraries}
+        self._table = databases.migration.table
+        moving = databases.migration.moving
+        self._hidden = moving if moving is not None and moving.is_hidden else None
+
+    def compute(self) -> Generator[int, None, int]:
+        """Yield counts of steps, and return 64 bits. Call it once.
+
+        Raises RuntimeError if it is closed, or if a snapshot has replaced the state.
+        """
+        total = xxh3_64_intdigest(b"" if self._table is None else self._table.pack())
+        for name, source in self._libraries.items():
+            total += yield from _value_digest(source, xxh3_64_intdigest(name))
+        for database, _, keys in self._views:
+            for number in range(self._first, self._end if keys.key_count else 0):
+                total += yield from self._bucket_digest(database, keys, number)
+                yield 1
+        return total & _MASK
+
+    def _bucket_digest(
+        self, database: int, keys: FrozenKeys, number: int
+    ) -> Generator[int, None, int]:
+        values, deadlines = keys.bucket(number)
+        total, hidden = 0, self._hidden
+        try:
+            for key in values:
+                deadline_ms = deadlines.get(key)
+                is_expired = deadline_ms is not None and deadline_ms <= self._timestamp_ms
+                if not is_expired and (hidden is None or not hidden.has(key)):
+                    seed = xxh3_64_intdigest(key, ((deadline_ms or 0) * 16 + database) & _MASK)
+                    total += yield from _value_digest(values[key], seed)
+                yield 1
+        finally:
+            large = dropped(values.values())
+            values.clear()
+            if large:
+                self._databases.lazy_free(large)
+        return total
+
+    def close(self) -> None:
+        """Unfreeze the keys, and incrementally free values that only this retained. Idempotent."""
+        views, self._views = self._views, []
+        for _, keyspace, keys in views:
+            keys.close(keyspace.lazy_free)
+
+
+def _value_digest(value: Value, seed: int) -> Generator[int, None, int]:
+    if isinstance(value, bytes) and len(value) <= STEP_BYTES:
+        return xxh3_64_intdigest(value, seed)
+    if isinstance(value, (bytes, LongString)):
+        digest = xxh3_64(seed=seed)
+        for block in views_of(value) if isinstance(value, bytes) else value.blocks():
+            digest.update(block)
+            yield len(block) // STEP_BYTES
+        return digest.intdigest()
+    total = seed = xxh3_64_intdigest(value.type_name.encode(), seed ^ 1)
+    for member in _members(value):
+        packed = _encode(member)
+        total += xxh3_64_intdigest(packed, seed)
+        yield 1 + len(packed) // STEP_BYTES
+    return total
+
+
+def _members(value: Collection) -> Iterator[Any]:
+    """Yield the content of a collection as records whose order does not matter."""
+    kind = value.type_name
+    if kind == "stream":
+        stream = value.unpack() if isinstance(value, PackedCollection) else value
+        assert isinstance(stream, Stream)
+        yield from _stream_members(stream)
+        return
+    items = (item for part in value.image_parts() for item in part)
+    if kind == "list":
+        yield from enumerate(items)
+        return
+    next(items)  # the number of buckets
+    if kind == "set":
+        yield from items
+        return
+    number = value.number if isinstance(value, PackedCollection) else NUMBERS[type(value)]
+    for name in items:
+        content = next(items)
+        deadline_ms = next(items) if number == EXPIRING_HASH else 0
+        if deadline_ms:
+            yield name, content, deadline_ms
+        else:
+            yield name, content + 0.0 if kind == "zset" else content  # -0 depends on the encoding
+
+
+def _stream_members(stream: Stream) -> Iterator[Any]:
+    yield hex(stream.last_id)
+    for entry_id, fields in stream.entries.items():
+        yield "entry", hex(entry_id), pack_fields(fields)
+    for name, group in stream.groups.items():
+        yield "group", name, hex(group.last_id)
+        for consumer in group.consumers.members():
+            yield "consumer", name, consumer
+        for entry_id, pending in group.pending.items():
+            yield "pending", name, hex(entry_id), pending[0], pending[2]
+        for at, (_, entry_id) in enumerate(
+            () if group.released is None else group.released.items()
+        ):
+            yield "released", name, at, hex(entry_id)
+    if stream.producers is not None:
+        yield "producers", stream.producers.duration_seconds, stream.producers.count_max
+        for producer, request, entry_id in stream.producers.records():
+            yield "request", producer, request, hex(entry_id)

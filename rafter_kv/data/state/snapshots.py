@@ -1,0 +1,436 @@
+"""The snapshot format of a key-value group: a stream of checksummed frames.
+
+The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
+
+- HEADER `[0, "rafter-kv", format version, timestamp_ms]`, first;
+- SESSION `[1, identity, last_sequence, acknowledged_below, last_timestamp_ms, [results, …]]`, in
+  the order of eviction, with the results of one batch after the other;
+- KEYS `[2, [key, value, deadline_ms or nil, key, value, …]]`, keys with strings;
+- COLLECTION `[4, kind, key, deadline_ms or nil, part, is_last]` and MORE `[5, part, is_last]`, a
+  key with another value in as many parts as it needs (`Collection.image_parts`);
+- DATABASE `[6, number]`, before the keys of a database that is not 0;
+- FORGOTTEN `[7, [identity, …]]`, sessions that were forgotten lately;
+- TRANSACTION `[8, record]`, one of `Transactions.records`;
+- SCRIPTS `[9, [source, …]]` in the order in which they are forgotten, and LIBRARIES
+  `[10, [name, source, …]]`, of functions;
+- PIECE `[11, chunk]`, of a batch that is still to come (`rafter_core.sessions.batch`), in order;
+- SLOTS `[12, record]`, one of `SlotState.records`, before all keys;
+- PAGES `[13, bucket, index, [page, …]]`, the pages of a bucket from an index on, before its other
+  keys (`rafter_kv.data.state.table.records`);
+- PACKED `[14, kind, key, deadline_ms or nil, data]`, a `PackedCollection`;
+- CHUNKED `[15, …]`, like COLLECTION, with the parts of `key_frames.chunked_parts`;
+- FEED `[16, record]`, one of `FeedSet.records`;
+- END `[3, sessions, keys, deadlines]`, the counts, last.
+
+Format versions: 1 (strings in database 0), 2 (any value in any database, and scripts), 3 (SLOTS).
+From feature level 3 on, snapshots have version 4 (PAGES and later frames), and from level 4 on
+version 5 (new segments of streams). Before, they have the oldest version that can hold them. A
+build reads every older version and refuses newer ones. The images for backups stay at version 4,
+so that an older `rafter-cli backup` can still copy them: the backup's header has its own format.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Final
+
+import msgpack
+from xxhash import xxh3_64_intdigest
+
+from rafter_core.sessions.served_machine import SnapshotError
+from rafter_core.sessions.session import Session, Sessions
+from rafter_kv.data.state.databases import DATABASES, Databases
+from rafter_kv.data.state.giving_way import give_way
+from rafter_kv.data.state.image_frames import (
+    CHUNK_BYTES,
+    Body,
+    FrameKind,
+    bodies_in,
+    body_of,
+    chunks_of,
+    free_frame,
+    unpacked,
+)
+from rafter_kv.data.state.key_frames import key_bodies, page_bodies
+from rafter_kv.data.state.removed import dropped, free
+from rafter_kv.data.state.scripts import ScriptStore, script_name
+from rafter_kv.data.state.slot_state import MovingSlots
+from rafter_kv.data.state.table.frozen_keys import FrozenKeys
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
+from rafter_kv.data.state.table.records import decode, select_slots
+from rafter_kv.data.state.transactions import Transactions
+from rafter_kv.data.values.collection import Collection
+from rafter_kv.data.values.kinds import KINDS, NUMBERS
+from rafter_kv.data.values.long_string import LongString
+from rafter_kv.data.values.packed_array import as_plain
+from rafter_kv.data.values.packed_collection import PackedCollection, pack
+from rafter_kv.results import finish, in_parts
+
+FORMAT_NAME: Final = "rafter-kv"
+FORMAT_VERSION: Final = 5
+_ARRAY_OF_2: Final = b"\x92"
+_FIELDS: Final = 3
+"""Fields per key in a frame: key, value and deadline."""
+
+
+class PreparedSnapshot:
+    """A group's state, frozen for one snapshot. Close it when that is written or abandoned."""
+
+    __slots__ = (
+        "_expires_count",
+        "_feeds",
+        "_forgotten",
+        "_has_stream_chunks",
+        "_hidden",
+        "_is_chunked",
+        "_is_packed",
+        "_key_count",
+        "_owed",
+        "_scripts",
+        "_session_count",
+        "_slots",
+        "databases",
+        "timestamp_ms",
+    )
+
+    def __init__(
+        self,
+        databases: Databases,
+        sessions: Sessions,
+        timestamp_ms: int,
+        transactions: Transactions | None = None,
+        names_forgotten: bool = False,
+        chunks: Sequence[bytes] = (),
+        is_backup: bool = False,
+        is_packed: bool = False,
+        has_stream_chunks: bool = False,
+    ) -> None:
+        """With `names_forgotten` the image may need format 2 for the forgotten sessions alone.
+
+        A backup has only the keys that the group owns, and nothing about its slots. It has no
+        CHUNKED frames, so that a restore can decode a large collection one part at a time.
+        """
+        self._is_packed, self._is_chunked = is_packed, is_packed and not is_backup
+        self._has_stream_chunks = has_stream_chunks
+        moving = databases.migration.moving
+        self._hidden: MovingSlots | None = None
+        if is_backup and moving is not None and moving.is_hidden:
+            self._hidden = moving
+        self._slots = [] if is_backup else databases.migration.records()
+        self._feeds = [] if is_backup and not is_packed else databases.feeds.records()
+        self.databases = [(number, keys.freeze()) for number, keys in databases.numbered()]
+        self._key_count = sum([keys.key_count for _, keys in self.databases])
+        self._expires_count = sum([keys.expires_count for _, keys in self.databases])
+        self.timestamp_ms = timestamp_ms
+        self._forgotten = sessions.forgotten if names_forgotten else []
+        self._scripts = script_frames(databases.scripts)
+        self._session_count = len(sessions)
+        self._owed = owed_frames(sessions, transactions or Transactions(), chunks)
+
+    def bodies(self) -> Iterator[Body]:
+        """Yield the bodies of all frames."""
+        has_others = len(self._owed) > self._session_count
+        is_plain = not (self._forgotten or has_others or self._scripts) and all(
+            not keys.collection_count and not (number and keys.key_count)
+            for number, keys in self.databases
+        )
+        older = 3 if self._slots else 1 if is_plain else 2
+        newer = FORMAT_VERSION if self._has_stream_chunks else 4
+        version = newer if self._is_packed or self._feeds else older
+        yield [msgpack.packb([FrameKind.HEADER, FORMAT_NAME, version, self.timestamp_ms])]
+        yield from map(body_of, self._owed)
+        for record in self._slots:
+            yield [msgpack.packb([FrameKind.SLOTS, record])]
+        for records in self._feeds:
+            for record in records:
+                yield body_of([FrameKind.FEED, record])
+        if self._forgotten:
+            yield [msgpack.packb([FrameKind.FORGOTTEN, self._forgotten])]
+        for kind, sources in self._scripts:
+            yield [msgpack.packb([kind, sources])]
+        for database, keys in self.databases:
+            if database and not keys.key_count:
+                continue
+            if database:
+                yield [msgpack.packb([FrameKind.DATABASE, database])]
+            for number in range(BUCKET_COUNT):
+                yield from self._bucket_bodies(keys, number)
+        counts = self._session_count, self._key_count, self._expires_count
+        yield [msgpack.packb([FrameKind.END, *counts])]
+
+    def _bucket_bodies(self, keys: FrozenKeys, number: int) -> Iterator[Body]:
+        pages: list[bytes] = []
+        if self._is_packed:
+            pages, values, deadlines = keys.packed_bucket(number)
+        else:
+            values, deadlines = keys.bucket(number)
+        if self._hidden is not None:
+            for key in [*filter(self._hidden.has, values)]:
+                del values[key]
+                self._omit(deadlines.get(key, 0))
+            for index, page in enumerate(pages):
+                pages[index] = select_slots(page, self._hidden.mask, 0)
+                for _, _, deadline_ms in decode(select_slots(page, self._hidden.mask, 1)):
+                    self._omit(deadline_ms)
+        yield from page_bodies(number, pages)
+        yield from key_bodies(
+            values, deadlines, self._is_packed, self._is_chunked, self._has_stream_chunks
+        )
+        # This may hold the last references to values that were removed meanwhile.
+        large = dropped(values.values())
+        values.clear()
+        free(large)
+
+    def _omit(self, deadline_ms: int) -> None:
+        self._key_count -= 1
+        self._expires_count -= deadline_ms > 0
+
+    def close(self) -> None:
+        """Release the state. Closing twice is harmless."""
+        for _, keys in self.databases:
+            keys.close()
+        owed, self._owed = self._owed, []
+        while owed:
+            free_frame(owed.pop())
+
+
+def owed_frames(
+    sessions: Sessions, transactions: Transactions, chunks: Sequence[bytes]
+) -> list[list[Any]]:
+    """Return the frames for operations in flight. Later entries do not change their values."""
+    frames: list[list[Any]] = []
+    for identity, session in sessions.items():
+        words = (
+            identity,
+            session.last_sequence,
+            session.acknowledged_below,
+            session.last_timestamp_ms,
+        )
+        results = [session.results[sequence] for sequence in sorted(session.results)]
+        frames.append([FrameKind.SESSION, *words, results])
+    frames += [[FrameKind.TRANSACTION, record] for record in transactions.records()]
+    return frames + [[FrameKind.PIECE, chunk] for chunk in chunks]
+
+
+def script_frames(scripts: ScriptStore) -> list[tuple[int, list[bytes]]]:
+    """Return the scripts and the libraries as frames, none of them much longer than a chunk."""
+    frames: list[tuple[int, list[bytes]]] = []
+    size = CHUNK_BYTES
+    for source in scripts.sources():
+        if size >= CHUNK_BYTES:
+            frames.append((FrameKind.SCRIPTS, []))
+            size = 0
+        frames[-1][1].append(source)
+        size += len(source)
+    frames += [(FrameKind.LIBRARIES, [*library]) for library in scripts.libraries.items()]
+    return frames
+
+
+def collection_digest(value: Collection, seed: int) -> int:
+    """Return a checksum of a collection's snapshot data."""
+    if isinstance(value, LongString):
+        return value.digest(seed)
+    if isinstance(value, PackedCollection):
+        data = _ARRAY_OF_2 + msgpack.packb(value.number) + as_plain(value.data)
+        return xxh3_64_intdigest(data, seed=seed)
+    digest = seed
+    for part in value.image_parts():
+        digest = xxh3_64_intdigest(msgpack.packb([NUMBERS[type(value)], part]), seed=digest)
+    return digest
+
+
+def write_image(prepared: PreparedSnapshot) -> Iterator[bytes]:
+    """Yield the image in chunks of up to CHUNK_BYTES."""
+    return chunks_of(prepared.bodies())
+
+
+def read_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
+    """Yield the frames of an image as `[kind, …]`, without building a state.
+
+    Raises SnapshotError if the image is not whole and valid, perhaps after some frames.
+    """
+    kind = None
+    for number, body in enumerate(bodies_in(chunks)):
+        try:
+            frame = unpacked(body)
+            kind = frame[0]
+            if kind == FrameKind.HEADER:
+                _check_header(frame[1], frame[2])
+        except (ValueError, TypeError, LookupError, msgpack.UnpackException) as error:
+            raise SnapshotError(f"frame {number} is malformed: {error}") from error
+        yield frame
+    if kind != FrameKind.END:
+        raise SnapshotError("the snapshot data is truncated")
+
+
+def _check_header(name: str, version: int) -> None:
+    if name != FORMAT_NAME:
+        raise SnapshotError(f"not the snapshot data of a key-value group: {name!r}")
+    if version > FORMAT_VERSION:
+        raise SnapshotError(
+            f"the snapshot data has format {version}, this build reads up to {FORMAT_VERSION}"
+        )
+
+
+class ImageReader:
+    """Builds a group's state from snapshot data. It is valid only after `finish` returns."""
+
+    def __init__(self) -> None:
+        self.databases = Databases()
+        self._keyspace = self.databases.first
+        self.sessions = Sessions()
+        self.transactions = Transactions()
+        self.chunks: list[bytes] = []
+        self.timestamp_ms = 0
+        self._frames = 0
+        # The key, value and deadline whose parts are coming.
+        self._collection: tuple[bytes, Collection, int | None] | None = None
+        self._is_chunked = self._is_complete = False
+
+    def read(self, chunks: Iterable[bytes]) -> None:
+        """Read a whole image. Raises SnapshotError if it is not whole and valid."""
+        for body in bodies_in(chunks):
+            if self._is_complete:
+                raise SnapshotError("the snapshot data has trailing bytes")
+            try:
+                kind, *fields = unpacked(body)
+                self._take(kind, fields)
+            except (ValueError, TypeError, msgpack.UnpackException) as error:
+                raise SnapshotError(f"frame {self._frames} is malformed: {error}") from error
+            self._frames += 1
+        if not self._is_complete:
+            raise SnapshotError(f"the snapshot data is truncated after {self._frames} frames")
+
+    def _take(self, kind: int, fields: list[Any]) -> None:
+        if (self._frames == 0) != (kind == FrameKind.HEADER):
+            raise SnapshotError("snapshot data must begin with exactly one header")
+        take = _TAKERS.get(kind)
+        if take is None:
+            raise SnapshotError(f"frame {self._frames} is of an unknown kind {kind!r}")
+        if kind != FrameKind.MORE:
+            self._is_chunked = kind == FrameKind.CHUNKED
+        take(self, *fields)
+        if kind in (FrameKind.MORE, FrameKind.PAGES):
+            give_way()
+
+    def _take_forgotten(self, identities: list[int]) -> None:
+        self.sessions.restore_forgotten(identities)
+
+    def _take_transaction(self, record: list[Any]) -> None:
+        self.transactions.restore(record)
+
+    def _take_feed(self, record: list[Any]) -> None:
+        self.databases.feeds.restore(record)
+
+    def _take_slots(self, record: list[Any]) -> None:
+        self.databases.migration.restore(record)
+        self.databases.set_moving(self.databases.migration.moving)
+
+    def _take_header(self, name: str, version: int, *fields: int) -> None:
+        _check_header(name, version)
+        (self.timestamp_ms,) = fields
+
+    def _take_session(
+        self,
+        identity: int,
+        last_sequence: int,
+        acknowledged_below: int,
+        last_timestamp_ms: int,
+        results: list[Any],
+    ) -> None:
+        if acknowledged_below + len(results) != last_sequence + 1:
+            raise SnapshotError(f"session {identity} lacks results")
+        session = Session(acknowledged_below - 1, acknowledged_below, last_timestamp_ms)
+        for sequence, of_batch in enumerate(results, acknowledged_below):
+            kept = [finish(in_parts(result), give_way) for result in of_batch]
+            finish(session.record_incrementally(sequence, kept), give_way)
+        self.sessions.restore(identity, session)
+
+    def _take_chunk(self, chunk: object) -> None:
+        if type(chunk) is not bytes:
+            raise SnapshotError("a chunk of a batch is bytes")
+        self.chunks.append(chunk)
+
+    def _take_keys(self, items: list[Any]) -> None:
+        for key, value, deadline_ms in zip(
+            items[::_FIELDS], items[1::_FIELDS], items[2::_FIELDS], strict=True
+        ):
+            if type(key) is not bytes or type(value) is not bytes:
+                raise SnapshotError("keys and values are bytes")
+            self._keyspace.put(key, value, deadline_ms=deadline_ms)
+
+    def _take_pages(self, number: int, first: int, pages: list[Any]) -> None:
+        if not all(type(page) is bytes for page in pages):
+            raise SnapshotError("pages are bytes")
+        self._keyspace.load_pages(number, first, pages)
+
+    def _take_packed(self, number: int, key: bytes, deadline_ms: int | None, data: bytes) -> None:
+        if number not in KINDS or type(key) is not bytes or type(data) is not bytes:
+            raise SnapshotError(f"a packed value of type {number!r} is malformed")
+        self._keyspace.put(key, PackedCollection(number, data), deadline_ms=deadline_ms)
+
+    def _take_collection(
+        self, number: int, key: bytes, deadline_ms: int | None, part: list[Any], is_last: bool
+    ) -> None:
+        make = KINDS.get(number)
+        if make is None or type(key) is not bytes:
+            raise SnapshotError(f"a key has a value of the unknown type {number!r}")
+        self._collection = key, make(), deadline_ms
+        self._take_part(part, is_last)
+
+    def _take_part(self, part: list[Any], is_last: bool) -> None:
+        if self._collection is None:
+            raise SnapshotError(f"frame {self._frames} continues a value that has not begun")
+        key, value, deadline_ms = self._collection
+        if self._is_chunked:
+            value.take_packed_part(part)
+        else:
+            value.take_part(part)
+        if is_last:
+            self._collection = None
+            packed = pack(value)
+            self._keyspace.put(key, value if packed is None else packed, deadline_ms=deadline_ms)
+
+    def _take_database(self, number: int) -> None:
+        if type(number) is not int or not 0 < number < DATABASES:
+            raise SnapshotError(f"there is no database {number!r}")
+        self._keyspace = self.databases.open(number)
+
+    def _take_scripts(self, sources: list[Any]) -> None:
+        for source in sources:
+            if type(source) is not bytes:
+                raise SnapshotError("scripts are bytes")
+            self.databases.scripts.use(script_name(source), source)
+
+    def _take_libraries(self, items: list[Any]) -> None:
+        if not all(type(item) is bytes for item in items):
+            raise SnapshotError("libraries are bytes")
+        libraries = dict(zip(items[::2], items[1::2], strict=True))
+        self.databases.scripts.set_libraries({**self.databases.scripts.libraries, **libraries})
+
+    def _take_end(self, *expected: int) -> None:
+        used = self.databases.used()
+        keys_count = sum(keyspace.key_count for keyspace in used)
+        found = len(self.sessions), keys_count, sum(keyspace.expires_count for keyspace in used)
+        if found != expected:
+            raise SnapshotError(f"sessions, keys, deadlines: {expected} announced, {found} found")
+        self._is_complete = True
+
+
+_TAKERS: Final[dict[int, Callable[..., None]]] = {
+    FrameKind.HEADER: ImageReader._take_header,
+    FrameKind.SESSION: ImageReader._take_session,
+    FrameKind.KEYS: ImageReader._take_keys,
+    FrameKind.END: ImageReader._take_end,
+    FrameKind.COLLECTION: ImageReader._take_collection,
+    FrameKind.MORE: ImageReader._take_part,
+    FrameKind.DATABASE: ImageReader._take_database,
+    FrameKind.FORGOTTEN: ImageReader._take_forgotten,
+    FrameKind.TRANSACTION: ImageReader._take_transaction,
+    FrameKind.SCRIPTS: ImageReader._take_scripts,
+    FrameKind.LIBRARIES: ImageReader._take_libraries,
+    FrameKind.PIECE: ImageReader._take_chunk,
+    FrameKind.SLOTS: ImageReader._take_slots,
+    FrameKind.FEED: ImageReader._take_feed,
+    FrameKind.PAGES: ImageReader._take_pages,
+    FrameKind.PACKED: ImageReader._take_packed,
+    FrameKind.CHUNKED: ImageReader._take_collection,
+}

@@ -1,0 +1,70 @@
+"""Decides which collections stay unpacked, by the second-chance algorithm. Not replicated."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import Final
+
+from rafter_kv.data.state.table.key_table import KeyTable
+from rafter_kv.data.values.collection import Collection
+
+TINY_BYTES: Final = 192
+"""Decoding a packed collection of this size costs less than storing it unpacked."""
+_USES_PER_UNPACKING: Final = 61
+"""One use in this many keeps the unpacked value, so hot collections end up unpacked."""
+_SHARE: Final = 8
+"""Unpacked collections may take 1/N of the data size."""
+_ONCE_SHARE: Final = 32
+"""Collections that were used only once get 1/N of that share."""
+_IDLE_CHECKS: Final = 16
+_SAVING_BYTES_MAX: Final = 128 << 10
+"""About the most that packing or compacting saves, however large a collection is."""
+
+
+class UnpackedKeys:
+    """The keys of unpacked collections. Methods return keys for the caller to pack."""
+
+    __slots__ = ("_uses", "keys")
+
+    def __init__(self) -> None:
+        self.keys: OrderedDict[bytes, None] = OrderedDict()
+        """The oldest first."""
+        self._uses = 0
+
+    def stays_packed(self, is_cheap: bool) -> bool:
+        """Count a use of a packed collection, and return whether to leave it packed."""
+        self._uses = (self._uses + 1) % _USES_PER_UNPACKING
+        return is_cheap and self._uses != 0
+
+    def add(self, key: bytes, table: KeyTable, bytes_max: int) -> list[bytes]:
+        """Add a key, and remove others if they exceed both `bytes_max` and their share."""
+        keys, limit = self.keys, max(bytes_max, table.used_bytes // _SHARE)
+        keys.pop(key, None)
+        keys[key] = None
+        removed: list[bytes] = []
+        for _ in range(2):  # one more than was added: it may be larger than the others
+            oldest = next(iter(keys))
+            value = table.get_object(oldest)
+            estimate = limit
+            if isinstance(value, Collection):
+                estimate = len(keys) * min(value.size_bytes, _SAVING_BYTES_MAX)
+            if oldest is key or _ONCE_SHARE * estimate <= limit:
+                break
+            self._advance(table, estimate <= limit, removed)
+        return removed
+
+    def take_idle(self, table: KeyTable) -> list[bytes]:
+        """Check a few keys, and remove those that were not used since their last check."""
+        removed: list[bytes] = []
+        for _ in range(min(len(self.keys), _IDLE_CHECKS)):
+            self._advance(table, True, removed)
+        return removed
+
+    def _advance(self, table: KeyTable, has_space: bool, removed: list[bytes]) -> None:
+        key = self.keys.popitem(last=False)[0]
+        value = table.get_object(key)
+        if has_space and isinstance(value, Collection) and value.is_used:
+            value.is_used = False
+            self.keys[key] = None
+        else:
+            removed.append(key)

@@ -1,0 +1,88 @@
+"""The leader's record of the keys that clients WATCH.
+
+A watched key gets a version number, which `KeySpace.note` removes when it changes. A token contains
+the number and the replica's identity. So a key counts as changed after a leader change, or if its
+number was dropped. None of this is replicated.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import TYPE_CHECKING, Final
+
+from rafter_kv.data.state.change_journal import ChangeJournal
+from rafter_kv.data.state.databases import DATABASE_NUMBERS
+from rafter_kv.results import CHANGED, OK, Result
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from rafter_kv.data.state.databases import Databases
+    from rafter_kv.data.state.keyspace import KeySpace
+
+WATCHED_MAX: Final = 1 << 16
+"""Watched keys per database. Beyond this, the oldest counts as changed."""
+
+
+class WatchedKeys:
+    """Issues and checks the tokens of one replica. `identity` is unique among replicas."""
+
+    __slots__ = ("_identity", "_number")
+
+    def __init__(self, identity: int) -> None:
+        self._identity = identity
+        self._number = 0
+
+    def watch(self, keyspace: KeySpace, keys: Sequence[bytes]) -> list[bytes]:
+        """Return a token for the current version of each key."""
+        return [self._token(self._watch(keyspace.watched, key)) for key in keys]
+
+    def _watch(self, watched: OrderedDict[bytes, int], key: bytes) -> int:
+        number = watched.get(key)
+        if number is None:
+            self._number += 1
+            number = watched[key] = self._number
+            if len(watched) > WATCHED_MAX:
+                watched.popitem(last=False)
+        return number
+
+    def are_unchanged(self, databases: Databases, watched: Sequence[bytes], now_ms: int) -> bool:
+        """Return whether no key has changed or expired since its token was issued.
+
+        `watched` is a flat list of database, key and token.
+        """
+        for at in range(0, len(watched), 3):
+            key = watched[at + 1]
+            keyspace = databases.find(DATABASE_NUMBERS[watched[at]])
+            number = keyspace.watched.get(key)
+            if number is None or self._token(number) != watched[at + 2]:
+                return False
+            deadline_ms = keyspace.next_change_ms(key)
+            if deadline_ms is not None and deadline_ms <= now_ms:
+                return False
+        return True
+
+    def answer_version(self, keyspace: KeySpace, words: list[bytes], now_ms: int) -> Result:
+        """Answer RAFTER.VERSION, given its arguments: a version and keys.
+
+        For an empty version, return the current one. Otherwise return OK if no key has changed or
+        expired since, and else CHANGED.
+        """
+        journal = keyspace.journal
+        if journal is None:
+            self._number += 1
+            journal = keyspace.journal = ChangeJournal(self._token(self._number))
+        if not words[0]:
+            return b"%b %d %d" % (journal.name, journal.version(), now_ms)
+        fields, keys = words[0].split(), words[1:]
+        if len(fields) != 3 or fields[0] != journal.name or not (fields[1] + fields[2]).isdigit():
+            return CHANGED
+        due_ms = keyspace.next_deadline_ms()
+        if due_ms is not None and due_ms <= now_ms:
+            read_ms = int(fields[2])
+            if any(read_ms < (keyspace.next_change_ms(key) or 0) <= now_ms for key in keys):
+                return CHANGED
+        return CHANGED if journal.has_changed(keys, int(fields[1])) else OK
+
+    def _token(self, number: int) -> bytes:
+        return b"%016x.%d" % (self._identity, number)

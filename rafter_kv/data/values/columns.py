@@ -1,0 +1,185 @@
+"""Sequences of strings and numbers without an object for each item, for large collections.
+
+Their `dump` is part of the formats of feature level 3. Numbers in it are little-endian.
+"""
+
+from __future__ import annotations
+
+import sys
+from array import array
+from collections.abc import Iterator, Sized
+from typing import Any, Final
+
+import msgspec
+
+from rafter_kv.data.values.collection import PART_BYTES
+from rafter_kv.data.values.untracked import untracked
+
+SHORT_BYTES_MAX: Final = 255
+REPEATED_BYTES_MAX: Final = 64
+"""The `short_bytes_max` of strings that are in two columns, which then share the longer ones."""
+LONG_PART: Final = "long"
+"""Begins a part with long strings, which belong to the next column that is loaded."""
+_SLACK_BYTES: Final = 512
+_array: Final[Any] = array
+_LONG_GARBAGE_BYTES: Final = 8
+
+
+def encode_exactly(items: list[Any]) -> bytes:
+    """Return msgpack to be kept in memory: without the spare capacity that the encoder leaves."""
+    return bytes(memoryview(msgspec.msgpack.encode(items)))
+
+
+def dump_array(numbers: array[Any]) -> bytes:
+    """Return the bytes of an array."""
+    if sys.byteorder != "little":
+        numbers = numbers[:]
+        numbers.byteswap()
+    return numbers.tobytes()
+
+
+def load_array(code: str, data: bytes) -> array[Any]:
+    """Return the array of `dump_array`. Raises ValueError."""
+    numbers: array[Any] = array(code, data)
+    if sys.byteorder != "little":
+        numbers.byteswap()
+    return numbers
+
+
+class Strings:
+    """A list of bytes.
+
+    `_data` holds each short string after its length, in any order and with gaps. A negative offset
+    is the complement of an index in `_long`. A copy shares `_data` until it writes to it.
+    """
+
+    __slots__ = ("_data", "_garbage_bytes", "_is_shared", "_long", "_offsets", "short_bytes_max")
+
+    def __init__(self, strings: list[bytes], short_bytes_max: int = SHORT_BYTES_MAX) -> None:
+        self.short_bytes_max = short_bytes_max
+        self._data = bytearray()
+        self._long: list[bytes] = []
+        self._garbage_bytes = 0
+        self._is_shared = False
+        self._offsets: Any = _array("i")
+        if strings:
+            self.extend(strings)
+
+    def __len__(self) -> int:
+        return len(self._offsets)
+
+    def get(self, index: int) -> bytes:
+        """Return one string."""
+        at: int = self._offsets[index]
+        return self._long[~at] if at < 0 else bytes(self._data[at + 1 : at + 1 + self._data[at]])
+
+    def between(self, start: int, stop: int) -> list[bytes]:
+        """Return a slice."""
+        stop = min(stop, len(self._offsets))
+        if 512 * (stop - start) < len(self._data):
+            return [self.get(index) for index in range(start, stop)]
+        offsets: list[int] = self._offsets[start:stop].tolist()
+        data = bytes(self._data)
+        return [self._long[~at] if at < 0 else data[at + 1 : at + 1 + data[at]] for at in offsets]
+
+    def insert(self, index: int, string: bytes) -> None:
+        """Insert a string before an index."""
+        if len(string) > self.short_bytes_max:
+            self._offsets.insert(index, self._add_long(string))
+        else:
+            self._offsets.insert(index, len(self._data))
+            self._own().extend(_LENGTHS[len(string)] + string)
+
+    def replace(self, index: int, string: bytes) -> None:
+        """Replace one string."""
+        at: int = self._offsets[index]
+        if at >= 0 and self._data[at] == len(string):
+            self._own()[at + 1 : at + 1 + len(string)] = string
+        else:
+            self.delete(index, index + 1)
+            self.insert(index, string)
+
+    def delete(self, start: int, stop: int) -> None:
+        """Remove a slice."""
+        for index in range(start, stop):
+            at: int = self._offsets[index]
+            if at < 0:
+                self._long[~at] = b""
+            self._garbage_bytes += _LONG_GARBAGE_BYTES if at < 0 else 1 + self._data[at]
+        del self._offsets[start:stop]
+        size_bytes = len(self._data) + _LONG_GARBAGE_BYTES * len(self._long)
+        if self._garbage_bytes > size_bytes // 3 + _SLACK_BYTES:
+            fresh = Strings(self.between(0, len(self)), self.short_bytes_max)
+            self._data, self._offsets, self._long = fresh._data, fresh._offsets, fresh._long
+            self._garbage_bytes, self._is_shared = 0, False
+
+    def copy(self) -> Strings:
+        """Return a copy. This one must not change while the copy is in use."""
+        other = Strings([], self.short_bytes_max)
+        other._data, other._is_shared, other._offsets = self._data, True, self._offsets[:]
+        if self._long:
+            other._long = untracked(self._long.copy())
+        other._garbage_bytes = self._garbage_bytes
+        return other
+
+    def allocations(self) -> list[Sized]:
+        """Return the parts to free incrementally."""
+        return [self._long] if self._long else []
+
+    def long_parts(self) -> Iterator[list[Any]]:
+        """Yield the strings that `dump` leaves out, as parts that begin with LONG_PART."""
+        first = size_bytes = 0
+        for index, string in enumerate(self._long):
+            size_bytes += len(string)
+            if size_bytes > PART_BYTES or index == len(self._long) - 1:
+                yield [LONG_PART, *self._long[first : index + 1]]
+                first, size_bytes = index + 1, 0
+
+    def dump(self) -> list[Any]:
+        """Return the arguments of `load_strings`."""
+        return [bytes(self._data), dump_array(self._offsets), self._garbage_bytes, len(self._long)]
+
+    def _own(self) -> bytearray:
+        if self._is_shared:
+            self._data, self._is_shared = self._data.copy(), False
+        return self._data
+
+    def _add_long(self, string: bytes) -> int:
+        if not self._long:
+            untracked(self._long)
+        self._long.append(string)
+        return -len(self._long)
+
+    def extend(self, strings: list[bytes]) -> None:
+        """Append strings."""
+        chunks: list[bytes] = []
+        offsets: list[int] = []
+        at = len(self._data)
+        for string in strings:
+            if len(string) > self.short_bytes_max:
+                offsets.append(self._add_long(string))
+            else:
+                offsets.append(at)
+                chunks.append(_LENGTHS[len(string)])
+                chunks.append(string)
+                at += 1 + len(string)
+        self._own().extend(b"".join(chunks))
+        self._offsets.fromlist(offsets)
+
+
+_LENGTHS: Final = [bytes([length]) for length in range(SHORT_BYTES_MAX + 1)]
+
+
+def load_strings(dump: list[Any], long: list[bytes]) -> Strings:
+    """Return the strings of a dump; take its long ones from the front of `long`.
+
+    Raises ValueError or TypeError.
+    """
+    data, offsets, garbage_bytes, long_count = dump
+    if not 0 <= long_count <= len(long) or type(data) is not bytes:
+        raise ValueError("a column of strings is incomplete")
+    strings = Strings([])
+    strings._data, strings._offsets = bytearray(data), load_array("i", offsets)
+    strings._long, strings._garbage_bytes = untracked(long[:long_count]), garbage_bytes
+    del long[:long_count]
+    return strings

@@ -1,0 +1,261 @@
+"""The entries of a stream, in chunks that are found by binary search.
+
+A fork shares the chunks, and copies one before its first change.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sized
+from typing import TypeAlias
+
+from rafter_kv.data.values.entry_chunk import EntryChunk, has_names
+from rafter_kv.data.values.id_table import ID_MAX
+
+Entries: TypeAlias = tuple[list[int], list[list[bytes]]]
+"""IDs, and for each the names and values of its entry in turn."""
+
+
+class EntryTable:
+    """Entries by ID. `size_bytes` and `memory_bytes` are the sums of those of the chunks."""
+
+    __slots__ = (
+        "_bases",
+        "_count",
+        "_generation",
+        "chunks",
+        "last_id",
+        "memory_bytes",
+        "size_bytes",
+    )
+
+    def __init__(self, generation: int = 0) -> None:
+        self.chunks: list[EntryChunk] = []
+        """In their order, and none empty. For reading."""
+        self.last_id = 0
+        """The highest ID, 0 if there is none."""
+        self.size_bytes = self.memory_bytes = 0
+        self._bases: list[int] = []
+        self._count = 0
+        # Higher than the generation of the original table and of each shared chunk.
+        self._generation = generation
+
+    def __len__(self) -> int:
+        return self._count
+
+    @property
+    def first_id(self) -> int:
+        """The lowest ID, 0 if there is none."""
+        return self.chunks[0].id_at(0) if self._count else 0
+
+    def items(self) -> Iterator[tuple[int, list[bytes]]]:
+        """Iterate over IDs and fields in their order. The table must not change meanwhile."""
+        for chunk in self.chunks:
+            for at in range(len(chunk)):
+                yield chunk.id_at(at), chunk.fields_at(at)
+
+    def has(self, entry_id: int) -> bool:
+        """Return whether an entry exists."""
+        number = bisect_right(self._bases, entry_id) - 1
+        return number >= 0 and self.chunks[number].find(entry_id) >= 0
+
+    def get(self, entry_id: int) -> list[bytes] | None:
+        """Return the fields of an entry, None if it does not exist."""
+        number = bisect_right(self._bases, entry_id) - 1
+        at = -1 if number < 0 else self.chunks[number].find(entry_id)
+        return None if at < 0 else self.chunks[number].fields_at(at)
+
+    def between(self, first: int, last: int, count: int = 0) -> Entries:
+        """Return the entries from `first` to `last`: `count` of them, 0 for all."""
+        ids: list[int] = []
+        fields: list[list[bytes]] = []
+        if first > last or first > self.last_id:
+            return ids, fields
+        for number in range(self._number_of(first), len(self.chunks)):
+            chunk = self.chunks[number]
+            for at in range(chunk.index_of(first), len(chunk)):
+                entry_id = chunk.id_at(at)
+                if entry_id > last:
+                    return ids, fields
+                ids.append(entry_id)
+                fields.append(chunk.fields_at(at))
+                if len(ids) == count:
+                    return ids, fields
+        return ids, fields
+
+    def between_backwards(self, first: int, last: int, count: int = 0) -> Entries:
+        """Like `between`, in reverse order."""
+        ids: list[int] = []
+        fields: list[list[bytes]] = []
+        for number in range(bisect_right(self._bases, last) - 1, -1, -1):
+            chunk = self.chunks[number]
+            end = len(chunk) if ids or last >= self.last_id else chunk.index_of(last + 1)
+            for at in range(end - 1, -1, -1):
+                entry_id = chunk.id_at(at)
+                if entry_id < first:
+                    return ids, fields
+                ids.append(entry_id)
+                fields.append(chunk.fields_at(at))
+                if len(ids) == count:
+                    return ids, fields
+        return ids, fields
+
+    def count_between(self, first: int, last: int, count_max: int) -> int:
+        """Count the entries from `first` to `last`, up to a limit."""
+        if first > last or first > self.last_id or not self._count:
+            return 0
+        number = self._number_of(first)
+        count = -self.chunks[number].index_of(first)
+        while count < count_max:
+            chunk = self.chunks[number]
+            number += 1
+            if number == len(self.chunks) or self._bases[number] > last:
+                count += len(chunk) if last >= self.last_id else chunk.index_of(last + 1)
+                break
+            count += len(chunk)
+        return min(count, count_max)
+
+    def next_chunk(self, first: int) -> EntryChunk | None:
+        """Return the chunk with the first entry that is not below an ID."""
+        if first > self.last_id or not self._count:
+            return None
+        number = self._number_of(first)
+        chunk = self.chunks[number]
+        return chunk if chunk.index_of(first) < len(chunk) else self.chunks[number + 1]
+
+    def append(self, entry_id: int, fields: list[bytes]) -> None:
+        """Add an entry above all others."""
+        if not self._count or self.chunks[-1].is_full:
+            self.begin_chunk(entry_id, fields)
+        chunk = self._take(len(self.chunks) - 1)
+        chunk.append(entry_id, fields)
+        self._count_in(chunk)
+        self.last_id = entry_id
+
+    def pop(self, entry_id: int) -> bool:
+        """Delete an entry; return whether it existed."""
+        number = bisect_right(self._bases, entry_id) - 1
+        at = -1 if number < 0 else self.chunks[number].find(entry_id)
+        if at < 0:
+            return False
+        chunk = self._take(number)
+        chunk.delete(at, at + 1)
+        chunk.popped_id = max(chunk.popped_id, entry_id)
+        if len(chunk):
+            self._count_in(chunk)
+        else:
+            del self.chunks[number], self._bases[number]
+        if entry_id == self.last_id:
+            self.last_id = self.chunks[-1].id_at(-1) if self._count else 0
+        return True
+
+    def trim(self, keep: int, below: int, limit: int, is_exact: bool) -> list[Sized]:
+        """Remove the IDs under `below`, lowest first, and leave at least `keep`.
+
+        If it is not exact, only whole chunks go, and up to `limit` IDs unless that is 0. Returns
+        the removed chunks, so that they can be freed one by one.
+        """
+        chunks, before = self.chunks, self._count
+        parts: list[Sized] = []
+        for chunk in chunks:
+            size = len(chunk)
+            if self._count - size < keep or (limit and before - self._count + size > limit):
+                break
+            if below <= ID_MAX and (
+                chunk.id_at(-1) >= below or (not is_exact and chunk.popped_id >= below)
+            ):
+                break
+            parts.append(chunk)
+            self._count_out(chunk)
+        if parts:
+            del chunks[: len(parts)], self._bases[: len(parts)]
+        if is_exact and self._count > keep:
+            end = min(self._count - keep, chunks[0].index_of(below))
+            if end:
+                chunk = self._take(0)
+                chunk.delete(0, end)
+                self._count_in(chunk)
+        if not self._count:
+            self.last_id = 0
+        return parts
+
+    def fork(self, generation: int) -> EntryTable:
+        """Return a copy-on-write clone, which replaces this table for writes.
+
+        `generation` must be higher than this table's. Copies two pointers per chunk.
+        """
+        other = EntryTable(generation)
+        other.chunks, other._bases = self.chunks.copy(), self._bases.copy()
+        other._count, other.last_id = self._count, self.last_id
+        other.size_bytes, other.memory_bytes = self.size_bytes, self.memory_bytes
+        return other
+
+    def begin_chunk(self, entry_id: int, fields: list[bytes]) -> EntryChunk:
+        """Add an empty chunk for an entry. The next call must `append` it."""
+        names: list[bytes] = []
+        if self._count:
+            last = self._take(len(self.chunks) - 1)
+            last.compress()
+            self._count_in(last)
+            names = last.names
+        if not has_names(fields, names):
+            names = [b"" if at & 1 else fields[at] for at in range(len(fields))]
+        chunk = EntryChunk(self._generation, entry_id, names)
+        self._add(chunk)
+        return chunk
+
+    def restore(self, entry_id: int, fields: list[bytes], removed: int, popped_id: int) -> None:
+        """Append an entry of a snapshot. It begins a chunk unless `removed` is negative.
+
+        Raises ValueError if it is out of order.
+        """
+        if not (self.last_id if self._count else -1) < entry_id <= ID_MAX:
+            raise ValueError(f"the ID {entry_id} is out of order")
+        if removed < 0 and not self._count:
+            raise ValueError(f"the ID {entry_id} is in no chunk")
+        if removed < 0:
+            self.append(entry_id, fields)
+            return
+        chunk = self.begin_chunk(entry_id, fields)
+        self._count_out(chunk)
+        chunk.append(entry_id, fields)
+        chunk.removed, chunk.popped_id, self.last_id = removed, popped_id, entry_id
+        self._count_in(chunk)
+
+    def restore_chunk(self, chunk: EntryChunk) -> None:
+        """Append a chunk of a snapshot. Raises ValueError if it is out of order."""
+        if chunk.base_id <= self.last_id:
+            raise ValueError(f"the ID {chunk.base_id} is out of order")
+        self._add(chunk)
+        self.last_id = chunk.id_at(-1)
+
+    def allocations(self) -> list[Sized]:
+        """Return the chunks, so that they can be freed one by one."""
+        return [*self.chunks]
+
+    def _number_of(self, entry_id: int) -> int:
+        return max(0, bisect_right(self._bases, entry_id) - 1)
+
+    def _add(self, chunk: EntryChunk) -> None:
+        self.chunks.append(chunk)
+        self._bases.append(chunk.base_id)
+        self._count_in(chunk)
+
+    def _take(self, number: int) -> EntryChunk:
+        """Return a chunk that no fork shares. Call `_count_in` after changing it."""
+        chunk = self.chunks[number]
+        self._count_out(chunk)
+        if chunk.generation != self._generation:
+            chunk = chunk.copy(self._generation)
+            self.chunks[number] = chunk
+        return chunk
+
+    def _count_in(self, chunk: EntryChunk) -> None:
+        self._count += len(chunk)
+        self.size_bytes += chunk.size_bytes
+        self.memory_bytes += chunk.memory_bytes
+
+    def _count_out(self, chunk: EntryChunk) -> None:
+        self._count -= len(chunk)
+        self.size_bytes -= chunk.size_bytes
+        self.memory_bytes -= chunk.memory_bytes

@@ -1,0 +1,195 @@
+"""A hash whose fields may have deadlines. Other hashes pay nothing for them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sized
+from typing import Any, Final
+
+from rafter_kv.costs import CHANGES_PER_PAGE, Incremental
+from rafter_kv.data.values.bucket import DictBucket
+from rafter_kv.data.values.collection import packed_memory
+from rafter_kv.data.values.columns import encode_exactly
+from rafter_kv.data.values.hash_value import EMPTY_BYTES, FIELD_BYTES, HashValue
+from rafter_kv.data.values.packed_array import decode
+from rafter_kv.data.values.sorted_set import SortedSet
+from rafter_kv.data.values.table import Table
+
+DEADLINE_MAX: Final = (1 << 46) - 1
+"""The latest deadline of a field, as in Redis."""
+_INDEX_BYTES: Final = 1100
+_DEADLINE_BYTES: Final = 150
+_PACKED_FIELDS_MAX: Final = 12
+"""Unpacking builds the index of deadlines, so larger hashes keep it while they are idle."""
+_ARRAYS_BYTES: Final = 900
+_UNKNOWN: Final = -1
+
+
+class ExpiringHash(HashValue):
+    """A hash becomes one with its first deadline, and stays one.
+
+    Deadlines are in group time; 0 stands for none. Expired fields stay in `table` until they are
+    removed: only the methods that take the time hide them.
+    """
+
+    __slots__ = ("_deadlines", "_first_ms")
+
+    def __init__(self, table: Table | None = None, deadlines: SortedSet | None = None) -> None:
+        super().__init__(table)
+        self._deadlines = SortedSet() if deadlines is None else deadlines
+        self._first_ms = 0  # or _UNKNOWN
+
+    def adopt(self, source: HashValue) -> None:
+        """Take over the fields of a plain hash, which must not be used afterwards."""
+        self.table, self._bytes = source.table, source._bytes
+
+    @property
+    def size_bytes(self) -> int:
+        plain_bytes = EMPTY_BYTES + FIELD_BYTES * len(self.table) + self._bytes
+        return plain_bytes + _INDEX_BYTES + _DEADLINE_BYTES * len(self._deadlines)
+
+    @property
+    def memory_bytes(self) -> int:
+        deadlines, array = self._deadlines, self.table.array
+        if array is None and not self.table.has_columns:
+            return self.size_bytes
+        index = deadlines.table.array
+        index_bytes = deadlines.memory_bytes if index is None else len(index.data) + 2 * len(index)
+        if array is not None:
+            return _ARRAYS_BYTES + len(array.data) + index_bytes
+        own_bytes = packed_memory(self._bytes, 13 * len(self)) + self.table.overhead_bytes
+        return own_bytes + index_bytes
+
+    @property
+    def is_packable(self) -> bool:
+        return len(self.table) <= _PACKED_FIELDS_MAX and super().is_packable
+
+    @property
+    def needs_rest(self) -> bool:
+        return super().needs_rest or self._deadlines.needs_rest
+
+    def as_array(self) -> bytes | None:
+        items: list[Any] = [1]
+        for field, value in self.table.items():
+            items += (field, value, self.deadline_ms(field))
+        return encode_exactly(items)
+
+    def take_array(self, data: bytes) -> bool:
+        """See `Collection`. It decodes the data, but sorts no deadlines."""
+        items = decode(data)
+        if items[0] != 1:
+            return False
+        fields: dict[bytes, Any] = {}
+        deadlines: dict[bytes, Any] = {}
+        for at in range(1, len(items), 3):
+            field: bytes = items[at]
+            value: bytes = items[at + 1]
+            deadline_ms: int = items[at + 2]
+            fields[field] = value
+            self._bytes += len(field) + len(value)
+            if deadline_ms:
+                deadlines[field] = float(deadline_ms)
+                self._first_ms = min(self._first_ms or deadline_ms, deadline_ms)
+        self.table = Table(DictBucket(fields))
+        self._deadlines.take_table(Table(DictBucket(deadlines)))
+        return True
+
+    def compact(self) -> None:
+        super().compact()
+        self._deadlines.compact()
+
+    def first_deadline_ms(self) -> int:
+        if self._first_ms == _UNKNOWN:
+            deadlines = self._deadlines
+            if len(deadlines) <= _PACKED_FIELDS_MAX:  # sorting them would take longer
+                self._first_ms = int(min(deadlines.table.values(), default=0.0))
+            else:
+                self._first_ms = int(deadlines.order().end_score(False))
+        return self._first_ms
+
+    def is_expired(self, now_ms: int) -> bool:
+        deadlines = self._deadlines
+        return 0 < len(deadlines) == len(self.table) and deadlines.order().end_score(True) <= now_ms
+
+    def expired_count(self, now_ms: int) -> int:
+        is_due = 0 < self.first_deadline_ms() <= now_ms
+        return self._deadlines.order().position((now_ms + 1, b"")) if is_due else 0
+
+    def deadline_ms(self, field: bytes) -> int:
+        return int(self._deadlines.score(field) or 0.0)
+
+    def get_at(self, field: bytes, now_ms: int) -> bytes | None:
+        is_due = 0 < self.first_deadline_ms() <= now_ms and 0 < self.deadline_ms(field) <= now_ms
+        return None if is_due else self.get(field)
+
+    def set_deadline(self, field: bytes, deadline_ms: int) -> None:
+        """Set the deadline of an existing field."""
+        first_ms, old = self._first_ms, self._deadlines.put(field, float(deadline_ms))
+        if first_ms == 0 or deadline_ms <= first_ms:
+            self._first_ms = deadline_ms
+        elif old is not None and old <= first_ms:
+            self._first_ms = _UNKNOWN
+
+    def persist(self, field: bytes) -> bool:
+        old_ms = self.deadline_ms(field)
+        if 0 < old_ms <= self._first_ms:
+            self._first_ms = _UNKNOWN
+        return old_ms > 0 and self._deadlines.remove(field)
+
+    def remove(self, field: bytes) -> bool:
+        self.persist(field)
+        return super().remove(field)
+
+    def remove_expired(self, now_ms: int, count_max: int) -> int:
+        """Remove up to `count_max` expired fields, earliest first, and return how many."""
+        count = min(count_max, self.expired_count(now_ms))
+        for _, field in self._deadlines.remove_between(0, count) if count else []:
+            self._first_ms = _UNKNOWN
+            super().remove(field)
+        return count
+
+    def without_expired(self, now_ms: int) -> Incremental[HashValue]:
+        """Return a copy without the expired fields."""
+        other = self.fork()
+        while other.remove_expired(now_ms, CHANGES_PER_PAGE):
+            yield CHANGES_PER_PAGE * other.table.change_cost
+        return other
+
+    def fork(self) -> ExpiringHash:
+        """See `Collection`. Both may be changed: fields expire while a script has a clone."""
+        other = ExpiringHash(self.table.fork(), self._deadlines.fork())
+        other._bytes, other._first_ms = self._bytes, self._first_ms
+        self.table, self._deadlines = self.table.fork(), self._deadlines.fork()
+        return other
+
+    def image_parts(self) -> Iterator[list[Any]]:
+        """Yield `[buckets, field, value, deadline, …]`, and then `[field, value, deadline, …]`."""
+        return self.table.image_parts(self.table.bucket_count, 0, self._deadlines.table)
+
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """See `Collection`. The index of deadlines is rebuilt, so these are `image_parts`."""
+        return self.image_parts()
+
+    def take_part(self, part: list[Any]) -> None:
+        first = len(part) % 3
+        if first == 2:
+            raise ValueError("each field has a value and a deadline")
+        plain = part.copy()
+        del plain[first + 2 :: 3]
+        super().take_part(plain)
+        for field, deadline_ms in zip(part[first::3], part[first + 2 :: 3], strict=True):
+            if type(deadline_ms) is not int or deadline_ms < 0:
+                raise TypeError("the deadline of a field is a number of milliseconds")
+            if deadline_ms:
+                self.set_deadline(field, deadline_ms)
+
+    def allocations(self) -> list[Sized]:
+        return self.table.allocations() + self._deadlines.allocations()
+
+
+def as_expiring(fields: HashValue) -> ExpiringHash:
+    """Return the hash if it supports field deadlines, or else a replacement that does."""
+    if isinstance(fields, ExpiringHash):
+        return fields
+    converted = ExpiringHash()
+    converted.adopt(fields)
+    return converted

@@ -1,0 +1,183 @@
+"""The usual bucket of a `Table` that is not small: up to some thousand members, in columns."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterator, Sized
+from typing import Any, Final
+
+from rafter_kv.data.values.bucket import Bucket, digest_of, sector_of
+from rafter_kv.data.values.columns import (
+    REPEATED_BYTES_MAX,
+    SHORT_BYTES_MAX,
+    Strings,
+    dump_array,
+    load_array,
+    load_strings,
+)
+
+BUCKET_PART: Final = "bucket"
+_ENCODING: Final = "utf-16-le"
+_MEMBERS_MAX: Final = 4096
+_EQUAL_TAGS_MAX: Final = 12
+"""A bucket exceeds these only if the hashes of its members were made to collide."""
+
+
+def tag_of(digest: bytes) -> str:
+    """Return 15 bits of a member's xxh3 digest as a character, so that `str.find` can search."""
+    return chr(0x100 + (digest[0] << 7 | digest[1] >> 1))
+
+
+def _column_of(values: list[Any]) -> Any:  # noqa: ANN401 - see `MemberBucket`
+    if not values or values[0] is True:
+        return None
+    if isinstance(values[0], bytes):
+        return Strings(values)
+    return array("d", values) if isinstance(values[0], float) else values
+
+
+def _short_bytes_max(value: Any) -> int:  # noqa: ANN401
+    """Members with a score are also in an `EntryOrder`."""
+    return REPEATED_BYTES_MAX if isinstance(value, float) else SHORT_BYTES_MAX
+
+
+class MemberBucket(Bucket):
+    """Members with their tags and values, which must all have one type.
+
+    The values are `Strings`, an array of floats, a list of other objects, or None if all are True.
+    """
+
+    __slots__ = ("_values", "members", "tags")
+
+    def __init__(self, tags: str, members: list[bytes], values: list[Any]) -> None:
+        super().__init__(len(tags))
+        self.is_outgrown = len(tags) > _MEMBERS_MAX
+        self.tags = tags
+        self.members = Strings(members, _short_bytes_max(values[0] if values else None))
+        self._values: Any = _column_of(values)
+
+    def find(self, member: bytes, digest: bytes) -> int:
+        """Return the index of a member, or -1."""
+        tag, others = tag_of(digest or digest_of(member)), 0
+        index = self.tags.find(tag)
+        while index >= 0 and self.members.get(index) != member:
+            index = self.tags.find(tag, index + 1)
+            others += 1
+        if others > _EQUAL_TAGS_MAX:
+            self.is_outgrown = True
+        return index
+
+    def get(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401
+        index = self.find(member, digest)
+        return None if index < 0 else self._value_at(index)
+
+    def exchange(self, member: bytes, digest: bytes, value: Any) -> Any:  # noqa: ANN401
+        digest = digest or digest_of(member)
+        index = self.find(member, digest)
+        if index < 0:
+            self.append(member, digest, value)
+            return None
+        old, values = self._value_at(index), self._values
+        if isinstance(values, Strings):
+            values.replace(index, value)
+        elif values is not None:
+            values[index] = value
+        return old
+
+    def member_at(self, index: int) -> bytes:
+        return self.members.get(index)
+
+    def listed(self) -> list[bytes] | None:
+        return None
+
+    def _value_at(self, index: int) -> Any:  # noqa: ANN401 - what was put
+        """Return one value."""
+        values = self._values
+        if isinstance(values, Strings):
+            return values.get(index)
+        return True if values is None else values[index]
+
+    def keys(self) -> list[bytes]:
+        return self.members.between(0, len(self.tags))
+
+    def values(self) -> list[Any]:
+        values = self._values
+        if isinstance(values, Strings):
+            return values.between(0, len(self.tags))
+        return [True] * len(self.tags) if values is None else [*values]
+
+    def append(self, member: bytes, digest: bytes, value: Any) -> None:  # noqa: ANN401
+        values, count, digest = self._values, self.count, digest or digest_of(member)
+        if not count:
+            self._values = _column_of([value])
+            self.members.short_bytes_max = _short_bytes_max(value)
+        elif isinstance(values, Strings):
+            values.insert(count, value)
+        elif values is not None:
+            values.append(value)
+        self.members.insert(count, member)
+        self.tags += tag_of(digest)
+        self.count += 1
+        if self._sectors:
+            self._sectors += bytes([sector_of(digest, self._depth)])
+        if count >= _MEMBERS_MAX:
+            self.is_outgrown = True
+
+    def pop(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401
+        index = self.find(member, digest)
+        if index < 0:
+            return None
+        old = self._value_at(index)
+        self.count -= 1
+        self.tags = self.tags[:index] + self.tags[index + 1 :]
+        if self._sectors:
+            self._sectors = self._sectors[:index] + self._sectors[index + 1 :]
+        self.members.delete(index, index + 1)
+        values = self._values
+        if isinstance(values, Strings):
+            values.delete(index, index + 1)
+        elif values is not None:
+            del values[index]
+        return old
+
+    def copy(self) -> MemberBucket:
+        other, values = MemberBucket(self.tags, [], []), self._values
+        other.members = self.members.copy()
+        other._sectors, other._depth = self._sectors, self._depth
+        if values is not None:
+            other._values = values.copy() if isinstance(values, Strings) else values[:]
+        return other
+
+    def allocations(self) -> list[Sized]:
+        return [self.members] if self._values is None else [self.members, self._values]
+
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """Yield its long strings, and then a part for `load_bucket`. Not for lists of objects."""
+        values = self._values
+        yield from self.members.long_parts()
+        dump: Any = None
+        if isinstance(values, Strings):
+            yield from values.long_parts()
+            dump = values.dump()
+        elif values is not None:
+            dump = dump_array(values)
+        yield [BUCKET_PART, self.tags.encode(_ENCODING), self.members.dump(), dump]
+
+
+def columns_of(members: list[bytes], values: list[Any]) -> MemberBucket:
+    """Return a bucket of distinct members."""
+    return MemberBucket("".join([tag_of(digest_of(each)) for each in members]), members, values)
+
+
+def load_bucket(part: list[Any], long: list[bytes]) -> MemberBucket:
+    """Return the bucket of `packed_parts`. Raises ValueError or TypeError."""
+    _, tags, members, values = part
+    bucket = MemberBucket(str(tags, _ENCODING), [], [])
+    bucket.members = load_strings(members, long)
+    if values is not None:
+        is_strings = isinstance(values, list)
+        bucket._values = load_strings(values, long) if is_strings else load_array("d", values)
+        bucket.members.short_bytes_max = SHORT_BYTES_MAX if is_strings else REPEATED_BYTES_MAX
+    if any(len(column) != len(bucket) for column in bucket.allocations()):
+        raise ValueError("the columns of a bucket differ in length")
+    return bucket

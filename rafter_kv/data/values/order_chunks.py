@@ -1,0 +1,152 @@
+"""The chunks of an `EntryOrder`: a list of tuples for a short order, and else columns.
+
+Entries are typed `Any` because mypyc would unpack and repack a typed tuple at each call.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Sized
+from typing import Any, Final
+
+from rafter_kv.data.values.columns import REPEATED_BYTES_MAX, Strings
+
+_left: Final[Any] = bisect_left
+_right: Final[Any] = bisect_right
+
+
+class OrderChunk:
+    """Sorted (score, member) entries."""
+
+    __slots__ = ("count",)
+
+    def __init__(self, count: int) -> None:
+        self.count = count
+
+    def __len__(self) -> int:
+        return self.count
+
+    def position(self, entry: Any) -> int:  # noqa: ANN401
+        """Return how many entries are below one."""
+        raise NotImplementedError
+
+    def at(self, index: int) -> Any:  # noqa: ANN401
+        """Return one entry."""
+        raise NotImplementedError
+
+    def between(self, start: int, stop: int) -> list[Any]:
+        """Return a slice."""
+        raise NotImplementedError
+
+    def insert(self, index: int, entry: Any) -> None:  # noqa: ANN401
+        """Insert an entry before an index."""
+        raise NotImplementedError
+
+    def delete(self, start: int, stop: int) -> None:
+        """Remove a slice, which must be within the chunk."""
+        raise NotImplementedError
+
+    def copy(self) -> OrderChunk:
+        """Return a copy. This one must not change while the copy is in use."""
+        raise NotImplementedError
+
+    def packed(self, start: int, stop: int) -> ColumnChunk:
+        """Return a slice as columns."""
+        raise NotImplementedError
+
+
+class TupleChunk(OrderChunk):
+    """Quick to build from a small set."""
+
+    __slots__ = ("_entries",)
+
+    def __init__(self, entries: list[Any]) -> None:
+        super().__init__(len(entries))
+        self._entries = entries
+
+    def position(self, entry: Any) -> int:  # noqa: ANN401
+        position: int = _left(self._entries, entry)
+        return position
+
+    def at(self, index: int) -> Any:  # noqa: ANN401
+        return self._entries[index]
+
+    def between(self, start: int, stop: int) -> list[Any]:
+        return self._entries[start:stop]
+
+    def insert(self, index: int, entry: Any) -> None:  # noqa: ANN401
+        self._entries.insert(index, entry)
+        self.count += 1
+
+    def delete(self, start: int, stop: int) -> None:
+        del self._entries[start:stop]
+        self.count -= stop - start
+
+    def copy(self) -> TupleChunk:
+        return TupleChunk(self._entries.copy())
+
+    def packed(self, start: int, stop: int) -> ColumnChunk:
+        entries = self._entries[start:stop]
+        scores = array("d", [entry[0] for entry in entries])
+        return ColumnChunk(scores, Strings([entry[1] for entry in entries], REPEATED_BYTES_MAX))
+
+    def allocations(self) -> list[Sized]:
+        """Return the parts to free incrementally."""
+        return [self._entries]
+
+
+class ColumnChunk(OrderChunk):
+    """Needs 13 bytes for each entry, besides its member."""
+
+    __slots__ = ("members", "scores")
+
+    def __init__(self, scores: array[float], members: Strings) -> None:
+        super().__init__(len(members))
+        self.scores: Any = scores
+        self.members = members
+
+    def position(self, entry: Any) -> int:  # noqa: ANN401
+        scores, score = self.scores, entry[0]
+        low: int = _left(scores, score)
+        if low == self.count or scores[low] != score:
+            return low
+        high: int = low + 1
+        member: bytes = entry[1]
+        if high < self.count and scores[high] == score:
+            high = _right(scores, score, high)
+        while low < high:
+            middle = (low + high) >> 1
+            if self.members.get(middle) < member:
+                low = middle + 1
+            else:
+                high = middle
+        return low
+
+    def at(self, index: int) -> Any:  # noqa: ANN401
+        return self.scores[index], self.members.get(index)
+
+    def between(self, start: int, stop: int) -> list[Any]:
+        scores, members = self.scores, self.members.between(start, stop)
+        return [(scores[start + at], members[at]) for at in range(len(members))]
+
+    def insert(self, index: int, entry: Any) -> None:  # noqa: ANN401
+        self.scores.insert(index, entry[0])
+        self.members.insert(index, entry[1])
+        self.count += 1
+
+    def delete(self, start: int, stop: int) -> None:
+        del self.scores[start:stop]
+        self.members.delete(start, stop)
+        self.count -= stop - start
+
+    def copy(self) -> ColumnChunk:
+        return ColumnChunk(self.scores[:], self.members.copy())
+
+    def packed(self, start: int, stop: int) -> ColumnChunk:
+        members = Strings(self.members.between(start, stop), REPEATED_BYTES_MAX)
+        return ColumnChunk(self.scores[start:stop], members)
+
+    def allocations(self) -> list[Sized]:
+        """Return the parts to free incrementally."""
+        return [self.members]

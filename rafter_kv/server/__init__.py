@@ -1,0 +1,1 @@
+"""The server side of a client connection: dispatch, transactions, scripts and server commands."""

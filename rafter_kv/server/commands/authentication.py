@@ -1,0 +1,119 @@
+"""The password of a server: how AUTH and HELLO … AUTH are answered, and how guessing is slowed.
+
+The right password is answered at once. A wrong password is answered after a delay that doubles with
+each failure on the same connection; the connection is not read meanwhile. Other connections do not
+wait. After a login as a user who may do everything there is no delay: nothing is left to guess.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from rafter_core.sessions.completion import deliver
+from rafter_kv.data.command_spec import Trait
+from rafter_kv.results import OK, SYNTAX_ERROR
+from rafter_kv.server.commands.client_line import log_refusal
+from rafter_kv.server.commands.local_command import NO_SCRIPT, server_commands
+from rafter_kv.server.front_end.acl.user import DEFAULT_USER, EVERYTHING, User
+from rafter_kv.server.front_end.connection_state import Event
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
+
+if TYPE_CHECKING:
+    from rafter_kv.results import Result
+    from rafter_kv.server.front_end.front_end import ClientConnection, FrontEnd
+
+_WAIT_SECONDS_MIN: Final = 0.1
+_DOUBLINGS_MAX: Final = 5
+
+_WRONG_CREDENTIALS: Final = "-WRONGPASS invalid username-password pair or user is disabled."
+_NOT_CONFIGURED: Final = (
+    "-ERR AUTH <password> called without any password configured for the default user. "
+    "Are you sure your configuration is correct?"
+)
+
+local: Final = server_commands(group="connection")
+
+
+def user_without_login(front_end: FrontEnd) -> User | None:
+    """Return the user of a new connection, or None if it has to log in."""
+    user = front_end.clients.users.get(DEFAULT_USER)
+    if user is None:
+        return EVERYTHING if front_end.password is None else None
+    return user if user.is_on and user.needs_no_password else None
+
+
+@local(b"AUTH", -2, (*NO_SCRIPT, "fast", "no_auth", "allow_busy"), "1.0.0",
+       "Authenticates the connection.", traits=Trait.LOGS_IN,
+       differs="Failed logins of an unauthenticated client are delayed by 0.1 s, doubling up to "
+               "3.2 s.")  # fmt: skip
+def answer_auth(connection: ClientConnection, command: list[bytes]) -> Result:
+    """Answer AUTH [user] password."""
+    if len(command) > 3:
+        return SYNTAX_ERROR
+    if len(command) == 2:
+        if user_without_login(connection.front_end) is not None:
+            return _NOT_CONFIGURED
+        return log_in(connection, DEFAULT_USER, command[1]) or OK
+    return log_in(connection, command[1], command[2]) or OK
+
+
+def log_in(connection: ClientConnection, user: bytes, attempt: bytes) -> Result:
+    """Log a client in; return None, or the error if the credentials are wrong.
+
+    A server without a password accepts any password of the user "default", as Redis does.
+    """
+    password = connection.front_end.password
+    found = connection.front_end.clients.users.get(
+        user, EVERYTHING if user == DEFAULT_USER else None
+    )
+    if found is EVERYTHING:
+        is_right = password is None or password.matches(attempt)
+    else:
+        is_right = found is not None and found.accepts(attempt)
+    if found is not None and is_right:
+        connection.accept_login(found)
+        return None
+    log_refusal(connection, b"auth", b"AUTH", user)
+    anybody = user_without_login(connection.front_end)
+    if anybody is not None and not anybody.is_restricted:
+        return _WRONG_CREDENTIALS
+    connection.front_end.login_failed(connection)
+    if connection.state.is_stranger:
+        return _refuse_later(connection)
+    return _refuse_held(connection) if connection.user.is_restricted else _WRONG_CREDENTIALS
+
+
+def _refuse_held(connection: ClientConnection) -> Result:
+    """Refuse a login by a user who may be guessing another's password; later commands wait."""
+    slot, position = connection.own_slot(), connection.current_position
+    connection.hold()
+
+    def refuse() -> None:
+        deliver((slot,), (position,), (_WRONG_CREDENTIALS,))
+        connection.release()
+
+    connection.call_later(_next_wait_seconds(connection), refuse)
+    return PENDING
+
+
+def _next_wait_seconds(connection: ClientConnection) -> float:
+    """Return the delay for a wrong password, which doubles with each failure."""
+    wait_seconds: float = _WAIT_SECONDS_MIN * 2 ** min(connection.failed_logins, _DOUBLINGS_MAX)
+    connection.failed_logins += 1
+    return wait_seconds
+
+
+def _refuse_later(connection: ClientConnection) -> Result:
+    slot = connection.own_slot()
+    position = connection.current_position
+    if len(slot.replies) > position + 1:
+        # Other commands came in the same read, perhaps more passwords: they are not kept.
+        connection.quit()
+    connection.state.process(Event.WRONG_PASSWORD)
+
+    def refuse() -> None:
+        connection.state.process(Event.DELAY_OVER)
+        deliver((slot,), (position,), (_WRONG_CREDENTIALS,))
+
+    connection.call_later(_next_wait_seconds(connection), refuse)
+    return PENDING

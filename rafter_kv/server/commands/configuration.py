@@ -1,0 +1,167 @@
+"""CONFIG: shows the configuration, and changes the settings that need no restart."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from rafter_core.features import ANNOUNCE_MODE_LEVEL, CLIENT_MEMORY_LEVEL, LEADER_ZONES_LEVEL
+from rafter_kv.costs import CHANGE_COST, Incremental
+from rafter_kv.data.algorithms.patterns import parse_pattern
+from rafter_kv.data.command_spec import Trait
+from rafter_kv.data.commands.declare import ALL_SUCCEEDED, EVERY_NODE
+from rafter_kv.data.state.databases import DATABASES
+from rafter_kv.password import PASSWORD_BYTES_MAX
+from rafter_kv.results import OK, SYNTAX_ERROR
+from rafter_kv.server.commands.ignored_parameters import IGNORED_DEFAULTS, OLD_NAMES, parse_ignored
+from rafter_kv.server.commands.local_command import ADMIN, quoted, server_commands
+from rafter_kv.server.commands.long_handlers import incremental
+from rafter_kv.server.commands.user_rules import with_passwords
+from rafter_kv.server.front_end.acl.user import DEFAULT_USER, digest_of
+from rafter_kv.server.front_end.cluster_settings import (
+    replicated_settings,
+    reply_later,
+)
+from rafter_kv.server.front_end.front_end import SLOW_PART, SLOW_SECONDS_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from rafter_kv.results import Result
+    from rafter_kv.server.front_end.front_end import ClientConnection
+
+WATCH_FIELDS: Final = {
+    "slowlog-log-slower-than": "slow_microseconds",
+    "slowlog-max-len": "slow_log_entries",
+    "latency-monitor-threshold": "latency_milliseconds",
+}
+"""The fields of `WatchSettings`, in order. Below feature level 2 only these can be changed."""
+_ALIASES: Final = {**OLD_NAMES, "lua-time-limit": "busy-reply-threshold"}
+_LEVELS: Final = dict.fromkeys(
+    ("maxmemory-clients", "tracking-table-max-keys"), CLIENT_MEMORY_LEVEL
+) | {"announce-mode": ANNOUNCE_MODE_LEVEL, "leader-zones": LEADER_ZONES_LEVEL}
+"""The parameters that older nodes would not apply."""
+_LITERAL_RUN: Final = re.compile(rb"[*?]{0,64}([^*?[\\]{0,64})")
+"""Text that every name must contain to match a pattern."""
+
+local: Final = server_commands(group="server")
+
+
+@local(b"CONFIG|GET", -3, ADMIN, "2.0.0", "Returns parameters.",
+       differs="Never returns the password.")  # fmt: skip
+@incremental
+def _config_get(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
+    front_end = connection.front_end
+    limits = front_end.limits
+    parameters: dict[str, str] = {
+        **IGNORED_DEFAULTS,
+        "client-output-buffer-limit": _output_buffer_limit(limits.subscriber_bytes_max),
+        "cluster-enabled": "yes" if limits.announced_mode == "cluster" else "no",
+        "databases": str(DATABASES),
+        "maxclients": str(limits.connections_max),
+        "proto-max-bulk-len": str(limits.bulk_bytes_max),
+        **front_end.configuration(),
+    }
+    watched = front_end.clients.watch.settings
+    for name, field in WATCH_FIELDS.items():
+        parameters[name] = str(getattr(watched, field))
+    parameters |= {old: parameters[new] for old, new in _ALIASES.items() if new in parameters}
+    unmatched = [name.encode() for name in parameters]
+    all_names, tried = b" ".join(unmatched), set()
+    for pattern in map(bytes.lower, command[2:]):
+        literal = _LITERAL_RUN.match(pattern)
+        if literal and literal[1] in all_names and pattern not in tried:
+            tried.add(pattern)
+            compiled = yield from parse_pattern(pattern)
+            matched = yield from compiled.select(unmatched)
+            unmatched = [name for name in unmatched if name not in matched]
+        yield CHANGE_COST
+    pairs = [(name.encode(), value.encode()) for name, value in sorted(parameters.items())]
+    return {name: value for name, value in pairs if name not in unmatched}
+
+
+def _output_buffer_limit(subscriber_bytes_max: int) -> str:
+    """Return the limits of Redis by class: bytes, and fewer bytes for a number of seconds."""
+    slow_bytes = subscriber_bytes_max // SLOW_PART
+    return f"normal 0 0 0 slave 0 0 0 pubsub {subscriber_bytes_max} {slow_bytes} {SLOW_SECONDS_MAX}"
+
+
+@local(b"CONFIG|RESETSTAT", 2, ADMIN, "2.0.0", "Resets counters.",
+       differs="Resets what `INFO` shows, not the metrics.")  # fmt: skip
+def _config_resetstat(connection: ClientConnection, _command: list[bytes]) -> Result:
+    connection.front_end.reset_statistics()
+    return OK
+
+
+@local(b"CONFIG|SET", -4, ADMIN, "2.0.0", "Changes parameters.", tips=(*EVERY_NODE, *ALL_SUCCEEDED),
+       differs="Is durable, and applies to all nodes. Changes only [some "
+               "settings](users.md#settings).")  # fmt: skip
+def _config_set(connection: ClientConnection, command: list[bytes]) -> Result:
+    """CONFIG SET name value …: changes all of them on all nodes, or none of them."""
+    if len(command) % 2:
+        return SYNTAX_ERROR
+    cluster = replicated_settings(connection)
+    parsers = {**connection.front_end.parameter_parsers(), "requirepass": _password_rule}
+    values: dict[str, str | None] = {}
+    for word, text in zip(command[2::2], command[3::2], strict=True):
+        name = word.lower().decode("latin-1")
+        name = _ALIASES.get(name, name)
+        if name not in (parsers if cluster else WATCH_FIELDS) and name not in IGNORED_DEFAULTS:
+            return _refusal(word, "settings are changed in the configuration file of rafterd")
+        if name in values:
+            return _refusal(word, "duplicate parameter")
+        level, front_end = _LEVELS.get(name, 0), connection.front_end
+        if level > front_end.feature_level and front_end.nodes_below(level):
+            return _refusal(word, f"it needs feature level {level}: upgrade and start all nodes")
+        is_reset = cluster is not None and name != "requirepass" and text.lower() == b"default"
+        parse = parsers.get(name, partial(parse_ignored, name))
+        try:
+            values[name] = None if is_reset else parse(text)
+        except ValueError as error:
+            return _refusal(word, str(error))
+    if cluster:
+        edit = partial(_set_password, values.pop("requirepass", None))
+        return reply_later(connection, partial(cluster.change, edit, values))
+    watch, slot = connection.front_end.clients.watch, connection.own_slot()
+    changes = {
+        field: int(values[name] or 0) for name, field in WATCH_FIELDS.items() if name in values
+    }
+    return watch.change(watch.settings._replace(**changes), slot, connection.current_position)
+
+
+def _password_rule(text: bytes) -> str:
+    if len(text) > PASSWORD_BYTES_MAX:
+        raise ValueError(f"a password has at most {PASSWORD_BYTES_MAX} bytes")
+    return f"#{digest_of(text).decode()}" if text else "nopass"
+
+
+def _set_password(
+    rule: str | None, users: Mapping[bytes, bytes]
+) -> tuple[dict[bytes, bytes], Result]:
+    """Replace the passwords in the line of the default user."""
+    if rule is None:
+        return {}, OK
+    return {DEFAULT_USER: with_passwords(users[DEFAULT_USER], [rule.encode()])}, OK
+
+
+def _refusal(name: bytes, reason: str) -> str:
+    return f"-ERR CONFIG SET failed (possibly related to argument '{quoted(name)}') - {reason}"
+
+
+@local(b"CONFIG|REWRITE", 2, ADMIN, "2.8.0", "Refused.")
+def _config_rewrite(_connection: ClientConnection, _command: list[bytes]) -> Result:
+    return "-ERR The server never writes its configuration file"
+
+
+_CONFIG_HELP: Final = (
+    "GET <pattern>",
+    "    Return parameters matching the glob-like <pattern> and their values.",
+    "RESETSTAT",
+    "    Reset statistics reported by the INFO command.",
+    "REWRITE",
+    "    Refused: the server never writes its configuration file.",
+    "SET <directive> <value>",
+    "    Set the configuration <directive> to <value>, durably and on all nodes.",
+)
+local.container(b"CONFIG", "2.0.0", "server configuration", _CONFIG_HELP, Trait.NEEDS_CLUSTER)

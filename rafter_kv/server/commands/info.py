@@ -1,0 +1,220 @@
+"""Commands about the server: INFO, TIME, RAFTER.STATUS, and the refusals of others."""
+
+from __future__ import annotations
+
+import os
+import platform
+import re
+import struct
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from rafter_kv.compilation import is_compiled
+from rafter_kv.data.commands.declare import EVERY_SHARD, VARIES, VARIES_IN_ORDER
+from rafter_kv.resp.marked_values import Verbatim
+from rafter_kv.results import wrong_arity
+from rafter_kv.server.commands.local_command import ADMIN, ANYTIME, FAST, server_commands
+from rafter_kv.server.front_end.discovery.topology import own_groups
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
+from rafter_kv.version import RAFTER_VERSION, REDIS_VERSION
+
+if TYPE_CHECKING:
+    from rafter_kv.results import Result
+    from rafter_kv.server.front_end.front_end import ClientConnection, FrontEnd
+
+_STARTED_SECONDS: Final = time.monotonic()
+
+_INCARNATION: Final = re.compile(rb"[0-9a-fA-F]{16}")
+_EVERYTHING: Final = frozenset((b"all", b"everything"))
+_ON_REQUEST: Final = frozenset((b"commandstats", b"latencystats"))
+"""Sections that INFO leaves out unless they are asked for."""
+_PERSISTENCE: Final = {
+    "loading": 0,
+    "async_loading": 0,
+    "rdb_bgsave_in_progress": 0,
+    "rdb_last_bgsave_status": "ok",
+    "aof_enabled": 0,
+    "aof_rewrite_in_progress": 0,
+}
+
+local: Final = server_commands(group="server")
+
+
+@local(b"INFO", -1, ANYTIME, "1.0.0", "Returns information about the server.",
+       tips=(*VARIES, *EVERY_SHARD, "response_policy:special"), categories=("dangerous",),
+       differs="Sums over the node's shards: see "
+               "[INFO](redis-differences.md#info).")  # fmt: skip
+def _info(connection: ClientConnection, command: list[bytes]) -> Result:
+    front_end = connection.front_end
+    groups = own_groups(front_end.cluster_view()) if connection.answers_for_shard else None
+    return Verbatim(info_text(front_end, groups, command))
+
+
+def info_text(front_end: FrontEnd, groups: Sequence[int] | None, command: list[bytes]) -> bytes:
+    """Return the text of INFO. Keys are counted in `groups`, or with None in all of the node."""
+    wanted = {section.lower() for section in command[1:]} or {b"default"}
+    is_all = not wanted.isdisjoint(_EVERYTHING)
+    sections: dict[str, dict[str, object]] = _own_sections(front_end)
+    for title, fields in front_end.server_info(groups).items():
+        sections.setdefault(title, {}).update(fields)
+    names = {title: title.lower().encode() for title in sections}
+    if b"default" in wanted:
+        wanted |= {*names.values()} - _ON_REQUEST
+    texts = [
+        f"# {title}\r\n" + "".join(f"{name}:{value}\r\n" for name, value in fields.items())
+        for title, fields in sections.items()
+        if is_all or names[title] in wanted
+    ]
+    return "\r\n".join(texts).encode("utf-8", "replace")
+
+
+def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
+    """Return the default INFO fields that clients and exporters expect.
+
+    The front end overrides the counters. Features that rafter lacks report 0.
+    """
+    clients = front_end.clients
+    uptime_seconds = int(time.monotonic() - _STARTED_SECONDS)
+    return {
+        "Server": {
+            "redis_version": REDIS_VERSION,
+            "server_name": "rafterd",
+            "rafter_version": RAFTER_VERSION,
+            "rafter_compiled": int(is_compiled()),
+            "redis_mode": front_end.limits.announced_mode,
+            "os": f"{platform.system()} {platform.release()} {platform.machine()}",
+            "arch_bits": struct.calcsize("P") * 8,
+            "multiplexing_api": "asyncio",
+            "process_id": os.getpid(),
+            "tcp_port": 0,
+            "server_time_usec": time.time_ns() // 1000,
+            "uptime_in_seconds": uptime_seconds,
+            "uptime_in_days": uptime_seconds // 86400,
+            "availability_zone": front_end.configuration().get("availability-zone", ""),
+        },
+        "Clients": {
+            "connected_clients": len(clients.connections),
+            "maxclients": clients.connections_max,
+            "blocked_clients": 0,
+            "tracking_clients": 0,
+        },
+        "Memory": {
+            "used_memory": 0,
+            "total_system_memory": _system_memory_bytes(),
+            "maxmemory": 0,
+            "maxmemory_policy": front_end.configuration().get("maxmemory-policy", "noeviction"),
+        },
+        "Persistence": {**_PERSISTENCE},
+        "Stats": {
+            "total_connections_received": clients.connections_total,
+            "total_commands_processed": clients.commands_total,
+            "total_net_input_bytes": clients.request_bytes_total,
+            "total_net_output_bytes": clients.statistics.reply_bytes,
+            "rejected_connections": clients.rejected_total,
+            "total_protocol_errors": clients.protocol_errors_total,
+            "sync_full": 0,
+            "sync_partial_ok": 0,
+            "sync_partial_err": 0,
+            "evicted_keys": 0,
+            "evicted_clients": 0,
+            "pubsub_channels": 0,
+            "pubsub_patterns": 0,
+            "pubsubshard_channels": 0,
+            "latest_fork_usec": 0,
+            "total_forks": 0,
+        },
+        "Replication": {"role": "master", "connected_slaves": 0},
+        "CPU": _processor_seconds(),
+        "Commandstats": {},
+        "Errorstats": {},
+        "Latencystats": {},
+        "Cluster": {"cluster_enabled": int(front_end.limits.announced_mode == "cluster")},
+        "Keyspace": {},
+        "Raft": {},
+    }
+
+
+def _system_memory_bytes() -> int:
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+
+
+def _processor_seconds() -> dict[str, object]:
+    times = os.times()
+    return {
+        "used_cpu_sys": f"{times.system:.6f}",
+        "used_cpu_user": f"{times.user:.6f}",
+        "used_cpu_sys_children": "0.000000",
+        "used_cpu_user_children": "0.000000",
+    }
+
+
+@local(b"TIME", 1, FAST, "2.6.0", "Returns the server time.", tips=VARIES)
+def _time(_connection: ClientConnection, _command: list[bytes]) -> Result:
+    seconds, microseconds = divmod(time.time_ns() // 1000, 1_000_000)
+    return [b"%d" % seconds, b"%d" % microseconds]
+
+
+@local(b"MODULE|LIST", 2, ("admin", "noscript"), "4.0.0", "Returns the loaded modules: none.",
+       tips=VARIES_IN_ORDER)  # fmt: skip
+def _module_list(_connection: ClientConnection, _command: list[bytes]) -> Result:
+    return []
+
+
+@local(b"LOLWUT", -1, ("readonly", "fast"), "5.0.0", "Returns the version.")
+def _lolwut(_connection: ClientConnection, _command: list[bytes]) -> Result:
+    return Verbatim(f"Redis ver. {REDIS_VERSION}, rafter ver. {RAFTER_VERSION}\n".encode())
+
+
+@local(b"DEBUG", -2, ADMIN, "1.0.0", "Refused: not for production.")
+def _debug(_connection: ClientConnection, _command: list[bytes]) -> Result:
+    return "-ERR DEBUG command not allowed."
+
+
+@local(b"RAFTER.STATUS", 1, ANYTIME, "7.2.4",
+       "Returns the nodes, shards and groups of the cluster.",
+       "O(N) where N is the number of groups and nodes.")  # fmt: skip
+def _status(connection: ClientConnection, _command: list[bytes]) -> Result:
+    slot = connection.own_slot()
+    connection.front_end.request_status(slot, connection.current_position)
+    return PENDING
+
+
+@local(b"RAFTER.REPLACE", -2, ADMIN, "7.2.4",
+       "Declares a node lost, so that an empty node can take over its ID.",
+       "O(N) where N is the number of groups.")  # fmt: skip
+def _replace(connection: ClientConnection, command: list[bytes]) -> Result:
+    number = command[1]
+    if not number.isdigit() or len(number) > 5:
+        return "-ERR the id of a node is a number from 1 to 65535"
+    is_forced = command[-1].upper() == b"FORCE"
+    command = command[:-1] if is_forced else command
+    incarnation = None
+    if len(command) > 2:
+        if len(command) > 3:
+            return wrong_arity(command[0])
+        if not _INCARNATION.fullmatch(command[2]):
+            return "-ERR an incarnation has 16 hexadecimal digits, as RAFTER.STATUS shows it"
+        incarnation = int(command[2], 16)
+    slot = connection.own_slot()
+    position = connection.current_position
+    connection.front_end.request_replacement(int(number), incarnation, is_forced, slot, position)
+    return PENDING
+
+
+@local(b"RAFTER.LEAD", 3, ADMIN, "7.2.4", "Transfers the leadership of a group to a node.")
+def _lead(connection: ClientConnection, command: list[bytes]) -> Result:
+    group, node = command[1:]
+    if not (group.isdigit() and node.isdigit() and len(group) <= 5 and len(node) <= 5):
+        return "-ERR a group and a node are numbers of at most five digits"
+    slot = connection.own_slot()
+    position = connection.current_position
+    connection.front_end.request_leader(int(group), int(node), slot, position)
+    return PENDING
+
+
+_MODULE_HELP: Final = (
+    "LIST",
+    "    Return a list of loaded modules. There are none.",
+)
+local.container(b"MODULE", "4.0.0", "module", _MODULE_HELP)

@@ -1,0 +1,65 @@
+"""Server commands whose work grows with their arguments, of which there may be a million."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from rafter_core.sessions.completion import deliver
+from rafter_kv.data.commands.long_commands import run_inline
+from rafter_kv.results import LongCommand
+from rafter_kv.server.front_end.connection_state import Stage
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
+
+if TYPE_CHECKING:
+    from rafter_core.slices import Work
+    from rafter_kv.costs import Incremental
+    from rafter_kv.results import Result
+    from rafter_kv.server.commands.local_command import Handler
+    from rafter_kv.server.front_end.front_end import ClientConnection
+
+
+def incremental(
+    handler: Callable[[ClientConnection, list[bytes]], Incremental[Result]],
+) -> Handler:
+    """Turn a generator function into a handler. It may return PENDING, but must not hold.
+
+    If it does not finish at once, the client's next commands wait, except those of its MULTI.
+    """
+
+    def begin(connection: ClientConnection, command: list[bytes]) -> Result:
+        result = run_inline(handler(connection, command))
+        return _continue(connection, result) if isinstance(result, LongCommand) else result
+
+    return begin
+
+
+def _continue(connection: ClientConnection, rest: LongCommand) -> Result:
+    slot, position = connection.own_slot(), connection.current_position
+    holds = not connection.state.is_held
+
+    def run() -> Work:
+        work = rest.executed()
+        while connection.state.stage is not Stage.CLOSED:
+            connection.current_slot, connection.current_position = slot, position
+            try:
+                cost = next(work)
+            except StopIteration as end:
+                result = end.value
+                break
+            finally:
+                connection.current_slot = None
+            yield cost
+        else:
+            result = None
+        if holds:
+            slot.protocol = connection.protocol
+        if result is not PENDING:
+            deliver((slot,), (position,), (result,))
+        if holds:
+            connection.release()
+
+    if holds:
+        connection.hold()
+    connection.front_end.slices.begin_soon(run())
+    return PENDING

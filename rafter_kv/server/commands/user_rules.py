@@ -1,0 +1,375 @@
+"""Parses and formats ACL rules and user lists."""
+
+from __future__ import annotations
+
+import re
+from itertools import chain
+from typing import TYPE_CHECKING, Final
+
+from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
+from rafter_kv.results import finish
+from rafter_kv.server.commands.command import CATEGORIES, categories_of, find
+from rafter_kv.server.front_end.acl.pattern_index import PatternIndex
+from rafter_kv.server.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of, key_rule
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Mapping
+
+    from rafter_kv.server.commands.command import Commands
+
+_DIGEST: Final = re.compile(rb"[0-9a-f]{64}")
+_ALIASES: Final = {
+    b"allkeys": b"~*",
+    b"allchannels": b"&*",
+    b"allcommands": b"+@all",
+    b"nocommands": b"-@all",
+}
+NOBODY: Final = User(b"", is_on=False, rules=(b"-@all",), patterns=(), channels=())
+"""The initial state of a new user."""
+_WITHOUT_EFFECT: Final = frozenset((b"sanitize-payload", b"skip-sanitize-payload"))
+_KEY_RULE: Final = re.compile(rb"(?:%([RW]+))?~(.+)", re.IGNORECASE)
+_PATTERN_RULES: Final = re.compile(rb"([~&])\S++(?: \1\S++)*+")
+_SELECTOR_RULE: Final = re.compile(
+    rb"[-+~%&].*(?<!\))|(all|reset)(keys|channels)|(all|no)commands", re.IGNORECASE
+)
+_ONLY_IN_REDIS: Final = re.compile(
+    rb"cluster\|((add|del)slots(range)?|bumpepoch|failover|flushslots|forget|meet|replicate|reset"
+    rb"|saveconfig|set-config-epoch|setslot)|module\|(load|loadex|unload)|script\|debug|debug\|.+"
+    rb"|failover|migrate|pfdebug|pfselftest|p?sync|replconf|replicaof|shutdown|slaveof|stralgo"
+    rb"|hp?(expire(at|time)?|ttl)|hpersist|hget(del|ex)|hsetex"
+    rb"|(bf|cf|cms|_?ft|json|tdigest|topk|ts)\..+"
+    rb"|@(bloom|cms|cuckoo|json|search|tdigest|timeseries|topk)"
+)
+"""Rules about these are kept and have no effect. Any other unknown name may be a typo."""
+_PASSWORD_SIGNS: Final = (b">", b"#", b"<", b"!")
+_NO_DIGEST: Final = (
+    "The password hash must be exactly 64 characters and contain only lowercase hexadecimal "
+    "characters"
+)
+_NOT_THERE: Final = "The password you are trying to remove from the user does not exist"
+_NO_COMMAND: Final = "Unknown command or category name in ACL"
+
+
+class RulesError(Exception):
+    """A list of users cannot be used. The text names the line and the rule, but no password.
+
+    `rule` is the invalid rule, and `reason` is Redis's error text.
+    """
+
+    def __init__(self, text: str, rule: bytes = b"", reason: str = "Syntax error") -> None:
+        super().__init__(text)
+        self.rule = rule
+        self.reason = reason
+
+
+class _Draft:
+    """A user while its rules are read."""
+
+    def __init__(self) -> None:
+        self._begin(NOBODY)
+
+    def _begin(self, before: User) -> None:
+        self.is_on, self.needs_no_password = before.is_on, before.needs_no_password
+        # These keep an order, and have nothing twice.
+        self.passwords = dict.fromkeys(before.passwords)
+        self.patterns = dict.fromkeys(before.patterns, READ_WRITE) | dict(before.limited_patterns)
+        self.selectors: list[bytes] = []
+        """As ACL LIST shows them, without the parentheses."""
+        self.channels = dict.fromkeys(before.channels)
+        # By the rule's subject: the last rule for each wins.
+        self.about_commands = {rule[1:]: rule for rule in before.rules}
+
+    def take(self, word: bytes) -> None:
+        """Apply one rule. Raises RulesError."""
+        rule = _ALIASES.get(word.lower(), word)
+        sign, rest = rule[:1], rule[1:]
+        if sign in _PASSWORD_SIGNS:
+            self._take_password(word, sign, rest)
+        elif len(rule.split()) != 1 or rule.split()[0] != rule:
+            raise _no_rule(word)
+        elif keys := _KEY_RULE.fullmatch(rule):
+            letters = (keys[1] or b"RW").upper()
+            access = READ * (b"R" in letters) | WRITE * (b"W" in letters)
+            self.patterns[keys[2]] = self.patterns.get(keys[2], 0) | access
+        elif sign == b"&" and rest:
+            self.channels[rest] = None
+        elif sign in (b"+", b"-") and rest:
+            name = rest.lower()
+            if name == b"@all":
+                self.about_commands.clear()
+            self.about_commands.pop(name, None)
+            self.about_commands[name] = sign + name
+        else:
+            self._switch(word, rule.lower())
+
+    def take_patterns(self, rules: list[bytes]) -> bool:
+        """Apply rules at once if all are `~pattern`, or all `&pattern`; return whether they are."""
+        text = b" ".join(rules)
+        if not _PATTERN_RULES.fullmatch(text) or text.count(b" ") >= len(rules):
+            return False
+        patterns = text[1:].split(b" " + text[:1])
+        if text.startswith(b"~"):
+            self.patterns.update(dict.fromkeys(patterns, READ_WRITE))
+        else:
+            self.channels.update(dict.fromkeys(patterns))
+        return True
+
+    def _take_password(self, word: bytes, sign: bytes, rest: bytes) -> None:
+        if sign in (b"#", b"!") and not _DIGEST.fullmatch(rest):
+            raise _no_rule(word, _NO_DIGEST)
+        digest = rest if sign in (b"#", b"!") else digest_of(rest)
+        if sign in (b">", b"#"):
+            if not rest:
+                raise _no_rule(word)
+            self.passwords[digest] = None
+            self.needs_no_password = False
+        elif digest in self.passwords:
+            del self.passwords[digest]
+        else:
+            raise RulesError("the user has no such password", word, _NOT_THERE)
+
+    def _switch(self, word: bytes, rule: bytes) -> None:
+        match rule:
+            case b"on" | b"off":
+                self.is_on = rule == b"on"
+            case b"nopass" | b"resetpass":
+                self.needs_no_password = rule == b"nopass"
+                self.passwords.clear()
+            case b"resetkeys":
+                self.patterns.clear()
+            case b"resetchannels":
+                self.channels.clear()
+            case b"clearselectors":
+                self.selectors.clear()
+            case b"reset":
+                self._begin(NOBODY)
+            case other if other not in _WITHOUT_EFFECT:
+                raise _no_rule(word)
+
+
+def _no_rule(word: bytes, reason: str = "Syntax error") -> RulesError:
+    return RulesError(f"there is no rule {_shown(word)}", word, reason)
+
+
+def parse_users(text: bytes, commands: Commands) -> dict[bytes, User]:
+    """Return the users of a list by name: "user NAME RULE …" in each line, as in Redis.
+
+    Empty lines and those that begin with # are left out. Raises RulesError.
+    """
+    users: dict[bytes, User] = {}
+    for number, line in enumerate(text.splitlines(), 1):
+        words = line.split()
+        if not words or words[0].startswith(b"#"):
+            continue
+        try:
+            if words[0].lower() != b"user" or len(words) < 2:
+                raise RulesError("it does not begin with `user` and a name")
+            name = words[1]
+            if name in users:
+                raise RulesError(f"the user {_shown(name)} is there twice")
+            users[name] = parse_user(name, words[2:], commands)
+        except RulesError as error:
+            raise RulesError(f"line {number}: {error}") from None
+    return users
+
+
+def parse_user(name: bytes, rules: Iterable[bytes], commands: Commands) -> User:
+    """Apply rules to a user without permissions. Raises RulesError."""
+    user, selectors = finish(_parsing(name, rules, commands))
+    return user._replace(
+        selectors=tuple(parse_user(name, each.split(), commands) for each in selectors)
+    )
+
+
+def _parsing(
+    name: bytes, rules: Iterable[bytes], commands: Commands
+) -> Incremental[tuple[User, list[bytes]]]:
+    """Return a user without its selectors, and their rules, which take far less memory."""
+    draft = _Draft()
+    unread = iter(rules)
+    for words in pages_of(unread):
+        if draft.take_patterns(words):
+            yield len(words)
+            continue
+        remaining = iter(words)
+        for rule in remaining:
+            if rule.startswith(b"("):
+                inner = yield from _selector_rules(rule, chain(remaining, unread))
+                selector, _ = yield from _parsing(name, inner, commands)
+                draft.selectors.append(b" ".join(selector.permissions))
+            else:
+                draft.take(rule)
+            yield CHANGE_COST
+    patterns: list[bytes] = []
+    limited: list[tuple[bytes, int]] = []
+    for page in pages_of(draft.patterns.items()):
+        patterns += [pattern for pattern, access in page if access == READ_WRITE]
+        limited += [item for item in page if item[1] != READ_WRITE]
+        yield len(page)
+    about_commands = [*draft.about_commands.values()]
+    if not about_commands or about_commands[0][1:] != b"@all":
+        about_commands.insert(0, b"-@all")
+    allowed = yield from _allowed(about_commands, commands)
+    return User(
+        name,
+        is_on=draft.is_on,
+        needs_no_password=draft.needs_no_password,
+        passwords=tuple(draft.passwords),
+        commands=allowed,
+        rules=(b"+@all",) if allowed is None else tuple(about_commands),
+        patterns=tuple(patterns),
+        limited_patterns=tuple(limited),
+        channels=tuple(draft.channels),
+        matches_key=_key_matcher(draft.patterns),
+        matches_channel=_matcher(draft.channels),
+    ), draft.selectors
+
+
+def _selector_rules(first: bytes, remaining: Iterator[bytes]) -> Incremental[list[bytes]]:
+    """Return the rules in parentheses, which may span several arguments. Raises RulesError."""
+    parts = [first]
+    while not parts[-1].endswith(b")"):
+        part = next(remaining, None)
+        if part is None:
+            raise RulesError("a selector lacks its `)`", first, "Unmatched parenthesis")
+        parts.append(part)
+        yield 1
+    rules = b" ".join(parts)[1:-1].split()
+    for rule in rules:
+        if not _SELECTOR_RULE.fullmatch(rule):
+            raise RulesError(f"a selector cannot have the rule {_shown(rule)}", rule)
+        yield 1
+    return rules
+
+
+def _allowed(rules: Iterable[bytes], commands: Commands) -> Incremental[frozenset[bytes] | None]:
+    """Return the full names of the commands that rules allow, None for all.
+
+    A command that is allowed only with a certain first argument appears as `SELECT 0`.
+    """
+    allowed: set[bytes] = set()
+    with_argument: dict[bytes, list[bytes]] = {}
+    for rule in rules:
+        yield CHANGE_COST
+        head, _, argument = rule[1:].partition(b"|")
+        spec = commands.get(head.upper())
+        if argument and rule.startswith(b"+") and spec is not None and not spec.subcommands:
+            with_argument.setdefault(spec.name, []).append(b"%b %b" % (spec.name, argument))
+            continue
+        named = _named(rule, commands)
+        if rule.startswith(b"+"):
+            allowed |= named
+        else:
+            allowed -= named
+        for each in with_argument.keys() & named if with_argument else ():
+            del with_argument[each]
+    if allowed == _named(b"+@all", commands):
+        return None
+    return frozenset(allowed.union(*with_argument.values()))
+
+
+class _Categories:
+    """Caches the commands of each category: a list may have thousands of users."""
+
+    def __init__(self) -> None:
+        self._commands: Commands = {}
+        self._names: dict[str, set[bytes]] = {}
+
+    def of(self, commands: Commands) -> dict[str, set[bytes]]:
+        """Return the full names of the commands by category, including `all`."""
+        if commands is not self._commands:
+            self._commands = commands
+            self._names = {category: set() for category in ("all", *CATEGORIES)}
+            for spec in commands.values():
+                for part in (spec, *spec.subcommands):
+                    for category in ("all", *categories_of(part)):
+                        self._names[category].add(part.name)
+        return self._names
+
+
+_CATEGORIES: Final = _Categories()
+
+
+def _named(rule: bytes, commands: Commands) -> set[bytes]:
+    if rule[1:2] == b"@":
+        names = _CATEGORIES.of(commands).get(rule[2:].decode("utf-8", "replace"))
+        if names is not None:
+            return names
+    elif (found := find(commands, rule[1:])) is not None:
+        return {found.name, *(part.name for part in found.subcommands)}
+    if _ONLY_IN_REDIS.fullmatch(rule[1:]):
+        return set()
+    raise RulesError(f"there is no command or category {_shown(rule[1:])}", rule, _NO_COMMAND)
+
+
+def _key_matcher(patterns: Mapping[bytes, int]) -> Callable[[bytes, int], bool] | None:
+    """Return a predicate for whether a pattern grants access to a key; None if it always does."""
+    return None if patterns.get(b"*") == READ_WRITE else PatternIndex(patterns).gives
+
+
+def _matcher(patterns: Iterable[bytes]) -> Callable[[bytes], bool] | None:
+    """Return a predicate for the patterns; None if one of them matches everything."""
+    matches = _key_matcher(dict.fromkeys(patterns, READ_WRITE))
+    return None if matches is None else lambda name: matches(name, 0)
+
+
+def _shown(word: bytes) -> str:
+    """Return a word for an error, unless it could be a password."""
+    return "(not shown)" if word[:1] in _PASSWORD_SIGNS else ascii(word.decode("latin-1"))
+
+
+def list_text(users: Mapping[bytes, User]) -> bytes:
+    """Return a list that `parse_users` reads."""
+    return b"".join(described(user) + b"\n" for user in users.values())
+
+
+def lines_of(text: bytes) -> dict[bytes, bytes]:
+    """Split the output of `list_text` into lines, by user name."""
+    return {line.split()[1]: line for line in text.splitlines()}
+
+
+def edited_line(name: bytes, line: bytes, rules: Iterable[bytes], commands: Commands) -> bytes:
+    """Apply rules to a user's ACL line, which is empty for a new user. Raises RulesError."""
+    return finish(editing_line(name, line, rules, commands))
+
+
+def editing_line(
+    name: bytes, line: bytes, rules: Iterable[bytes], commands: Commands
+) -> Incremental[bytes]:
+    """Do as `edited_line`, incrementally."""
+    user, selectors = yield from _parsing(name, [*line.split()[2:], *rules], commands)
+    parts = [b" ".join([b"user", name, *flags_of(user)])]
+    limited = (key_rule(*each) for each in user.limited_patterns)
+    for form, words in (
+        (b"#%b", user.passwords), (b"%b", limited), (b"~%b", user.patterns),
+        (b"&%b", user.channels), (b"%b", user.rules), (b"(%b)", selectors),
+    ):  # fmt: skip
+        for page in pages_of(words):
+            parts.append(b" ".join([form % word for word in page]))
+            yield len(page)
+    return b" ".join(parts)
+
+
+def with_passwords(line: bytes, rules: Iterable[bytes]) -> bytes:
+    """Return a user's line with other passwords: `#digest` rules, or `nopass`."""
+    words = [word for word in line.split() if not word.startswith((b"#", b"nopass"))]
+    return b" ".join([*words[:3], *rules, *words[3:]])
+
+
+def described(user: User) -> bytes:
+    """Return a user as a line of a list."""
+    return b" ".join(
+        (
+            b"user",
+            user.name,
+            *flags_of(user),
+            *(b"#" + password for password in user.passwords),
+            *user.permissions,
+        )
+    )
+
+
+def flags_of(user: User) -> list[bytes]:
+    """Return the flags of a user, as ACL GETUSER shows them."""
+    flags = [b"on" if user.is_on else b"off"]
+    return [*flags, b"nopass"] if user.needs_no_password else flags

@@ -1,0 +1,149 @@
+"""Timeouts of a connection: it is idle, its client does not read, or it is being closed."""
+
+from __future__ import annotations
+
+import asyncio
+import select
+import socket
+import struct
+from collections.abc import Callable
+from time import monotonic
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from rafter_kv.server.front_end.front_end import ClientConnection
+
+_STALL_SECONDS: Final = 2.0
+"""How long both ends may wait for each other. A busy client's event loop may stop for less time; a
+client that blocks often gives up after 5 s."""
+_CHECKS: Final = 4
+"""How often to check within that time."""
+_TCP_INFO: Final = struct.Struct("=24xI92xQ16xI")
+"""From `struct tcp_info`: unacknowledged segments, acknowledged bytes and unsent bytes."""
+
+
+class ClientWatch:
+    """The timer of one connection, on its event loop. At most one check is due at any time.
+
+    A client that receives replies is alive, however slowly it does. What counts are the bytes that
+    the client's system has acknowledged: the server's socket buffer takes megabytes at once.
+    """
+
+    __slots__ = ("_connection", "_idle_seconds", "_is_in_use", "_linger_seconds", "_loop",
+                 "_stalled_seconds", "_taken_bytes", "_taken_seconds", "_timer",
+                 "transport")  # fmt: skip
+
+    def __init__(
+        self,
+        connection: ClientConnection,
+        transport: asyncio.Transport,
+        loop: asyncio.AbstractEventLoop,
+    ) -> None:
+        limits = connection.front_end.limits
+        self._connection = connection
+        self.transport = transport
+        self._loop = loop
+        self._idle_seconds = limits.idle_seconds
+        self._linger_seconds = limits.linger_seconds
+        self._taken_bytes = 0
+        self._taken_seconds = 0.0  # when the client last received something
+        self._stalled_seconds = 0.0  # when both ends began to wait for each other, or 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_in_use = True  # neither stalled nor closing
+        self.watch_for_idleness()
+
+    def limits_changed(self) -> None:
+        """Apply a new idle timeout."""
+        self._idle_seconds = self._connection.front_end.limits.idle_seconds
+        if self._is_in_use:
+            self.watch_for_idleness()
+
+    def end(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def watch_for_idleness(self) -> None:
+        """Close the connection when no command has come for `idle_seconds`."""
+        self.end()
+        self._is_in_use = True
+        if self._idle_seconds:
+            self._check_after(self._idle_seconds, self._check_use)
+
+    def watch_for_stall(self) -> None:
+        """Refuse requests if the client does not read and the server does not either."""
+        self._is_in_use = False
+        self._has_received()
+        self._taken_seconds = self._stalled_seconds = monotonic()
+        self._check_after(_STALL_SECONDS / _CHECKS, self._check_stall)
+
+    def watch_for_end(self) -> None:
+        """Abort the connection when the client receives nothing more."""
+        self._is_in_use = False
+        self._has_received()
+        self._check_after(self._linger_seconds, self._check_end)
+
+    def _check_after(self, seconds: float, look: Callable[[], None]) -> None:
+        self.end()
+        self._timer = self._loop.call_later(seconds, look)
+
+    def _check_use(self) -> None:
+        seconds = self._connection.last_seconds + self._idle_seconds - monotonic()
+        if (
+            self._connection.unanswered_commands
+            or self._connection.is_reading_paused
+            or self._connection.is_held
+            or self._connection.is_subscribed
+            or self._connection in self._connection.front_end.clients.watch.monitors
+            or (seconds <= 0 and self._has_received())
+        ):
+            seconds = self._idle_seconds
+        if seconds > 0:
+            self._check_after(seconds, self._check_use)
+        elif self.transport.get_write_buffer_size():
+            self.transport.abort()
+        else:
+            self.transport.close()
+
+    def _check_stall(self) -> None:
+        now = monotonic()
+        has_received = self._has_received()
+        if has_received:
+            self._taken_seconds = now
+        elif self._idle_seconds and now - self._taken_seconds > self._idle_seconds:
+            self.transport.abort()
+            return
+        is_waiting_for_us = self._connection.is_reading_paused and self._has_unread_input()
+        if has_received or not is_waiting_for_us:
+            self._stalled_seconds = now
+        elif now - self._stalled_seconds >= _STALL_SECONDS:
+            self._stalled_seconds = now
+            self._connection.refuse_requests()
+        self._check_after(_STALL_SECONDS / _CHECKS, self._check_stall)
+
+    def _check_end(self) -> None:
+        if self._has_received():
+            self._check_after(self._linger_seconds, self._check_end)
+        else:
+            self.transport.abort()
+
+    def _has_received(self) -> bool:
+        """Return whether the client received bytes since the last call, and more are pending."""
+        buffered_bytes = self.transport.get_write_buffer_size()
+        try:
+            info = self._socket().getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+            unacknowledged, taken_bytes, unsent_bytes = _TCP_INFO.unpack(info)
+        except (OSError, struct.error):  # no TCP, or an old system: count what the socket takes
+            unacknowledged, taken_bytes, unsent_bytes = 0, -buffered_bytes, 0
+        is_progress = taken_bytes != self._taken_bytes
+        self._taken_bytes = taken_bytes
+        return is_progress and bool(buffered_bytes or unsent_bytes or unacknowledged)
+
+    def _has_unread_input(self) -> bool:
+        poll = select.poll()
+        poll.register(self._socket(), select.POLLIN)
+        return bool(poll.poll(0))
+
+    def _socket(self) -> socket.socket:
+        found: socket.socket = self.transport.get_extra_info("socket")
+        return found

@@ -1,0 +1,410 @@
+"""Sends the commands of one connection to their groups, or answers them, in order."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from time import monotonic
+from typing import Final
+
+from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
+from rafter_kv.data.command_spec import CommandSpec
+from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.data.machine.effects import MESSAGES
+from rafter_kv.results import Result, wrong_arity
+from rafter_kv.server.connection.command_order import CommandOrder, has_outage, is_ordered
+from rafter_kv.server.connection.deferred_messages import DeferredMessages, follows_others
+from rafter_kv.server.connection.execution import run_handler
+from rafter_kv.server.connection.postponed_reads import PostponedReads, discard_taken, take_back
+from rafter_kv.server.connection.queueing import queue_commands
+from rafter_kv.server.connection.refusals import (
+    answer_unroutable,
+    refuse_above_level,
+    refuse_forbidden,
+    take_paused,
+)
+from rafter_kv.server.connection.reply_queue import ReplyQueue
+from rafter_kv.server.connection.routes import ROUTES, Route, counted_name, find_route
+from rafter_kv.server.connection.sampled_commands import note_keys, sample_command
+from rafter_kv.server.connection.script_pipelines import submit_scripts
+from rafter_kv.server.connection.shown_commands import shows_scripts
+from rafter_kv.server.connection.slot_rules import is_barrier, needs_own_slot, refuse_writes
+from rafter_kv.server.connection.tracked_commands import end_blocked_read, track
+from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_run
+from rafter_kv.server.front_end.connection_state import Activity, Event, Stage
+from rafter_kv.server.front_end.front_end import ClientConnection
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
+from rafter_kv.server.front_end.turns import Turns
+from rafter_kv.slots import slot_of
+
+_LEVEL_POLL_SECONDS: Final = 0.02
+_LEVEL_POLLS_MAX: Final = 250
+"""A client waits for a higher feature level for five seconds in all."""
+
+
+class CommandDispatcher:
+    """Its methods take the connection, since a reference to that would be a cycle."""
+
+    __slots__ = (
+        "_messages",
+        "_replies",
+        "_statistics",
+        "_turns",
+        "get_route",
+        "held",
+        "held_bytes",
+        "level_polls",
+        "order",
+        "postponed",
+        "turn",
+    )
+
+    def __init__(self, replies: ReplyQueue, statistics: ClientStatistics, turns: Turns) -> None:
+        self._turns = turns
+        self._replies = replies
+        self._statistics = statistics
+        self.get_route: Callable[[bytes], Route | None] = ROUTES.get
+        self.held: list[list[bytes]] = []
+        """The commands that wait while the connection is held."""
+        self.held_bytes = 0
+        """Their size, unless an earlier slot has counted it."""
+        self.postponed: PostponedReads | None = None
+        self.level_polls = 0
+        self.order: CommandOrder | None = None
+        """Set while commands may go to several groups."""
+        self._messages: DeferredMessages | None = None
+        self.turn: Callable[[], None] | None = None
+        """Called when the commands before the current one are answered."""
+
+    @property
+    def has_waiting(self) -> bool:
+        """Whether commands that have their slots wait for earlier ones."""
+        return self._messages is not None or (self.order is not None and not self.order.is_idle)
+
+    def close(self) -> None:
+        """Forget what waits, which refers to the connection."""
+        self.order = self._messages = self.turn = self.postponed = None
+
+    def dispatch_checked(
+        self, connection: ClientConnection, commands: list[list[bytes]], request_bytes: int
+    ) -> None:
+        """Do as `dispatch`, subject to permissions, CLIENT PAUSE and the feature level.
+
+        If the cluster is about to have a command's level, as just after its start, that waits.
+        """
+        front_end = connection.front_end
+        pause, lacks_level = front_end.clients.pause, front_end.feature_level < FEATURE_LEVEL
+        connection.is_checked = lacks_level or pause.is_on or connection.user.is_restricted
+        checked = refuse_forbidden(connection, commands)
+        after_login = commands[checked:]
+        del commands[checked:]
+        paused = take_paused(commands, pause) if pause.is_on else []
+        waiting: list[list[bytes]] = []
+        if lacks_level:
+            waiting = refuse_above_level(commands, front_end, self.level_polls < _LEVEL_POLLS_MAX)
+        if commands:
+            self.dispatch(connection, commands, request_bytes)
+        if not (connection.state.is_open and (waiting or paused or after_login)):
+            return
+        self.held += waiting + paused + after_login
+        if connection.state.is_held:
+            return
+        connection.hold()
+        if waiting:
+            self.level_polls += 1
+            connection.call_later(_LEVEL_POLL_SECONDS, partial(_end_wait, connection))
+        elif paused:
+            pause.wait(partial(_end_wait, connection))
+        else:
+            connection.call_later(0.0, connection.release)
+
+    def dispatch(
+        self, connection: ClientConnection, commands: list[list[bytes]], request_bytes: int
+    ) -> None:
+        """Execute commands until the connection is held or closes."""
+        replies, state = self._replies, connection.state
+        connection.last_seconds = monotonic()
+        connection.last_name = commands[-1][0]
+        if connection.answers_for_shard:
+            note_keys(connection, commands)
+        only_group = self._choose_order(connection)
+        while True:
+            if self._turns.is_over():
+                connection.hold()
+                self.held, self.held_bytes = commands, request_bytes
+                self._turns.wait(partial(_end_wait, connection))
+                return
+            order = self.order
+            is_alone = self._is_barrier(connection, commands[0])
+            if is_alone and replies.is_waiting():
+                state.process(Event.BARRIER)
+                connection.hold()
+                self.held, self.held_bytes = commands, request_bytes
+                return
+            if is_alone and order is not None:
+                order.fence()
+                order = None
+            slot = replies.begin_slot(connection, commands, request_bytes)
+            count, answered = self._fill(connection, slot, order, is_alone, only_group)
+            is_over = count == len(commands) or state.is_held or slot.is_last
+            if state.is_held:
+                self.held = commands[count:]
+            replies.end_slot(slot, count, answered)
+            if order is not None:
+                order.end_run(slot)
+            if is_over:
+                return
+            commands, request_bytes = commands[count:], 0
+
+    def answer_held(self, connection: ClientConnection, results: list[Result]) -> None:
+        """Give the first held commands a slot with these results."""
+        count, sampler = len(results), self._statistics.command_sampler
+        commands, self.held = self.held[:count], self.held[count:]
+        slot = self._replies.begin_slot(connection, commands, 0)
+        for position, command in enumerate(commands):
+            sample_command(sampler, connection, command, commands)
+            slot.note(position, command[0])
+            slot.replies[position] = results[position]
+        self._replies.end_slot(slot, count, count)
+
+    def reopens(self, connection: ClientConnection, slot: ReplySlot) -> bool:
+        """Take a complete slot; return whether it waits again, for its deferred messages."""
+        order, messages = self.order, self._messages
+        slots = self._replies.slots
+        if slot.kept_count >= 0:
+            discard_taken(connection, self._replies, slot)
+        if connection.has_large_replies:
+            self._postpone(connection, slot)
+        if connection.tracking is not None and slots and slots[-1] is slot:
+            end_blocked_read(connection)
+        if order is not None:
+            has_followers = connection.state.is_held or not order.is_idle
+            if has_followers and has_outage(slot.replies):
+                refuse_writes(connection, self.held)
+                order.refuse_waiting()
+        if messages is None or not messages.reopens(slot):
+            return False
+        messages.send()
+        return True
+
+    def advance(self, connection: ClientConnection) -> None:
+        """Start the commands and messages that waited for the completed slots."""
+        order, messages = self.order, self._messages
+        if messages is not None:
+            messages.send()
+            if messages.is_idle and self._messages is messages:
+                self._messages = None
+        if order is not None:
+            order.advance()
+        if self.turn is not None:
+            self.take_turn()
+        elif connection.state.activity is Activity.AT_BARRIER and not self._replies.is_waiting():
+            if self.postponed is None:
+                connection.release()
+            else:
+                self._end_step(connection, self.postponed)
+
+    def _postpone(self, connection: ClientConnection, slot: ReplySlot) -> None:
+        """Hold the reads of a slot whose replies have found no room, and all after them."""
+        postponed = self.postponed
+        if postponed is not None and postponed.is_final:
+            return
+        commands = take_back(connection, self._replies, slot)
+        if not commands:
+            return
+        if postponed is None:
+            now_seconds = connection.front_end.clients.memory.now_seconds
+            postponed = self.postponed = PostponedReads(now_seconds)
+        postponed.count += len(commands)
+        postponed.has_failed = True
+        self.held = commands + self.held
+        connection.state.process(Event.BARRIER)
+
+    def _end_step(self, connection: ClientConnection, postponed: PostponedReads) -> None:
+        memory = connection.front_end.clients.memory
+        if not postponed.count:
+            self.postponed = None
+            connection.release()
+        elif postponed.end_step(memory.now_seconds) and memory.may_pass():
+            self._repeat(connection, False)
+        else:
+            memory.wait(partial(self._repeat, connection), postponed.since_seconds)
+
+    def _repeat(self, connection: ClientConnection, is_futile: bool) -> None:
+        """Dispatch the next of the postponed reads. The connection stays at its barrier."""
+        postponed, state = self.postponed, connection.state
+        if postponed is None or not state.is_open:
+            return
+        count = postponed.begin_step(is_futile)
+        commands, rest, rest_bytes = self.held[:count], self.held[count:], self.held_bytes
+        self.held = []
+        state.process(Event.RELEASE)
+        self.dispatch_checked(connection, commands, 0)
+        postponed.count += len(self.held)
+        self.held, self.held_bytes = self.held + rest, rest_bytes
+        state.process(Event.BARRIER)
+        self.advance(connection)
+
+    def take_turn(self) -> None:
+        """Call `turn` if only the last slot lacks replies."""
+        action = self.turn
+        if action is not None and not self._replies.is_waiting(self._replies.slots[-1]):
+            self.turn = None
+            action()
+
+    def _choose_order(self, connection: ClientConnection) -> int:
+        """Set `order`, and return the only group of the cluster, or 0."""
+        groups = connection.front_end.groups
+        if len(groups) > 1 and is_ordered(connection):
+            if self.order is None:
+                self.order = CommandOrder(connection, self._replies.slots)
+        elif self.order is not None and not self._replies.slots:
+            self.order = None
+        return groups[0] if len(groups) == 1 else 0
+
+    def _is_barrier(self, connection: ClientConnection, command: list[bytes]) -> bool:
+        may_wait = self.order is not None or self._messages is not None
+        return may_wait and is_barrier(connection, command)
+
+    def _fill(
+        self,
+        connection: ClientConnection,
+        slot: ReplySlot,
+        order: CommandOrder | None,
+        is_alone: bool,
+        only_group: int,
+    ) -> tuple[int, int]:
+        """Dispatch the commands that fit a slot; return how many, and how many are answered."""
+        groups, commands = connection.groups, slot.requests
+        submit, group_by_slot = groups.submit, groups.group_by_slot
+        get_route, sampler = self.get_route, self._statistics.command_sampler
+        position, answered = -1, 0
+        for command in commands:
+            position += 1
+            route = get_route(command[0]) or (find_route(command[0]) if command[0] else None)
+            if connection.tracking is not None and not track(connection, route, command):
+                return position or submit_scripts(connection, slot, 0), answered
+            if route is None or not route[1] <= len(command) <= route[2]:
+                if not self._refuse(connection, route, slot, position):
+                    return position, answered
+                answered += 1
+                continue
+            name, _, _, key_position, is_write, spec = route
+            command[0] = name
+            if key_position and (len(command) <= ARGUMENTS_PER_PART_MAX or spec.division is None):
+                sample_command(sampler, connection, command, commands)
+                if name is not slot.command:
+                    slot.note(position, name)
+                if order is not None:
+                    order.add(command, slot_of(command[key_position]), slot, position)
+                else:
+                    group = only_group or group_by_slot[slot_of(command[key_position])]
+                    submit(group, command, is_write, slot, position)
+                continue
+            ahead = position - answered if order is None else 0
+            if position and (
+                self._is_barrier(connection, command)
+                or needs_own_slot(groups, spec, command, ahead)
+                or (spec.handler is not None and self._turns.is_over())
+            ):
+                return position, answered
+            sample_command(sampler, connection, command, commands)
+            if spec.handler is None:
+                if name in RUNNING_SCRIPTS and (
+                    groups.coordinator.is_needed(command) or shows_scripts(connection)
+                ):
+                    return submit_scripts(connection, slot, position), answered
+                answered += _scatter(connection, spec, command, slot, position, order)
+            else:
+                answered += self._answer(connection, route, command, slot, position)
+                get_route = self.get_route  # AUTH, HELLO and RESET choose another
+                groups, submit = connection.groups, connection.groups.submit  # as does SELECT
+                slot.is_last = not connection.state.is_open  # QUIT
+            if is_alone or slot.is_last or connection.state.is_held:
+                break
+            if connection.queued is not None:
+                queue_commands(connection, commands, position + 1)
+        return position + 1, answered
+
+    def _refuse(
+        self, connection: ClientConnection, route: Route | None, slot: ReplySlot, position: int
+    ) -> bool:
+        """Answer an unknown command or one of a wrong arity; return False to close instead."""
+        if route is None:
+            error = answer_unroutable(slot.requests[position])
+        else:
+            self._statistics.reject(route[0])
+            error = wrong_arity(route[0])
+        if error is None:
+            _end_http(connection, slot)
+            return False
+        slot.note(position, b"")
+        slot.replies[position] = error
+        return True
+
+    def _answer(
+        self,
+        connection: ClientConnection,
+        route: Route,
+        command: list[bytes],
+        slot: ReplySlot,
+        position: int,
+    ) -> int:
+        """Run a server command; return 1 if it is answered, 0 if its reply is pending."""
+        slots = self._replies.slots
+        slot.note(position, counted_name(route, command))
+        if route[5].name in MESSAGES and (self._messages or follows_others(slots)):
+            self._messages = self._messages or DeferredMessages(connection, slots)
+            self._messages.add(slot, position)
+            return 1
+        result = run_handler(connection, route[5], command, slot, position)
+        if result is PENDING:
+            if route[5].name in MESSAGES:
+                _wait_for_backlog(connection)
+            return 0
+        slot.protocol = connection.protocol
+        slot.replies[position] = result
+        return 1
+
+
+def _scatter(
+    connection: ClientConnection,
+    spec: CommandSpec,
+    command: list[bytes],
+    slot: ReplySlot,
+    position: int,
+    order: CommandOrder | None,
+) -> int:
+    """Submit a data command of any number of keys; return 1 if it is answered already."""
+    groups = connection.groups
+    slot.note(position, spec.name)
+    if order is not None:
+        order.add(command, -1, slot, position)
+        return 0
+    is_only_group = spec.name in RUNNING_SCRIPTS and len(groups.groups) == 1
+    if is_only_group and groups.feature_level >= EFFECTS_LEVEL:
+        submit_run(groups, connection.user, command, slot, position)
+        return 0
+    return scatter(groups, spec, command, slot, position)
+
+
+def _wait_for_backlog(connection: ClientConnection) -> None:
+    """Hold a publisher whose message waits, so that its pipeline does not delay all others."""
+    go_on = partial(connection.call_later, 0.0, partial(_end_wait, connection))
+    if connection.front_end.messages.after_backlog(go_on):
+        connection.hold()
+
+
+def _end_wait(connection: ClientConnection) -> None:
+    if connection.state.stage is not Stage.HALF_CLOSED:
+        connection.release()
+
+
+def _end_http(connection: ClientConnection, slot: ReplySlot) -> None:
+    """Close without an answer, after the replies to earlier commands, as Redis does."""
+    connection.quit()
+    slot.is_last = True
+    connection.front_end.clients.protocol_errors_total += 1
+    reason = "it speaks HTTP: a web page may be trying to send commands"
+    connection.front_end.report(connection, reason)

@@ -1,0 +1,204 @@
+"""Commands that a connection does not execute: it submits refusals in their place, or waits.
+
+Each function changes `commands`, the requests of one read, in place.
+"""
+
+from __future__ import annotations
+
+from itertools import chain
+from typing import TYPE_CHECKING, Final
+
+from rafter_core.features import EFFECTS_LEVEL, LARGE_REQUESTS_LEVEL
+from rafter_kv.data.command_spec import Trait
+from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.resp.marked_values import RefusedCommand
+from rafter_kv.server.commands.client_line import log_refusal
+from rafter_kv.server.commands.local_command import unknown_command
+from rafter_kv.server.commands.permissions import why_forbidden
+from rafter_kv.server.commands.table import commands_with
+from rafter_kv.server.connection.routes import Route, find_route
+
+if TYPE_CHECKING:
+    from rafter_kv.data.command_spec import CommandSpec
+    from rafter_kv.server.front_end.client_pause import ClientPause
+    from rafter_kv.server.front_end.front_end import ClientConnection, FrontEnd
+
+
+_HTTP_NAMES: Final = frozenset((b"POST", b"HOST:"))
+_TRANSACTION_MARKS: Final = commands_with(Trait.ENDS_MULTI) | {b"MULTI"}
+_LOGINS: Final = commands_with(Trait.LOGS_IN)
+_NO_LOGIN: Final = RefusedCommand("-NOPERM This user cannot log in within a transaction")
+_NO_SCRIPTS: Final = RefusedCommand(
+    f"-NOPERM Scripts of restricted users need feature level {EFFECTS_LEVEL}: upgrade and start "
+    "all nodes, see rafter-cli status"
+)
+_SHUT_OUT: Final = RefusedCommand(
+    "-CLUSTERDOWN The other nodes reject this node, see its log; nothing was executed"
+)
+_NO_USERS: Final = RefusedCommand(
+    "-CLUSTERDOWN No Raft leader has sent this node the cluster's users; nothing was executed"
+)
+_REPLICATED: Final = commands_with(Trait.MAY_REPLICATE)
+
+
+def answer_unroutable(command: list[bytes]) -> str | None:
+    """Return the error for an unknown command.
+
+    None means an HTTP request, possibly forged by a web page: the connection must close without
+    running anything more. Redis checks for the same two names.
+    """
+    if type(command) is RefusedCommand:
+        return command.reason or None
+    return None if command[0].upper() in _HTTP_NAMES else unknown_command(command)
+
+
+def refuse_long_keys(commands: list[list[bytes]], limit: int) -> None:
+    """Refuse the commands with a key of more than `limit` bytes."""
+    if max(map(len, chain.from_iterable(commands))) <= limit:
+        return
+    for position, command in enumerate(commands):
+        route = _valid_route(command)
+        if route is not None and any(len(key) > limit for key in route[5].keys(command)):
+            commands[position] = RefusedCommand(f"-ERR key exceeds the limit of {limit} bytes")
+
+
+def refuse_large_requests(
+    commands: list[list[bytes]], total_bytes: int, front_end: FrontEnd
+) -> None:
+    """Refuse the commands that are too large for older nodes, while there may be any."""
+    if total_bytes <= VALUE_BYTES_MAX or front_end.feature_level >= LARGE_REQUESTS_LEVEL:
+        return
+    limit = front_end.limits.unanswered_bytes_max
+    for position, command in enumerate(commands):
+        if max(map(len, command)) > VALUE_BYTES_MAX or sum(map(len, command)) > limit:
+            commands[position] = RefusedCommand(
+                f"-ERR a value above {VALUE_BYTES_MAX} bytes or a request above {limit} bytes "
+                f"needs feature level {LARGE_REQUESTS_LEVEL}: upgrade and start all nodes, "
+                "see rafter-cli status"
+            )
+
+
+def refuse_unread(connection: ClientConnection, commands: list[list[bytes]], limit: int) -> None:
+    """Refuse all commands but MULTI and those that end a transaction: the client does not read."""
+    if connection.queued is not None:
+        connection.queued.refuse()
+    refusal = RefusedCommand(
+        f"-ERR not executed: more than {limit} bytes of replies wait until the client reads them"
+    )
+    for position, command in enumerate(commands):
+        route = _valid_route(command)
+        if route is not None and route[0] not in _TRANSACTION_MARKS:
+            commands[position] = refusal
+
+
+def refuse_above_level(
+    commands: list[list[bytes]], front_end: FrontEnd, may_wait: bool
+) -> list[list[bytes]]:
+    """Refuse the commands that need a higher feature level than the cluster has.
+
+    If the cluster is about to have the level, and the client `may_wait`, the first of them and all
+    later commands are removed and returned instead: they have to wait. MULTI is never refused, or
+    what follows would be executed: the commands of the transaction are.
+
+    Commands wait in the same way while the node does not know the cluster's users.
+    """
+    clients = front_end.clients
+    for position, command in enumerate(commands):
+        route = _valid_route(command)
+        if (clients.is_shut_out or clients.awaits_users) and route and _needs_cluster(route[5]):
+            if may_wait and not clients.is_shut_out:
+                return _take_from(commands, position)
+            commands[position] = _SHUT_OUT if clients.is_shut_out else _NO_USERS
+            continue
+        level = 0 if route is None else route[5].needed_level(command)
+        if level <= front_end.feature_level:
+            continue
+        if may_wait and not front_end.nodes_below(level):
+            return _take_from(commands, position)
+        if command[0].upper() != b"MULTI":
+            commands[position] = RefusedCommand(level_refusal(command, level, front_end))
+    return []
+
+
+def _take_from(commands: list[list[bytes]], position: int) -> list[list[bytes]]:
+    """Remove and return the commands from a position on, or from the MULTI that is open there.
+
+    Commands that were held apart from their MULTI would be executed instead of queued.
+    """
+    for before in reversed(range(position)):
+        route = _valid_route(commands[before])
+        if route is not None and route[0] in _TRANSACTION_MARKS:
+            if route[0] != b"MULTI":
+                break
+            position = before
+    taken = commands[position:]
+    del commands[position:]
+    return taken
+
+
+def _needs_cluster(spec: CommandSpec) -> bool:
+    """Whether a command would wait for the cluster, and might run once the node is admitted."""
+    return spec.handler is None or Trait.NEEDS_CLUSTER in spec.traits
+
+
+def level_refusal(command: list[bytes], level: int, front_end: FrontEnd) -> str:
+    """Return the error for a command that needs a higher feature level than the cluster has."""
+    return (
+        f"-ERR '{command[0].decode().lower()}' needs feature level {level}, the cluster is at "
+        f"{front_end.feature_level}: upgrade and start all nodes, see rafter-cli status"
+    )
+
+
+def refuse_forbidden(
+    connection: ClientConnection, commands: list[list[bytes]], first: int = 0
+) -> int:
+    """Refuse the commands that the user may not execute, from `commands[first]` on.
+
+    Returns where the check stopped, since commands after a login may belong to another user. Logins
+    inside a transaction are refused, because they could try many passwords at once.
+    """
+    user = connection.user
+    if not user.is_restricted:
+        return len(commands)
+    is_transaction = connection.queued is not None
+    for position in range(first, len(commands)):
+        command = commands[position]
+        route = _valid_route(command)
+        if route is None:
+            continue
+        if is_transaction and route[0] in _LOGINS:
+            commands[position] = _NO_LOGIN
+            continue
+        if is_transaction and route[0] == b"EXEC":
+            is_transaction = False
+            continue  # see `execute_queued`: a forbidden EXEC discards the transaction
+        forbidden = why_forbidden(user, route[5], command)
+        if forbidden is not None:
+            commands[position] = RefusedCommand(f"-NOPERM {forbidden.text}")
+            context = b"multi" if is_transaction else b"toplevel"
+            log_refusal(connection, forbidden.reason, forbidden.about, user.name, context)
+        elif route[0] in RUNNING_SCRIPTS and connection.front_end.feature_level < EFFECTS_LEVEL:
+            commands[position] = _NO_SCRIPTS
+        elif route[0] in _LOGINS or route[0] == b"RESET":
+            return position + 1
+        elif route[0] in _TRANSACTION_MARKS:
+            is_transaction = route[0] == b"MULTI"
+    return len(commands)
+
+
+def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[bytes]]:
+    """Remove and return the first command that has to wait for the end of a pause, and the rest."""
+    for position, command in enumerate(commands):
+        route = _valid_route(command)
+        if route is not None and (
+            pause.holds_all or route[4] or "write" in route[5].flags or route[0] in _REPLICATED
+        ):
+            return _take_from(commands, position)
+    return []
+
+
+def _valid_route(command: list[bytes]) -> Route | None:
+    """Return the route of a command that exists and has a right number of arguments."""
+    route = find_route(command[0])
+    return route if route is not None and route[1] <= len(command) <= route[2] else None

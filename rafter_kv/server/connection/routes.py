@@ -1,0 +1,96 @@
+"""The command table, in a form for fast lookup by connections."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
+from rafter_kv.server.commands.local_command import find_subcommand
+from rafter_kv.server.commands.table import COMMANDS, commands_with
+
+if TYPE_CHECKING:
+    from rafter_kv.results import Result
+    from rafter_kv.server.front_end.front_end import ClientConnection
+
+Route: TypeAlias = tuple[bytes, int, int, int, bool, CommandSpec]
+"""(name, least and most arguments with the name, position of the one key or 0, is_write, spec)."""
+
+
+def find_route(name: bytes) -> Route | None:
+    """Return the route of a name in any case; `ROUTES` holds the usual ones."""
+    return ROUTES.get(name.upper())
+
+
+def _route(spec: CommandSpec) -> Route:
+    least = abs(spec.arity)
+    most = least if spec.arity > 0 else sys.maxsize
+    key_position = spec.first_key if spec.routing is Routing.KEY else 0
+    return spec.name, least, most, key_position, spec.is_write, spec
+
+
+ROUTES: Final[dict[bytes, Route]] = {
+    name: _route(spec)
+    for spec in COMMANDS.values()
+    for name in (spec.name, spec.name.lower(), spec.name.capitalize())
+}
+
+
+# -- before a client has logged in
+
+
+def _refuse(_connection: ClientConnection, _command: list[bytes]) -> Result:
+    return "-NOAUTH Authentication required."
+
+
+_REFUSAL: Final = CommandSpec(name=b"", arity=-1, handler=_refuse)
+_ROUTES_BEFORE_LOGIN: Final[dict[bytes, Route]] = {
+    name: route if "no_auth" in route[5].flags else (name, *route[1:3], 0, False, _REFUSAL)
+    for name, route in ((name, ROUTES[name]) for name in COMMANDS)
+}
+
+
+def find_route_before_login(name: bytes) -> Route | None:
+    """Return the route of a name in any case for a client that has yet to log in.
+
+    Every command has a route here, so that `find_route` is not asked for it.
+    """
+    return _ROUTES_BEFORE_LOGIN.get(name.upper())
+
+
+# -- while a client of version 2 has subscriptions: it could not tell a reply from a message
+
+_COMMANDS_WHILE_SUBSCRIBED: Final = commands_with(Trait.SUBSCRIBES | Trait.WHILE_SUBSCRIBED)
+
+
+def _refuse_subscribed(_connection: ClientConnection, command: list[bytes]) -> Result:
+    spec = find_subcommand(COMMANDS[command[0]], command)
+    if isinstance(spec, str):
+        return spec
+    return (
+        f"-ERR Can't execute '{spec.name.decode().lower()}': only (P|S)SUBSCRIBE / "
+        "(P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+    )
+
+
+_SUBSCRIBED_REFUSAL: Final = CommandSpec(name=b"", arity=-1, handler=_refuse_subscribed)
+_ROUTES_WHILE_SUBSCRIBED: Final[dict[bytes, Route]] = {
+    name: route
+    if name in _COMMANDS_WHILE_SUBSCRIBED
+    else (name, *route[1:3], 0, False, _SUBSCRIBED_REFUSAL)
+    for name, route in ((name, ROUTES[name]) for name in COMMANDS)
+}
+
+
+def find_route_while_subscribed(name: bytes) -> Route | None:
+    """Return the route of a name, in any case, for a subscribed RESP2 client."""
+    return _ROUTES_WHILE_SUBSCRIBED.get(name.upper())
+
+
+def counted_name(route: Route, command: list[bytes]) -> bytes:
+    """Return a command's name for the statistics, including its subcommand."""
+    name, subcommands = route[0], route[5].subcommands
+    if not subcommands or len(command) == 1:
+        return name
+    full_name = name + b"|" + command[1].upper()
+    return next((part.name for part in subcommands if part.name == full_name), b"")

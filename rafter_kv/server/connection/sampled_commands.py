@@ -1,0 +1,90 @@
+"""Turns commands and transactions into samples. Scripts are sampled where they run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+from itertools import islice
+from time import monotonic
+from typing import TYPE_CHECKING, Final
+
+from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.results import Arguments
+from rafter_kv.server.connection.routes import ROUTES, find_route
+from rafter_kv.server.front_end.monitoring.key_sampler import (
+    KEYS_MAX,
+    SLOTS_MAX,
+    KeySampler,
+    Sample,
+)
+from rafter_kv.slots import slot_of
+
+if TYPE_CHECKING:
+    from rafter_kv.server.front_end.front_end import ClientConnection
+
+_NOTED_MAX: Final = 4
+"""Commands per read whose keys show a client's layout."""
+
+
+def sample_command(
+    sampler: KeySampler, connection: ClientConnection, command: Arguments, read: list[list[bytes]]
+) -> None:
+    """Count a command whose name is in upper case and whose arity is right.
+
+    If the commands of its `read` must stay in order across groups, it shares their slots.
+    """
+    if not sampler.is_due():
+        return
+    sample = _sample([] if command[0] in RUNNING_SCRIPTS else [command], ())
+    is_ordered = connection.front_end.limits.orders_across_groups
+    if is_ordered and not connection.answers_for_shard and len(sample.slots) == 1:
+        keys = _first_keys(read, SLOTS_MAX)
+        sample.add(keys, range(len(keys)), False)
+        sample.commands, sample.is_pipeline = 1, len(sample.slots) > 1
+    sampler.keep(sample)
+
+
+def note_keys(connection: ClientConnection, read: list[list[bytes]]) -> None:
+    """Record which groups a client uses through a shard's port. Replica reads do not count."""
+    front_end = connection.front_end
+    expected = front_end.clients.statistics.expected_slots
+    host = connection.peer_address.rpartition(":")[0]
+    if connection.expected_slots is None:
+        connection.expected_slots = partial(expected.of, host, monotonic)
+    if not connection.readonly:
+        for key in _first_keys(read, _NOTED_MAX):
+            expected.note(host, front_end.table, slot_of(key), connection.last_seconds)
+
+
+def _first_keys(read: list[list[bytes]], count: int) -> list[bytes]:
+    """Return the first key of each of up to `count` evenly spaced, unchecked commands."""
+    keys: list[bytes] = []
+    for command in read[:: 1 + len(read) // (count + 1)][:count]:
+        route = (ROUTES.get(command[0]) or find_route(command[0])) if command else None
+        if route is not None and route[1] <= len(command) <= route[2]:
+            if route[3]:
+                keys.append(command[route[3]])
+            elif route[5].handler is None and len(command) <= KEYS_MAX:
+                keys += [command[at] for at in route[5].key_positions(command)[:1]]
+    return keys
+
+
+def sample_transaction(
+    sampler: KeySampler, commands: Sequence[Arguments], watched: Iterable[tuple[int, bytes]]
+) -> None:
+    """Count queued commands as one operation with the keys, and their databases, of WATCH."""
+    if sampler.is_due():
+        sampler.keep(_sample(commands, watched))
+
+
+def _sample(commands: Sequence[Arguments], watched: Iterable[tuple[int, bytes]]) -> Sample:
+    sample = Sample()
+    keys = [key for _, key in islice(watched, KEYS_MAX // 2)]
+    sample.add(keys, range(len(keys)), False)
+    for command in commands[:: 1 + len(commands) // KEYS_MAX]:
+        spec = DATA_COMMANDS.get(command[0])
+        if spec is not None:
+            sample.add(command, spec.key_positions(command), spec.is_write)
+    sample.commands = max(1, len(commands))
+    return sample

@@ -1,0 +1,193 @@
+"""Routes the commands without keys: SCAN, KEYS, DBSIZE, RANDOMKEY and FLUSHALL.
+
+On the port that all shards share they go to all groups. On a shard's own port they go to the groups
+that the shard stands for: cluster clients ask every shard and join the replies. Such a client would
+miss a group that moves to a shard which has already replied. So while any group has no leader
+within reach, every shard waits for that group before it replies.
+
+Writes to several groups are transactions, so that no key escapes them by moving to another group.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from rafter_core.sessions.completion import deliver
+from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
+from rafter_kv.data.commands.scan_walks import ALL_SLOTS
+from rafter_kv.results import READ_ONLY, Result
+from rafter_kv.server.dispatch.scanning import KeysWalk, expected_slots, scan
+from rafter_kv.server.front_end.discovery.topology import groups_in_doubt, own_groups
+from rafter_kv.server.front_end.in_flight.reply_slot import (
+    Combine,
+    RepeatedGather,
+    Replies,
+    combine_arrays,
+    combine_ok,
+    combine_one,
+    combine_sum,
+    joined_error,
+)
+from rafter_kv.slot_table import MOVED
+
+if TYPE_CHECKING:
+    from rafter_kv.server.front_end.front_end import Groups
+    from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+
+_COMBINE: Final[dict[Routing, Combine]] = {
+    Routing.ALL_SUM: combine_sum,
+    Routing.ALL_CONCAT: combine_arrays,
+    Routing.ALL_OK: combine_ok,
+    Routing.ALL_ONE: combine_one,
+}
+_NO_KEYS: Final[dict[Routing, Result]] = {
+    Routing.ALL_SUM: 0,
+    Routing.ALL_CONCAT: [],
+    Routing.ALL_ONE: None,
+}
+
+
+def ask_groups(
+    front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
+) -> int:
+    """Submit a command that names no key; return 1 if it is answered already."""
+    is_further_page = spec.routing is Routing.CURSOR and command[1].strip(b"0")
+    if is_further_page or not slot.connection.answers_for_shard:
+        return _ask(front_end, spec, command, slot, position, front_end.groups)
+    in_doubt = groups_in_doubt(front_end.cluster_view())
+    if not in_doubt or slot.connection.is_transaction:
+        return _ask(front_end, spec, command, slot, position, _of_shard(front_end, spec, slot))
+    slot.connection.hold()
+    election = _WaitForLeaders(front_end, spec, command, slot, position, len(in_doubt))
+    for part, group in enumerate(in_doubt):
+        front_end.submit(group, [b"DBSIZE"], False, election, part)
+    return 0
+
+
+def _of_shard(front_end: Groups, spec: CommandSpec, slot: ReplySlot) -> list[int]:
+    """Return the groups that a shard's port answers for.
+
+    A client that takes this shard for the only primary asks no other, even after a leader change.
+    After a migration, all slots that the client may still expect here are covered. If it knows
+    better, it gets a key or a flush twice. Counts leave those slots out, since sums would be wrong.
+    """
+    view, table = front_end.cluster_view(), front_end.table
+    source, is_flush = slot.connection, Trait.FLUSHES in spec.traits
+    if (is_flush or len(view.groups) == 1) and source.listed_slots == ALL_SLOTS:
+        return sorted({each.group for each in view.groups})
+    groups = {*own_groups(view)}
+    if table.epoch and (is_flush or spec.name == b"KEYS"):  # SCAN adds the slots itself
+        for first, last in expected_slots(source):
+            groups.update(table.group_by_slot[first : last + 1])
+    return sorted(groups)
+
+
+class _WaitForLeaders(Replies):
+    """Waits until each group has a leader within reach, and then executes the command.
+
+    The connection is held meanwhile, so that later commands take effect later.
+    """
+
+    __slots__ = ("_command", "_front_end", "_position", "_slot", "_spec")
+
+    def __init__(
+        self,
+        front_end: Groups,
+        spec: CommandSpec,
+        command: list[bytes],
+        slot: ReplySlot,
+        position: int,
+        count: int,
+    ) -> None:
+        super().__init__(slot.connection, count)
+        self._front_end = front_end
+        self._spec = spec
+        self._command = command
+        self._slot = slot
+        self._position = position
+
+    def replans(self) -> bool:
+        """See `Replies`. MOVED shows that a group has a leader as well."""
+        return True
+
+    def complete(self) -> None:
+        """Ask the groups that this shard leads now, or pass on that a group has no leader."""
+        front_end, slot, position = self._front_end, self._slot, self._position
+        error = joined_error([each for each in self.replies if each != MOVED], False)
+        if error is not None:
+            deliver((slot,), (position,), (error,))
+        else:
+            groups = _of_shard(front_end, self._spec, slot)
+            if _ask(front_end, self._spec, self._command, slot, position, groups):
+                deliver((slot,), (position,), (slot.replies[position],))
+            elif _is_transaction(front_end, self._spec, slot) or self._spec.name == b"KEYS":
+                return  # these release the connection themselves
+        self.connection.release()
+
+
+def is_plain_write(front_end: Groups, spec: CommandSpec) -> bool:
+    """Return whether a write without keys is routed like one with a key: to the only group.
+
+    If that has split meanwhile, the command is refused and rerouted as a transaction.
+    """
+    is_public = spec.routing is Routing.ALL_OK and Trait.INTERNAL not in spec.traits
+    return is_public and len(front_end.groups) == 1
+
+
+def _is_transaction(front_end: Groups, spec: CommandSpec, slot: ReplySlot) -> bool:
+    can_execute = spec.is_write and slot.connection.can_execute_alone()
+    return can_execute and not is_plain_write(front_end, spec)
+
+
+def _ask_again(
+    front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
+) -> None:
+    is_own = slot.connection.answers_for_shard
+    groups = _of_shard(front_end, spec, slot) if is_own else front_end.groups
+    if groups:
+        _gather(front_end, spec, command, slot, position, groups)
+    else:
+        deliver((slot,), (position,), (_NO_KEYS.get(spec.routing, READ_ONLY),))
+
+
+def _ask(
+    front_end: Groups,
+    spec: CommandSpec,
+    command: list[bytes],
+    slot: ReplySlot,
+    position: int,
+    groups: Sequence[int],
+) -> int:
+    if spec.routing is Routing.CURSOR:
+        return scan(front_end, command, slot, position, groups)
+    if not groups:
+        slot.replies[position] = READ_ONLY if spec.is_write else _NO_KEYS[spec.routing]
+        return 1
+    is_list_of_keys = spec.routing is Routing.ALL_CONCAT and not spec.is_write
+    if is_list_of_keys and not slot.connection.is_transaction:
+        KeysWalk(front_end, groups, command[1], slot, position).begin()
+        return 0
+    if is_plain_write(front_end, spec):
+        front_end.submit(front_end.groups[0], command.copy(), True, slot, position)
+    elif _is_transaction(front_end, spec, slot):
+        slot.connection.execute_alone(slot, position, command)
+    else:
+        _gather(front_end, spec, command, slot, position, groups)
+    return 0
+
+
+def _gather(
+    front_end: Groups,
+    spec: CommandSpec,
+    command: list[bytes],
+    slot: ReplySlot,
+    position: int,
+    groups: Sequence[int],
+) -> None:
+    gather = RepeatedGather(slot, position, len(groups), _COMBINE[spec.routing], spec.is_write)
+    gather.ask = partial(_ask_again, front_end, spec, command, slot, position)
+    for part, group in enumerate(groups):
+        place = [b"%d" % group, front_end.table.pack()] if Trait.GETS_TABLE in spec.traits else []
+        front_end.submit(group, command + place, spec.is_write, gather, part)

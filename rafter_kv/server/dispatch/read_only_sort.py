@@ -1,0 +1,81 @@
+"""SORT_RO within one group: a read that, as in Redis, converts a compact sorted set.
+
+Reads must not change a replica. So the conversion is logged separately, once, if the group reports
+that the set is compact.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rafter_kv.data.commands.sort import has_valid_options
+from rafter_kv.data.commands.sorted_set_encoding import IS_COMPACT, converting
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
+from rafter_kv.slots import slot_of
+
+if TYPE_CHECKING:
+    from rafter_kv.server.front_end.front_end import Groups
+    from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+
+
+def sort_read_only(
+    groups: Groups, group: int, command: list[bytes], slot: ReplySlot, position: int
+) -> None:
+    """Submit a SORT_RO whose keys are all in one group."""
+    if has_valid_options(command):
+        holds = not _is_sort_in(groups, group, slot.requests[position + 1 : position + 2])
+        _Conversion(groups, command[1], slot, holds).begin()
+    groups.submit(group, command, False, slot, position)
+
+
+def _is_sort_in(groups: Groups, group: int, following: list[list[bytes]]) -> bool:
+    """Return whether the next command is a valid SORT_RO that uses only this group.
+
+    It need not wait: no encoding changes its result, and its conversion ends after earlier ones.
+    """
+    if not following or len(following[0]) < 2 or following[0][0].upper() != b"SORT_RO":
+        return False
+    command = [b"SORT_RO", *following[0][1:]]
+    return (
+        groups.group_by_slot[slot_of(command[1])] == group
+        and not groups.coordinator.is_needed(command)
+        and has_valid_options(command)
+    )
+
+
+class _Conversion(Replies):
+    """Delays a SORT_RO's reply, and with `holds` later commands, until its key is converted.
+
+    If the group refuses the write, as with a full disk, the reply is the same.
+    """
+
+    __slots__ = ("_groups", "_holds", "_key", "_slot")
+
+    def __init__(self, groups: Groups, key: bytes, slot: ReplySlot, holds: bool) -> None:
+        super().__init__(slot.connection, 1)
+        self._groups = groups
+        self._holds = holds
+        self._key = key
+        self._slot = slot
+
+    @property
+    def _group(self) -> int:
+        return self._groups.group_by_slot[slot_of(self._key)]
+
+    def begin(self) -> None:
+        self._slot.waiting += 1
+        if self._holds:
+            self.connection.hold()
+        self._groups.submit(self._group, [IS_COMPACT, self._key], False, self, 0)
+
+    def complete(self) -> None:
+        """Handle the query's numeric reply, or the result of the write."""
+        if self.replies[0] == 1:
+            self.waiting = 1
+            self._groups.submit(self._group, converting(b"SORT", self._key), True, self, 0)
+            return
+        self._slot.waiting -= 1
+        if not self._slot.waiting:
+            self._slot.complete()
+        if self._holds:
+            self.connection.release()

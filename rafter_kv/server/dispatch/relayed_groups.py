@@ -1,0 +1,48 @@
+"""A base for wrappers of `Groups`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from rafter_core.slices import Slices
+    from rafter_kv.data.commands.scan_walks import ScanWalks
+    from rafter_kv.server.front_end.discovery.topology import ClusterView
+    from rafter_kv.server.front_end.front_end import Groups
+    from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaits
+    from rafter_kv.server.front_end.in_flight.transaction import TransactionRunner
+    from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
+    from rafter_kv.slot_table import SlotTable
+
+
+class RelayedGroups:
+    """Delegates all of `Groups` except the methods that submit commands."""
+
+    def __init__(self, groups: Groups, database: int) -> None:
+        self._groups = groups
+        self.database = database
+        self.key_waits: KeyWaits = groups.key_waits
+        self.scan_walks: ScanWalks = groups.scan_walks
+        self.slices: Slices = groups.slices
+        self.lanes: TransactionLanes = groups.lanes
+        self.coordinator: TransactionRunner = groups.coordinator
+
+    @property
+    def table(self) -> SlotTable:
+        return self._groups.table
+
+    @property
+    def group_by_slot(self) -> Sequence[int]:
+        return self._groups.group_by_slot
+
+    @property
+    def groups(self) -> Sequence[int]:
+        return self._groups.groups
+
+    @property
+    def feature_level(self) -> int:
+        return self._groups.feature_level
+
+    def cluster_view(self) -> ClusterView:
+        return self._groups.cluster_view()

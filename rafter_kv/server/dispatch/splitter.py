@@ -1,0 +1,308 @@
+"""Split a command into subcommands, and combine their results.
+
+A command of several keys is split by group; outside a transaction it becomes one instead. A large
+command, of many keys or of many members of one key, is also split by size, incrementally. A group
+executes its subcommands atomically, and the connection is held until they are submitted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Sequence
+from itertools import accumulate, chain
+from typing import TYPE_CHECKING, Any, Final
+
+from rafter_core.features import EVENTS_LEVEL
+from rafter_core.sessions.completion import deliver
+from rafter_core.slices import Slices, Work
+from rafter_kv.data.command_spec import CommandSpec, Division, Joining, Routing
+from rafter_kv.data.commands.event_scope import as_one_command
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.script_requests import RUN, is_logged
+from rafter_kv.results import CommandError, PagedArray, Result, is_error, paginate, wrong_arity
+from rafter_kv.server.dispatch.blocking import block
+from rafter_kv.server.dispatch.keyless import ask_groups, is_plain_write
+from rafter_kv.server.dispatch.read_only_sort import sort_read_only
+from rafter_kv.server.front_end.acl.user import User
+from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
+from rafter_kv.slot_table import SlotTable
+from rafter_kv.slots import slot_of
+
+if TYPE_CHECKING:
+    from rafter_kv.server.front_end.front_end import Groups
+    from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+
+
+ARGUMENTS_PER_PART_MAX: Final = 256
+"""Arguments of a command that is not split by size, and of the subcommands of a larger one."""
+SPLIT_BY_KEYS: Final = {
+    Routing.SPLIT_SUM: Joining.SUM,
+    Routing.SPLIT_ARRAY: Joining.ARRAY,
+    Routing.SAME_GROUP: Joining.FIRST,
+}
+BY_KEYS: Final = (*SPLIT_BY_KEYS, Routing.TOGETHER)
+"""The routings of commands that name several keys, and do not block."""
+
+
+class Split:
+    """The subcommands of one command, by group. Their results are expected in that order."""
+
+    __slots__ = ("_owners", "by_group", "is_enclosed", "joining")
+
+    def __init__(self, joining: Joining) -> None:
+        self.joining = joining
+        self.by_group: dict[int, list[list[bytes]]] = {}
+        self.is_enclosed = False
+        """Whether the first and last subcommands are those that `as_one_command` adds."""
+        self._owners: list[int] = []
+
+    def add_keys(self, spec: CommandSpec, command: list[bytes], owners: list[int]) -> None:
+        """Add the next keys of a command, with their values; `owners` has the group of each."""
+        step, name = spec.key_step, spec.name
+        # MSETNX sets all keys or none, which no subcommand can decide.
+        arguments_max = len(command) if name == b"MSETNX" else ARGUMENTS_PER_PART_MAX
+        at = spec.first_key + step * len(self._owners)
+        for group in owners:
+            parts = self.by_group.setdefault(group, [])
+            if not parts or len(parts[-1]) + step > arguments_max:
+                parts.append([name])
+            parts[-1].extend(command[at : at + step])
+            at += step
+        self._owners += owners
+
+    def combine(self, results: list[Result]) -> Result:
+        """Return the result of the whole command. No subcommand may have failed."""
+        if self.joining is Joining.ARRAY:
+            return [*self.values(results)]
+        if self.joining is Joining.SUM:
+            return combine_sum(results)
+        if self.joining is Joining.ANY:
+            return int(1 in results)
+        return results[0 if self.joining is Joining.FIRST else -1]
+
+    def values(self, results: list[Any]) -> Iterator[Result]:
+        """Iterate over the values of array results, in the order of the command's arguments."""
+        arrays: list[Any] = [
+            each.whole() if isinstance(each, PagedArray) else each for each in results
+        ]
+        if len(self.by_group) == 1:
+            return chain.from_iterable(arrays)
+        of_group: dict[int, Iterator[Result]] = {}
+        for group, parts in self.by_group.items():
+            of_group[group] = chain.from_iterable(arrays[: len(parts)])
+            del arrays[: len(parts)]
+        return map(next, map(of_group.__getitem__, self._owners))
+
+
+def splitting(
+    spec: CommandSpec, command: list[bytes], group_by_slot: Sequence[int], level: int
+) -> Generator[int, None, Split]:
+    """Split a command incrementally: by members if it has a `Division`, otherwise by keys."""
+    if spec.division is not None:
+        split = Split(spec.division.joining)
+        parts = yield from _by_members(spec.division, command)
+        split.is_enclosed = spec.is_write and len(parts) > 1 and level >= EVENTS_LEVEL
+        group = group_by_slot[slot_of(command[spec.first_key])]
+        split.by_group[group] = as_one_command(parts) if split.is_enclosed else parts
+        return split
+    split = Split(SPLIT_BY_KEYS[spec.routing])
+    for begin in range(spec.first_key, len(command), ARGUMENTS_PER_PART_MAX):
+        keys = command[begin : begin + ARGUMENTS_PER_PART_MAX : spec.key_step]
+        split.add_keys(spec, command, [group_by_slot[slot_of(key)] for key in keys])
+        yield 2 * len(keys)
+    return split
+
+
+def _by_members(
+    division: Division, command: list[bytes]
+) -> Generator[int, None, list[list[bytes]]]:
+    """Return the parts of a large command; if it is wrong, one that fails in the same way."""
+    first = division.first if division.find_first is None else division.find_first(command)
+    step = division.step
+    parts: list[list[bytes]] = []
+    if not first or (len(command) - first) % step:
+        # These arguments suffice for the operation to report the error.
+        surplus = (ARGUMENTS_PER_PART_MAX - len(command)) % step
+        parts = [command[: ARGUMENTS_PER_PART_MAX - surplus]]
+    else:
+        head = command[:first]
+        size = max(1, (ARGUMENTS_PER_PART_MAX - first) // step) * step
+        for begin in range(first, len(command), size):
+            members = command[begin : begin + size]
+            wrong = _find_wrong(division, members)
+            if wrong is not None:
+                parts = [head + wrong]
+                break
+            parts.append(head + members)
+            yield size if division.check is None else 4 * size
+    return parts
+
+
+def _find_wrong(division: Division, members: list[bytes]) -> list[bytes] | None:
+    """Return the arguments of the first member for which the whole command fails."""
+    check, step = division.check, division.step
+    if check is not None:
+        for at in range(0, len(members), step):
+            words = members[at : at + step]
+            try:
+                check(words)
+            except CommandError:
+                return words
+    return None
+
+
+def scatter(
+    front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
+) -> int:
+    """Route and submit `command`, whose arity has been checked.
+
+    Returns 1 if the reply is in the slot already; the caller then reduces `slot.waiting`.
+    """
+    if len(command) > ARGUMENTS_PER_PART_MAX:
+        slot.shorten(position)
+        if is_malformed(spec, command):
+            slot.replies[position] = wrong_arity(spec.name)
+            return 1
+        if spec.division is not None or spec.routing in SPLIT_BY_KEYS:
+            slot.connection.hold()
+            front_end.slices.begin(_submit_large(front_end, spec, command, slot, position))
+            return 0
+    if spec.is_keyless:
+        return ask_groups(front_end, spec, command, slot, position)
+    if spec.routing is Routing.WAIT:
+        return block(front_end, spec, command, slot, position)
+    owners = owners_of(front_end.table, spec, command)
+    is_wide = spec.find_patterns is not None and front_end.coordinator.is_needed(command)
+    if (is_wide or _differ(owners)) and _becomes_transaction(spec, slot):
+        slot.connection.execute_alone(slot, position, command)
+    elif spec.name == b"SORT_RO":
+        sort_read_only(front_end, owners[0], command, slot, position)
+    else:
+        _submit_small(front_end, spec, command, slot, position, owners)
+    return 0
+
+
+def submit_run(
+    front_end: Groups, user: User, command: list[bytes], slot: ReplySlot, position: int
+) -> None:
+    """Have the leader of the only group evaluate a scripting command."""
+    run, is_write = [RUN, user.packed_rules, *command], is_logged(DATA_COMMANDS[command[0]])
+    front_end.submit(front_end.groups[0], run, is_write, slot, position)
+
+
+def split_small(spec: CommandSpec, command: list[bytes], owners: list[int]) -> Split | None:
+    """Return one subcommand for each group of a command's keys; None if they have one group."""
+    if not _differ(owners):
+        return None
+    split = Split(SPLIT_BY_KEYS[spec.routing])
+    split.add_keys(spec, command, owners)
+    return split
+
+
+def _submit_small(
+    front_end: Groups,
+    spec: CommandSpec,
+    command: list[bytes],
+    slot: ReplySlot,
+    position: int,
+    owners: list[int],
+) -> None:
+    split = split_small(spec, command, owners)
+    if split is None:
+        front_end.submit(owners[0], command, spec.is_write, slot, position)
+        return
+    gather = Gather(slot, position, len(split.by_group), split.combine, spec.is_write)
+    for at, (group, parts) in enumerate(split.by_group.items()):
+        front_end.submit(group, parts[0], spec.is_write, gather, at)
+
+
+def _submit_large(
+    front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
+) -> Work:
+    source = slot.connection
+    while True:
+        table = front_end.table
+        split = yield from splitting(spec, command, table.group_by_slot, front_end.feature_level)
+        if front_end.table is table:
+            break
+    if len(split.by_group) > 1 and _becomes_transaction(spec, slot):
+        source.execute_alone(slot, position, command)  # which releases the connection
+        return
+    gather, first = LargeGather(slot, position, split, spec.is_write, front_end.slices), 0
+    for group, parts in [*split.by_group.items()]:
+        front_end.submit_together(group, parts, spec.is_write, gather, first)
+        first += len(parts)
+    command.clear()  # so that the arguments are freed with the subcommands
+    source.release()
+
+
+class LargeGather(Gather):
+    """Combines the results of a large command, and frees its subcommands, incrementally."""
+
+    __slots__ = ("_slices", "_split")
+
+    def __init__(
+        self, parent: ReplySlot, position: int, split: Split, is_write: bool, slices: Slices
+    ) -> None:
+        count = sum(map(len, split.by_group.values()))
+        super().__init__(parent, position, count, split.combine, is_write)
+        self._split = split
+        self._slices = slices
+
+    def complete(self) -> None:
+        """See `Gather`. Errors are counted by group: its subcommands fail together."""
+        split, groups = self._split, [*self._split.by_group.values()]
+        if split.is_enclosed:
+            self.replies = self.replies[1:-1]
+        firsts = [self.replies[at] for at in (0, *accumulate(map(len, groups[:-1])))]
+        if any(map(is_error, firsts)):
+            self.replies = firsts
+        if split.joining is Joining.ARRAY and not any(map(is_error, self.replies)):
+            self._slices.begin(self._deliver(PagedArray("", paginate(split.values(self.replies)))))
+            self.replies = []
+        else:
+            super().complete()
+        split.by_group = {}
+        self._slices.lazy_free([*chain.from_iterable(groups)])
+
+    def _deliver(self, array: PagedArray) -> Work:
+        stored = yield from array.stored()
+        deliver((self._parent,), (self._position,), (stored,))
+
+
+def is_across(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> bool:
+    """Return whether a command may become a transaction, which waits for earlier commands."""
+    if spec.routing not in BY_KEYS:
+        is_keyless_write = spec.is_write and spec.is_keyless
+        return (spec.name == b"FUNCTION" and len(front_end.groups) > 1) or (
+            is_keyless_write and not is_plain_write(front_end, spec)
+        )
+    if len(command) > ARGUMENTS_PER_PART_MAX:
+        return True  # also with one group, which may split while the command is divided
+    return len(front_end.groups) > 1 and (
+        front_end.coordinator.is_needed(command)
+        or _differ(owners_of(front_end.table, spec, command))
+    )
+
+
+def is_malformed(spec: CommandSpec, command: list[bytes]) -> bool:
+    """Return whether the last key of a command such as MSET lacks its value."""
+    return spec.key_step > 1 and (len(command) - spec.first_key) % spec.key_step != 0
+
+
+def _becomes_transaction(spec: CommandSpec, slot: ReplySlot) -> bool:
+    """Return whether a cross-group command goes to `execute_alone`, which may refuse it."""
+    is_atomic = spec.routing in (Routing.SAME_GROUP, Routing.TOGETHER)
+    return slot.connection.can_execute_alone() or is_atomic
+
+
+def owners_of(table: SlotTable, spec: CommandSpec, command: list[bytes]) -> list[int]:
+    """Return the group of each key, or the only one. A malformed command gets the first."""
+    if len(table.groups) == 1:
+        return [table.groups[0]]
+    group_by_slot = table.group_by_slot
+    positions = () if is_malformed(spec, command) else spec.key_positions(command)
+    return [group_by_slot[slot_of(command[at])] for at in positions] or [table.groups[0]]
+
+
+def _differ(owners: list[int]) -> bool:
+    return owners.count(owners[0]) < len(owners)

@@ -1,0 +1,74 @@
+"""CLIENT PAUSE on one shard: some commands of its clients wait for a while."""
+
+from __future__ import annotations
+
+from collections import deque
+from time import monotonic
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable, Mapping
+
+    from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
+
+_RELEASED_AT_ONCE: Final = 64
+"""Connections resumed per loop iteration; each may have many commands."""
+
+
+class ClientPause:
+    """Holds each connection at its first paused command until the pause ends.
+
+    With `holds_all` every command has to wait, otherwise those that write.
+    """
+
+    __slots__ = ("_connections", "_held", "_timer", "_until_seconds", "holds_all")
+
+    def __init__(self, connections: Mapping[int, CommandSource]) -> None:
+        """Start unpaused. `connections` are the shard's connections, by ID."""
+        self._connections = connections
+        self._held: deque[Callable[[], None]] = deque()
+        self._until_seconds = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+        self.holds_all = False
+
+    @property
+    def is_on(self) -> bool:
+        """Whether commands have to wait now."""
+        return self._timer is not None
+
+    def begin(self, until_seconds: float, *, holds_all: bool) -> None:
+        """Pause until a time of `time.monotonic`. A pause never shortens or weakens another."""
+        if self._timer is not None:
+            self._timer.cancel()
+            until_seconds = max(until_seconds, self._until_seconds)
+            holds_all |= self.holds_all
+        self._until_seconds = until_seconds
+        self.holds_all = holds_all
+        seconds = until_seconds - monotonic()
+        self._timer = _loop().call_later(max(0.0, seconds), self.end)
+        for connection in self._connections.values():
+            connection.is_checked = True
+
+    def wait(self, go_on: Callable[[], None]) -> None:
+        """Call `go_on` when the pause ends."""
+        self._held.append(go_on)
+
+    def end(self) -> None:
+        """Resume all connections, incrementally."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        self._release()
+
+    def _release(self) -> None:
+        for _ in range(min(len(self._held), _RELEASED_AT_ONCE)):
+            self._held.popleft()()
+        if self._held and not self.is_on:
+            _loop().call_soon(self._release)
+
+
+def _loop() -> asyncio.AbstractEventLoop:
+    import asyncio  # the supervisor has none, and reads the table of commands
+
+    return asyncio.get_running_loop()

@@ -1,0 +1,372 @@
+"""Collects the replies to commands until they can be sent in order.
+
+A connection makes one `ReplySlot` for each read. The result of a command goes into
+`slot.replies[position]`; then `slot.waiting` is reduced by one, and at zero `slot.complete()` is
+called: see `deliver`.
+
+A command whose keys lie in several groups gets a `Gather` of the same form in between.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from typing import Final, TypeAlias
+
+from mypy_extensions import mypyc_attr
+
+from rafter_core.sessions.completion import Completion
+from rafter_core.sessions.outcome import Outcome, Status, status_of
+from rafter_kv.data.commands.scan_walks import Slots
+from rafter_kv.resp.marked_values import Encoded
+from rafter_kv.resp.reply_encoding import Encoder
+from rafter_kv.results import OK, Result, is_error
+from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter
+from rafter_kv.server.front_end.monitoring.slow_log import shortened
+from rafter_kv.slot_table import MOVED
+
+Combine: TypeAlias = Callable[[list[Result]], Result]
+
+PENDING: Final[str] = b"+PENDING".decode()
+"""A placeholder for a reply that is delivered later. Compared by identity: a decoded string is
+never the same object as a literal."""
+REPLY_LOST: Final = Outcome(
+    Status.UNKNOWN, "-TIMEOUT The transaction was executed, but this reply is lost"
+)
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class CommandSource:
+    """A connection, as seen by its commands and reply slots.
+
+    `protocol` is 2 or 3, the version that replies are encoded in. `answers_for_shard` says that the
+    connection came in on a shard's own port: see `rafter_kv.server.dispatch.keyless`. While it
+    `is_checked`, some of its commands may have to wait, or be refused. With `is_transaction` it
+    stands for a transaction: each command asks its groups once, whatever they answer.
+    """
+
+    __slots__ = (
+        "answers_for_shard",
+        "expected_slots",
+        "finds_data",
+        "has_large_replies",
+        "is_checked",
+        "is_transaction",
+        "listed_slots",
+        "protocol",
+    )
+
+    def __init__(self, answers_for_shard: bool) -> None:
+        self.answers_for_shard = answers_for_shard
+        self.finds_data = False
+        """Whether its last blocking command has got data without waiting."""
+        self.has_large_replies = False
+        """Set by the router when replies are large, or have found no room."""
+        self.is_checked = False
+        self.is_transaction = False
+        self.listed_slots: Slots = ()
+        """On a shard's port: the slots that a cluster client probably expects there."""
+        self.expected_slots: Callable[[], Slots] | None = None
+        """On a shard's port: returns the slots that the client's host has used there."""
+        self.protocol = 2
+
+    def slot_completed(self, slot: ReplySlot) -> None:
+        """Handle a slot that has all its replies. Called by `ReplySlot.complete`."""
+        raise NotImplementedError
+
+    def hold(self) -> None:
+        """Execute no later command until `release`."""
+        raise NotImplementedError
+
+    def block(self, waiter: KeyWaiter, timeout_seconds: float | None) -> None:
+        """Do as `hold` for a blocking command.
+
+        The waiter is notified when earlier commands are answered, at its timeout, and when the
+        client disconnects.
+        """
+        raise NotImplementedError
+
+    def may_chain(self) -> bool:
+        """Return whether the commands behind a blocking one may be sent together with it."""
+        return False
+
+    def answer_held(self, results: list[Result]) -> None:
+        """Answer the first of the commands behind a blocking one, which its chain has executed."""
+        raise NotImplementedError
+
+    def refuse_if_revoked(self, command: list[bytes], attempt: Replies) -> bool:
+        """Check the permissions of a blocked command again, before it is retried.
+
+        Returns True if it is now forbidden. The attempt gets the error in a later loop iteration.
+        Called only while the source `is_checked`.
+        """
+        raise NotImplementedError
+
+    def can_execute_alone(self) -> bool:
+        """Return whether `execute_alone` works: not in a transaction, nor at feature level 0."""
+        return False
+
+    def execute_alone(self, slot: ReplySlot, position: int, command: list[bytes]) -> None:
+        """Execute a command as a transaction, since its keys are in several groups."""
+        raise NotImplementedError
+
+    def release(self) -> None:
+        """Resume the commands that `hold` has deferred, in order."""
+        raise NotImplementedError
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Replies(Completion):
+    """Results that complete together: the part of a reply slot that groups use."""
+
+    __slots__ = ("connection", "protocol")
+
+    def __init__(self, connection: CommandSource, count: int) -> None:
+        super().__init__(connection, count)
+        self.connection = connection
+        self.protocol = connection.protocol
+
+    def reads_values(self) -> bool:
+        """Return whether a long array has to be a list here, and not a `PagedArray`."""
+        return False
+
+    def needs_outcome(self) -> bool:
+        """Return whether a write of unknown outcome is awaited beyond the usual timeout.
+
+        For results that hold the only copy of popped elements. `replans` must be true as well.
+        """
+        return False
+
+    def is_shared(self) -> bool:
+        """Return whether several clients wait for it, so that long work gets no more time."""
+        return False
+
+    def deadline_seconds(self) -> float:
+        """Return the deadline of a request on a lane, or 0 if it has a timeout of its own."""
+        return 0.0
+
+    def replans(self) -> bool:
+        """Return whether it handles MOVED by resubmitting with the new slot table.
+
+        Otherwise its commands are rerouted for it, which is possible only if they name their keys.
+        """
+        return False
+
+
+class ReplySlot(Replies):
+    """The replies to one read from a socket. The connection owns it; the front end fills it.
+
+    It may still be filled after the client disconnects. `is_last` closes the connection after the
+    replies.
+
+    For statistics, `command` is the common name of its commands, or `commands` lists them if they
+    differ; an invalid request has an empty name. For MONITOR and the slow log, its commands are the
+    first `len(replies)` of `requests`, starting in `database`.
+    """
+
+    __slots__ = (
+        "began_seconds",
+        "command",
+        "commands",
+        "database",
+        "has_errors",
+        "held_bytes",
+        "is_last",
+        "is_shortened",
+        "kept_count",
+        "replies_sent",
+        "request_bytes",
+        "requests",
+        "script_calls",
+    )
+
+    def __init__(self, connection: CommandSource, count: int, request_bytes: int) -> None:
+        super().__init__(connection, count)
+        self.request_bytes = request_bytes
+        self.replies_sent = 0
+        self.is_last = False
+        self.began_seconds = 0.0
+        self.command: bytes | None = b""
+        self.commands: list[bytes] | None = None
+        self.requests: list[list[bytes]] = []
+        self.script_calls: dict[int, bytes] | None = None
+        """For MONITOR: by position, what a script has called. See REPORTS_CALLS."""
+        self.database = 0
+        self.has_errors = False
+        self.is_shortened = False
+        self.held_bytes = -1
+        """The size of the unsent replies, once it is complete and was measured."""
+        self.kept_count = -1
+        """Unless negative, the commands from here on are repeated later, in another slot."""
+
+    def note(self, position: int, command: bytes) -> None:
+        """Remember the name of a command; needless while it is the one in `command`."""
+        if self.commands is not None:
+            self.commands.append(command)
+        elif not position:
+            self.command = command
+        elif self.command != command:
+            assert self.command is not None
+            self.commands = [self.command] * position
+            self.commands.append(command)
+            self.command = None
+
+    def shorten(self, position: int) -> None:
+        """Keep only the logged form of a large command, so that it can be freed incrementally."""
+        self.requests[position] = shortened(self.requests[position])
+        self.is_shortened = True
+
+    def sent_up_to(self, end: int) -> None:
+        """Mark replies as sent and free them now, to avoid one long pause later."""
+        for position in range(self.replies_sent, end):
+            if not isinstance(self.replies[position], str):  # errors are counted at the end
+                self.replies[position] = None
+        self.replies_sent = end
+
+    def is_half_sent(self) -> bool:
+        """Return whether a long reply is partly sent, so that no push may be written now."""
+        reply = self.replies[self.replies_sent] if self.replies_sent < len(self.replies) else None
+        return isinstance(reply, Encoder) and reply.is_suspended
+
+    def names(self) -> list[bytes]:
+        """Return the name of each command; empty for an invalid request."""
+        if self.commands is not None:
+            return self.commands
+        return [self.command or b""] * len(self.replies)
+
+    def complete(self) -> None:
+        self.connection.slot_completed(self)
+
+
+class SilentSlot(ReplySlot):
+    """The slot of a client that wants no reply to the first `silent_count` of its commands."""
+
+    __slots__ = ("silent_count",)
+
+    def __init__(
+        self, connection: CommandSource, count: int, request_bytes: int, silent_count: int
+    ) -> None:
+        super().__init__(connection, count, request_bytes)
+        self.silent_count = silent_count
+
+    def complete(self) -> None:
+        """Drop the unwanted replies, and notify the connection."""
+        for position in range(min(self.silent_count, len(self.replies))):
+            self.replies[position] = Encoded(b"")
+        super().complete()
+
+
+class Gather(Replies):
+    """Collects the parts of one command that went to several groups.
+
+    `combine` merges their results, in submission order, and `complete` stores that in the parent.
+    PENDING means that `combine` has sent further parts with a new Gather. An error in any part
+    fails the command (see `joined_error`), but the other parts stay executed.
+    """
+
+    __slots__ = ("_combine", "_is_write", "_parent", "_position")
+
+    def __init__(
+        self, parent: ReplySlot, position: int, count: int, combine: Combine, is_write: bool
+    ) -> None:
+        super().__init__(parent.connection, count)
+        self.protocol = parent.protocol
+        self._parent = parent
+        self._position = position
+        self._combine = combine
+        self._is_write = is_write
+
+    def complete(self) -> None:
+        """Combine the parts, and complete the parent if this was the last it waited for."""
+        parent = self._parent
+        error = joined_error(self.replies, self._is_write)
+        result = self._combine(self.replies) if error is None else error
+        if result is PENDING:
+            return
+        parent.replies[self._position] = result
+        parent.waiting -= 1
+        if not parent.waiting:
+            parent.complete()
+
+
+class RepeatedGather(Gather):
+    """The parts of a command for whole groups, which may be repeated: `ask` submits it again."""
+
+    __slots__ = ("ask",)
+
+    ask: Callable[[], object]
+
+    def replans(self) -> bool:
+        return True
+
+    def complete(self) -> None:
+        if MOVED in self.replies:
+            self.ask()
+        else:
+            super().complete()
+
+
+def joined_error(results: list[Result], is_write: bool) -> str | None:
+    """Return the error for a command with these partial results; None if all succeeded.
+
+    Every error except -TIMEOUT promises that nothing was executed, and many clients then retry. So
+    a write returns a part's error only if all parts failed in the same way. A read can always be
+    retried.
+    """
+    errors = [result for result in results if isinstance(result, str) and is_error(result)]
+    if not errors:
+        return None
+    unknown = sum(status_of(error) is Status.UNKNOWN for error in errors)
+    are_alike = len(errors) == len(results) and unknown in (0, len(results))
+    if not is_write or are_alike or errors[0] == REPLY_LOST:
+        return errors[0]
+    return Outcome(
+        Status.UNKNOWN,
+        "-TIMEOUT The command may have been executed in part only: "
+        f"of {len(results)} groups {len(results) - len(errors)} did their part, "
+        f"{len(errors) - unknown} did not, {unknown} may have or may do it later",
+    )
+
+
+def combine_sum(results: list[Result]) -> Result:
+    """Add integer results: DEL, EXISTS, DBSIZE."""
+    return sum(result for result in results if isinstance(result, int))
+
+
+def combine_arrays(results: list[Result]) -> Result:
+    """Join arrays: KEYS in a transaction."""
+    return [item for result in results if isinstance(result, list) for item in result]
+
+
+def combine_one(results: list[Result]) -> Result:
+    """Pick one of the `[count, key]` results, weighted by count: RANDOMKEY."""
+    found = [result for result in results if isinstance(result, list) and len(result) == 2]
+    if not found:
+        return None
+    counts = [count for count, _ in found if isinstance(count, int)]
+    (chosen,) = random.choices(found, counts)
+    return chosen[1]
+
+
+def combine_ok(results: list[Result]) -> Result:
+    """Return OK; errors are handled earlier: FLUSHALL."""
+    assert all(type(result) is str for result in results)
+    return OK
+
+
+class Answers(Replies):
+    """Results of reads that are not rerouted. `take` gets them, with MOVED if slots have moved."""
+
+    __slots__ = ("_take",)
+
+    def __init__(
+        self, source: CommandSource, count: int, take: Callable[[list[Result]], None]
+    ) -> None:
+        super().__init__(source, count)
+        self._take = take
+
+    def replans(self) -> bool:
+        return True
+
+    def complete(self) -> None:
+        self._take(self.replies)

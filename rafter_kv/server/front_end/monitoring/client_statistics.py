@@ -1,0 +1,185 @@
+"""Statistics of a shard's commands: calls, times and errors of each.
+
+Counted once for each read chunk, when its replies leave: most chunks hold one command, or many of
+one kind. The time of a command is that from the arrival of its chunk to the write of its reply, so
+it contains the log, the other nodes and the commands pipelined before it.
+"""
+
+from typing import Final
+
+from mypy_extensions import i64
+
+from rafter_kv.results import is_error
+from rafter_kv.server.front_end.discovery.expected_slots import ExpectedSlots
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.front_end.monitoring.key_sampler import KeySampler
+
+CALLS: Final = 0
+MICROSECONDS: Final = 1
+REJECTED: Final = 2
+FAILED: Final = 3
+BUCKETS_AT: Final = 4
+"""The offset of the latency histogram in a row, after the four counters above."""
+BUCKETS: Final = 108
+ROW_WORDS: Final = BUCKETS_AT + BUCKETS
+
+ERRORS_MAX: Final = 40
+"""How many error codes the shared-memory counters can hold."""
+ERROR_CODES: Final = frozenset((
+    "BUSY", "BUSYGROUP", "BUSYKEY", "CLUSTERDOWN", "CROSSSLOT", "ERR", "EXECABORT", "INVALIDOBJ",
+    "MISCONF", "NOAUTH", "NOGROUP", "NOIMAGE", "NOLOG", "NOPERM", "NOPROTO", "NOSCRIPT",
+    "NOSNAPSHOT", "NOTBUSY", "OOM", "READONLY", "TIMEOUT", "TRYAGAIN", "UNBLOCKED", "UNKILLABLE",
+    "WRONGPASS", "WRONGTYPE", "IOERR", "NOMASTERLINK", "NOQUORUM", "NOARCHIVE", "LEASED", "NOLEASE",
+))  # fmt: skip
+"""The server's own error codes. Only these become metric labels and INFO fields."""
+OTHER_ERROR: Final = "OTHER"
+"""Counts all other errors: scripts choose their text, which may contain keys or values."""
+
+_EXECUTED: Final = ("-ERR ", "-WRONGTYPE ", "-TIMEOUT ")
+"""Errors of commands that were tried. All others are refusals."""
+
+
+class CommandCount:
+    """The statistics of one command; `times` is the latency histogram."""
+
+    __slots__ = ("calls", "failed", "microseconds", "rejected", "times")
+
+    def __init__(self) -> None:
+        self.calls: i64 = 0
+        self.microseconds: i64 = 0
+        self.rejected: i64 = 0
+        self.failed: i64 = 0
+        self.times = [0] * BUCKETS
+
+    def row(self) -> list[int]:
+        """Return it as a row of `ROW_WORDS`."""
+        return [self.calls, self.microseconds, self.rejected, self.failed, *self.times]
+
+
+NEVER: Final = 1 << 62
+"""More microseconds than any command takes."""
+
+
+class ClientStatistics:
+    """The counts of one shard; they only grow. `changes` grows with any of them.
+
+    Commands that take at least `watched_microseconds` are reported to observers.
+    """
+
+    __slots__ = (
+        "_last",
+        "_last_command",
+        "changes",
+        "command_sampler",
+        "commands",
+        "errors",
+        "expected_slots",
+        "reads",
+        "reply_bytes",
+        "sampler",
+        "watched_microseconds",
+        "writes",
+    )
+
+    def __init__(self) -> None:
+        self.changes: i64 = 0
+        self.reads: i64 = 0
+        self.writes: i64 = 0
+        self.reply_bytes: i64 = 0
+        self.watched_microseconds: i64 = NEVER
+        self.sampler = KeySampler()
+        """Samples scripts and transactions, apart from the commands that may outnumber them."""
+        self.command_sampler = KeySampler()
+        self.expected_slots = ExpectedSlots()
+        self.commands: dict[bytes, CommandCount] = {}
+        """By full name, such as CLIENT|ID."""
+        self.errors: dict[str, int] = {}
+        """By error code: one of `ERROR_CODES`, or `OTHER_ERROR`."""
+        # Clients mostly ask the same again.
+        self._last_command = b""
+        self._last = CommandCount()
+
+    def count(self, slot: ReplySlot, now_seconds: float) -> bool:
+        """Count the commands of a slot whose replies are written now.
+
+        Return whether an observer wants them: see `rafter_kv.server.connection.shown_commands`.
+        """
+        self.changes += 1
+        microseconds: i64 = i64((now_seconds - slot.began_seconds) * 1_000_000.0)
+        commands = slot.commands
+        if commands is None:
+            command = slot.command
+            if command:
+                self._add(command, len(slot.replies), microseconds)
+        else:
+            calls: dict[bytes, int] = {}
+            for command in commands:
+                calls[command] = calls.get(command, 0) + 1
+            for command, number in calls.items():
+                if command:
+                    self._add(command, number, microseconds)
+        if slot.has_errors:
+            self._count_errors(slot, microseconds)
+        return microseconds >= self.watched_microseconds
+
+    def reject(self, command: bytes) -> None:
+        """Count a command that was refused for its number of arguments."""
+        self._of(command).rejected += 1
+
+    def _add(self, command: bytes, calls: i64, microseconds: i64) -> None:
+        count = self._last
+        if command is not self._last_command:
+            count = self._last = self._of(command)
+            self._last_command = command
+        count.calls += calls
+        count.microseconds += calls * microseconds
+        count.times[bucket_of(microseconds)] += calls
+
+    def _of(self, command: bytes) -> CommandCount:
+        count = self.commands.get(command)
+        if count is None:
+            count = self.commands[command] = CommandCount()
+        return count
+
+    def _count_errors(self, slot: ReplySlot, microseconds: i64) -> None:
+        commands = slot.commands
+        for position, reply in enumerate(slot.replies):
+            if not is_error(reply):
+                continue
+            assert isinstance(reply, str)
+            word = reply[1:].partition(" ")[0]
+            code = word if word in ERROR_CODES else OTHER_ERROR
+            self.errors[code] = self.errors.get(code, 0) + 1
+            command = slot.command if commands is None else commands[position]
+            if not command:
+                continue
+            count = self._of(command)
+            if code == OTHER_ERROR or reply.startswith(_EXECUTED):
+                count.failed += 1
+            else:
+                count.rejected += 1
+                count.calls -= 1
+                count.microseconds -= microseconds
+                count.times[bucket_of(microseconds)] -= 1
+
+
+def bucket_of(microseconds: i64) -> i64:
+    """Return the histogram bucket of a duration. There are four buckets per doubling."""
+    mantissa = microseconds
+    if mantissa < 0:
+        mantissa = 0
+    elif mantissa >= 1 << 28:
+        mantissa = (1 << 28) - 1
+    bucket: i64 = 0
+    while mantissa >= 8:
+        mantissa >>= 1
+        bucket += 4
+    return bucket + mantissa
+
+
+def bucket_end(bucket: int) -> int:
+    """Return the time that is just beyond a bucket."""
+    if bucket < 8:
+        return bucket + 1
+    doublings, mantissa = bucket // 4 - 1, bucket % 4 + 4
+    return (mantissa + 1) << doublings

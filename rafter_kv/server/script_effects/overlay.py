@@ -1,0 +1,608 @@
+"""An overlay: uncommitted writes above a state that they do not change.
+
+The first write to a key puts a copy-on-write clone of its value into the overlay; from then on the
+key is *shadowed*. Reads of other keys go straight to the base. Clones share memory with the base,
+so the base must not change a shadowed key while the overlay is in use.
+
+A write that adds one new member to a collection of the base is *deferred*: its reply is known, so
+it runs only if a later command needs the key. This saves copying a part of a large collection.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sized
+from typing import Any, Final
+
+import msgpack
+import msgspec
+from mypy_extensions import mypyc_attr
+
+from rafter_kv.data.algorithms.doubles import parse_double
+from rafter_kv.data.algorithms.patterns import parse_pattern
+from rafter_kv.data.command_spec import CommandSpec, Trait
+from rafter_kv.data.commands.keys import SCAN_COUNT_MAX, scan_options
+from rafter_kv.data.commands.rename import parse_database
+from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
+from rafter_kv.data.machine.effects import (
+    FLUSH_SCRIPTS,
+    MESSAGES,
+    SEEDED,
+    STORE_CHANGES,
+    begin_command,
+    change_store,
+    unseeded,
+)
+from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
+from rafter_kv.data.state.databases import DATABASE_PREFIXES, DATABASES, Databases, split_database
+from rafter_kv.data.state.event_sink import EventSink
+from rafter_kv.data.state.feed_set import FeedSet
+from rafter_kv.data.state.keyspace import KeySpace, type_name
+from rafter_kv.data.state.scripts import ScriptStore
+from rafter_kv.data.state.seeded_random import SeededRandom
+from rafter_kv.data.state.string_limit import BAD_BIT_OFFSET, STRING_BYTES_DEFAULT
+from rafter_kv.data.state.table.scratch_table import SCRATCH_KEYS_MAX, ScratchTable
+from rafter_kv.data.values.collection import Collection, Value
+from rafter_kv.data.values.hash_value import HashValue
+from rafter_kv.data.values.kinds import EXPIRING_HASH
+from rafter_kv.data.values.packed_collection import PackedCollection
+from rafter_kv.data.values.set_value import SetValue
+from rafter_kv.data.values.sorted_set import UNSORTED_MAX, SortedSet
+from rafter_kv.results import (
+    OK,
+    STRING_TOO_LONG,
+    Arguments,
+    LongCommand,
+    LongResult,
+    Result,
+    finish,
+    word_at,
+)
+from rafter_kv.server.script_effects.adoption import Adoption
+from rafter_kv.server.script_effects.fiber import Fiber
+
+ARGUMENT_BYTES: Final = 32
+"""The overhead counted for each argument of a write."""
+COMMAND_COST: Final = 8
+_encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
+_CLONE_COST: Final = 32
+_CHUNK_BYTES: Final = 64 << 10
+_BYTES_PER_STEP: Final = 512
+_LARGE_BYTES: Final = 1 << 20
+"""An overlay that has written or added more is freed incrementally, and is not adopted."""
+_PICKS_MAX: Final = 16
+_DEFERRED_MAX: Final = 256
+"""Deferred writes of an overlay; they are freed in one step."""
+_ADDITIONS: Final = names_with(Trait.DEFERRABLE)
+_DELETIONS: Final = names_with(Trait.DELETES)
+_WITHOUT_DATA: Final = names_with(Trait.NO_DATA)
+_REMOVALS: Final = names_with(Trait.NO_OP_IF_ZERO)
+"""Writes that have changed nothing if they return 0 or nil. They are then not recorded."""
+_ACROSS_DATABASES: Final = frozenset((b"COPY", b"MOVE"))
+_OMITTED_BYTES_MAX: Final = 256 << 10
+"""Beyond this size no-ops are recorded: they shadow keys, so write limits must cover them."""
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Base:
+    """The state below an overlay."""
+
+    def __init__(self, scripts: ScriptStore) -> None:
+        self.scripts = scripts
+        self.feeds: FeedSet | None = None
+
+    def read(self, database: int, command: Arguments, now_ms: int) -> Result:
+        """Begin a read command; long work may be returned unfinished."""
+        raise NotImplementedError
+
+    def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        """Return a value that the caller may change, and its deadline even if that has passed."""
+        raise NotImplementedError
+
+    def peek(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        """Do as `clone` for a caller that only reads the value, and at once."""
+        return self.clone(database, key, now_ms)
+
+    def new_member(self, _database: int, _command: Arguments, _now_ms: int, /) -> bytes | None:
+        """Return the only member of HSET, SADD or ZADD, if the key is known to exist without it."""
+        return None
+
+
+class AppliedState(Base):
+    """The databases of a state machine in this process."""
+
+    def __init__(self, databases: Databases) -> None:
+        super().__init__(databases.scripts)
+        self._databases = databases
+        self.feeds = databases.feeds
+
+    def read(self, database: int, command: Arguments, now_ms: int) -> Result:
+        result = begin_command(self._databases.find(database), command, now_ms)
+        if isinstance(result, LongCommand) and command[0] == b"SCAN":
+            return finish(result.executed())  # expired keys may be removed during a pause
+        return result
+
+    def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        keyspace = self._databases.find(database)
+        value, deadline_ms = keyspace.table.get(key), keyspace.table.found_ms
+        if not 0 < deadline_ms <= now_ms:
+            if value is None or isinstance(value, bytes):
+                return value, deadline_ms or None
+            if isinstance(value, PackedCollection) and value.number != EXPIRING_HASH:
+                return value.unpack(), deadline_ms or None
+        value = keyspace.look_at(key, now_ms)
+        if not isinstance(value, Collection):
+            return value, keyspace.deadline_ms(key)
+        if isinstance(value, SortedSet) and len(value) > UNSORTED_MAX:
+            value.order()  # otherwise each clone would sort the members again
+        value.readers += 1  # the clone must not take over its storage
+        clone = value.fork()
+        value.readers -= 1
+        return clone, keyspace.deadline_ms(key)
+
+    def peek(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        """See `Base`. It counts as a use of the key."""
+        keyspace = self._databases.find(database)
+        keyspace.touch(key)
+        return keyspace.look_at(key, now_ms), keyspace.deadline_ms(key)
+
+    def stored_bytes(self, database: int, key: bytes, now_ms: int) -> int:
+        """Return the memory of a key: 0 if there is none, and -1 if it or a field has expired."""
+        keyspace = self._databases.find(database)
+        size_bytes = keyspace.table.bytes_of(key)
+        if size_bytes and 0 < (keyspace.next_change_ms(key) or 0) <= now_ms:
+            return -1
+        return size_bytes
+
+    def new_member(self, database: int, command: Arguments, now_ms: int, /) -> bytes | None:
+        name = command[0]
+        if len(command) != (3 if name == b"SADD" else 4):
+            return None
+        value = self._databases.find(database).look_at(command[1], now_ms)
+        if isinstance(value, SortedSet):
+            is_valid, member = name == b"ZADD" and parse_double(command[2]) is not None, command[-1]
+        elif isinstance(value, HashValue):
+            is_valid, member = name == b"HSET", command[2]
+        elif isinstance(value, SetValue):
+            is_valid, member = name == b"SADD", command[2]
+        else:
+            return None
+        return member if is_valid and value.table.get(member) is None else None
+
+
+class _Layer:
+    """One database of an overlay. `below` is its number in the base, or None after a flush."""
+
+    __slots__ = ("below", "deferred", "expired", "keyspace", "shadowed")
+
+    def __init__(self, keyspace: KeySpace, below: int) -> None:
+        self.keyspace = keyspace
+        self.below: int | None = below
+        self.shadowed: dict[bytes, bool] = {}
+        """For each shadowed key, whether the base has it."""
+        self.deferred: dict[bytes, dict[bytes, Arguments]] = {}
+        """Deferred writes by key and member. These keys are not shadowed yet."""
+        self.expired: list[bytes] = []
+        """Shadowed keys that have expired in the base, whose DBSIZE may still count them."""
+
+
+class Overlay:
+    """Executes commands at one point in time and records the writes. Use it inside `fiber`."""
+
+    def __init__(self, base: Base, now_ms: int, seed: int, fiber: Fiber) -> None:
+        self.base = base
+        self.now_ms = now_ms
+        self.fiber = fiber
+        self.random = SeededRandom(seed)
+        self.lazy_free: Callable[[list[Sized]], None] | None = None
+        """Frees large values incrementally."""
+        self.notes_changes = False
+        """Whether `changes` is wanted; set it before the first command."""
+        self.events: EventSink | None = None
+        """Receives the keyspace events of the writes; set it before the first command."""
+        self.string_bytes_max = STRING_BYTES_DEFAULT
+        """See `rafter_kv.data.state.string_limit`; set it before the first command."""
+        self.adoption: Adoption | None = None
+        """Set it before the first command to use `hand_over`. None once that is impossible."""
+        self.written_bytes = 0
+        """The size of the recorded writes."""
+        self.grown_bytes = 0
+        """The memory that the writes have added."""
+        self.scripts = ScriptStore()
+        """The scripts that were added, and all function libraries."""
+        self.scripts.libraries = base.scripts.libraries
+        self._has_base_scripts = True
+        self._databases: Databases | None = None
+        self._layers: dict[int, _Layer] = {}
+        self._chunks: list[bytes] = []
+        self._unpacked: list[Arguments] = []
+        self._packed_bytes = 0
+        self._deferred_count = 0
+        self._omittable_bytes = _OMITTED_BYTES_MAX
+
+    def execute(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
+        """Run a data command whose arity is right. Read `LongResult` before the next command."""
+        if spec.is_write:
+            if spec.name == b"SPOP":
+                seed = b"%d" % self.random.below(1 << 62)
+                return self.write(database, [SEEDED, seed, *command])
+            size_bytes = self._spend_on(command)
+            if spec.name in _DELETIONS and self.events is None and not self.notes_changes:
+                return self._delete(database, spec, command)
+            keys = spec.keys(command)
+            result = self._write_data(self._layer(database), spec, command, keys)
+            is_nothing = result is None or (isinstance(result, int) and result == 0)
+            if is_nothing and spec.name in _REMOVALS and size_bytes <= self._omittable_bytes:
+                self._omittable_bytes -= size_bytes
+            elif isinstance(result, str) and result in (STRING_TOO_LONG, BAD_BIT_OFFSET):
+                self.forgo_adoption()  # it has changed nothing, but might under the entry's limit
+            else:
+                self._record(database, command, size_bytes)
+                self._note_write(database, spec, keys)
+            return result
+        self.fiber.spend(COMMAND_COST + len(command))
+        if spec.is_keyless:
+            return self._read_all_keys(database, command)
+        layer = self._layers.get(database)
+        if layer is None:
+            return self._finished(self.base.read(database, command, self.now_ms))
+        below, keys = layer.below, spec.keys(command)
+        is_written = False
+        for key in keys:
+            is_written = is_written or key in layer.shadowed or key in layer.deferred
+        if below is None or is_written or spec.find_patterns is not None:
+            return self._run(layer, keys, command)
+        return self._finished(self.base.read(below, command, self.now_ms))
+
+    def peek(self, database: int, key: bytes) -> tuple[Value | None, int | None]:
+        """Return the current value of a key, for reading, and its deadline."""
+        self.fiber.spend(_CLONE_COST)
+        layer = self._layers.get(database)
+        if layer is None:
+            return self.base.peek(database, key, self.now_ms)
+        if key not in layer.shadowed and layer.below is not None:
+            if key not in layer.deferred:
+                return self.base.peek(layer.below, key, self.now_ms)
+            self._shadow(layer, key)
+        return layer.keyspace.look_at(key, self.now_ms), layer.keyspace.deadline_ms(key)
+
+    def execute_on_clones(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
+        """Run a command on keys in the overlay itself, even a read, and record nothing."""
+        return self._run(self._layer(database), spec.keys(command), command)
+
+    def write(self, database: int, command: Arguments) -> Result:
+        """Record and run any command that `rafter_kv.data.machine.effects` can replay."""
+        self._record(database, command, self._spend_on(command))
+        name = command[0]
+        if self.adoption is not None and (name in MESSAGES or name in STORE_CHANGES):
+            self.adoption.rest.append(command)
+        if name in MESSAGES:
+            return 0
+        if name in STORE_CHANGES:
+            self._has_base_scripts = self._has_base_scripts and name != FLUSH_SCRIPTS
+            change_store(self.scripts, command)
+            return OK
+        layer = self._layer(database)
+        command = unseeded(layer.keyspace, command)
+        spec = DATA_COMMANDS[command[0]]
+        keys = spec.keys(command)
+        result = self._write_data(layer, spec, command, keys)
+        layer.keyspace.seed = None
+        self._note_write(database, spec, keys)
+        return result
+
+    def _note_write(self, database: int, spec: CommandSpec, keys: list[bytes]) -> None:
+        adoption = self.adoption
+        if adoption is not None and not adoption.note_write(database, spec.name, keys):
+            self.forgo_adoption()
+
+    def forgo_adoption(self) -> None:
+        """Have the leader execute the recorded writes, as its followers do."""
+        if self.adoption is not None:
+            self.adoption = None
+            for keyspace in () if self._databases is None else self._databases.used():
+                keyspace.changes = None
+
+    def hand_over(self, entry: EvaluatedEntry) -> bool:
+        """Give an entry the outcome of all writes, before `close`; return whether it is valid."""
+        adoption = self.adoption
+        if adoption is None or self._is_large():
+            return False
+        for number, layer in self._layers.items():
+            if not adoption.take_values(entry, number, layer.keyspace, layer.deferred):
+                return False
+        entry.rest += adoption.rest
+        return all(adoption.may_read_later(batch) for batch in entry.batches)
+
+    def _is_large(self) -> bool:
+        return self.grown_bytes > _LARGE_BYTES or self.written_bytes > _LARGE_BYTES
+
+    def _spend_on(self, command: Arguments) -> int:
+        """Account for the work of a write, and return its size."""
+        size_bytes = size_of(command)
+        self.fiber.spend(COMMAND_COST + len(command) + size_bytes // _BYTES_PER_STEP)
+        return size_bytes
+
+    def _record(self, database: int, command: Arguments, size_bytes: int) -> None:
+        self._unpacked.append([DATABASE_PREFIXES[database], *command] if database else command)
+        self.written_bytes += size_bytes
+        if self.written_bytes - self._packed_bytes > _CHUNK_BYTES:
+            self.savepoint()
+            if self._is_large():
+                self.forgo_adoption()
+
+    def _write_data(
+        self, layer: _Layer, spec: CommandSpec, command: Arguments, keys: list[bytes]
+    ) -> Result:
+        if spec.name in _WITHOUT_DATA:
+            return OK
+        if not keys and spec.is_keyless:
+            return self._write_all_keys(layer, command)
+        if spec.name in _ADDITIONS and self._defer(layer, command):
+            return 1
+        return self._run(layer, keys, command)
+
+    def _delete(self, database: int, spec: CommandSpec, command: Arguments) -> int:
+        """Run DEL or UNLINK without cloning values, and record it for the keys that existed."""
+        layer, base, name = self._layer(database), self.base, command[0]
+        recorded = [name]
+        for at in range(1, len(command)):
+            key, below, size_bytes = command[at], layer.below, -1
+            is_own = key in layer.shadowed or key in layer.deferred
+            if below is not None and not is_own and isinstance(base, AppliedState):
+                size_bytes = base.stored_bytes(below, key, self.now_ms)
+            if size_bytes > 0:
+                layer.shadowed[key] = True
+                self.grown_bytes -= size_bytes
+            if size_bytes > 0 or (size_bytes < 0 and self._run(layer, [key], [name, key]) == 1):
+                recorded.append(key)
+            self.fiber.spend(1)
+        if len(recorded) > 1:
+            self._record(database, recorded, size_of(recorded))
+            self._note_write(database, spec, recorded[1:])
+        return len(recorded) - 1
+
+    def _defer(self, layer: _Layer, command: Arguments) -> bool:
+        """Defer a write if it adds one new member; return whether it was deferred."""
+        key = command[1]
+        if layer.below is None or key in layer.shadowed or self.notes_changes:
+            return False
+        member = self.base.new_member(layer.below, command, self.now_ms)
+        if member is None or self._deferred_count == _DEFERRED_MAX:
+            return False
+        deferred = layer.deferred.setdefault(key, {})
+        if member in deferred:
+            return False
+        deferred[member] = command
+        self._deferred_count += 1
+        return True
+
+    def find_script(self, name: bytes) -> bytes | None:
+        """Return the source of a cached script."""
+        source = self.scripts.find(name)
+        return self.base.scripts.find(name) if source is None and self._has_base_scripts else source
+
+    def savepoint(self) -> int:
+        """Return the present position in the recorded writes."""
+        if self._unpacked:
+            self._chunks.append(_encode(self._unpacked))
+            self._unpacked, self._packed_bytes = [], self.written_bytes
+        return len(self._chunks)
+
+    def chunks_since(self, savepoint: int) -> list[bytes]:
+        """Return the packed writes after a savepoint."""
+        return self._chunks[savepoint : self.savepoint()]
+
+    def roll_back(self, savepoint: int) -> None:
+        """Undo the writes after a savepoint, by running the earlier ones again."""
+        if self.savepoint() == savepoint:
+            return
+        kept, self._chunks = self._chunks[:savepoint], []
+        self.forgo_adoption()
+        self.close()
+        self.written_bytes = self.grown_bytes = self._packed_bytes = 0
+        self.scripts, self._has_base_scripts = ScriptStore(), True
+        self.scripts.libraries = self.base.scripts.libraries
+        for chunk in kept:
+            for marked in msgpack.unpackb(chunk):
+                self.whole(self.write(*split_database(marked)))
+            self.savepoint()
+
+    def whole(self, result: Result) -> Result:
+        """Return a result without `LongResult`."""
+        return self.fiber.finish(result.in_slices()) if isinstance(result, LongResult) else result
+
+    def changes(self) -> Iterator[tuple[int, KeySpace]]:
+        """Iterate over the databases of the overlay; their `changes` name the changed keys."""
+        return iter([(number, layer.keyspace) for number, layer in self._layers.items()])
+
+    def close(self) -> None:
+        """Free the clones. The recorded writes stay."""
+        databases, layers = self._databases, self._layers
+        self._databases, self._layers = None, {}
+        if databases is None:
+            return
+        for keyspace in databases.used():
+            keyspace.on_miss = None
+        if (self._is_large() or self.notes_changes) and self.lazy_free is not None:
+            databases.free_with(self.lazy_free)
+            databases.clear()
+            self.lazy_free([layer.shadowed for layer in layers.values()])
+        databases.close()
+        self.grown_bytes = 0
+
+    def _layer(self, database: int) -> _Layer:
+        layer = self._layers.get(database)
+        if layer is None:
+            databases = self._databases
+            if databases is None:
+                databases = self._databases = Databases(KeySpace(ScratchTable()))
+                databases.string_bytes_max = self.string_bytes_max
+                databases.first.on_miss = self._shadow_missed
+                databases.first.begin_entry(self.random.below(1 << 32))
+                has_changes = self.notes_changes or self.adoption is not None
+                databases.first.changes = [] if has_changes else None
+                databases.first.events = self.events
+            layer = self._layers[database] = _Layer(databases.open(database), database)
+        return layer
+
+    def _run(self, layer: _Layer, keys: list[bytes], command: Arguments) -> Result:
+        for key in keys:
+            if key not in layer.shadowed:
+                self._shadow(layer, key)
+        keyspace = layer.keyspace
+        is_across = word_at(command, 0) in _ACROSS_DATABASES
+        before_bytes = self._used_bytes() if is_across else keyspace.used_bytes
+        result = self._finished(begin_command(keyspace, command, self.now_ms))
+        self.grown_bytes += (
+            self._used_bytes() if is_across else keyspace.used_bytes
+        ) - before_bytes
+        return result
+
+    def _used_bytes(self) -> int:
+        assert self._databases is not None, "there is a layer"
+        return sum([keyspace.used_bytes for keyspace in self._databases.used()])
+
+    def _finished(self, result: Result) -> Result:
+        return self.fiber.finish(result.executed()) if isinstance(result, LongCommand) else result
+
+    def _shadow(self, layer: _Layer, key: bytes) -> bool:
+        """Clone a key into a layer; return whether the base has it."""
+        layer.shadowed[key] = False
+        if len(layer.shadowed) > SCRATCH_KEYS_MAX:
+            self._spread(layer)
+        if layer.below is None:
+            return False
+        value, deadline_ms = self.base.clone(layer.below, key, self.now_ms)
+        if value is None:
+            if deadline_ms is not None:
+                layer.expired.append(key)
+            return False
+        layer.shadowed[key] = True
+        keyspace = layer.keyspace
+        keyspace.adopt(key, value, 0 if deadline_ms is None else max(1, deadline_ms), False, 0)
+        if self.adoption is not None and not isinstance(value, bytes):
+            self.adoption.note_clone(key, value)
+            if 0 < value.first_deadline_ms() <= self.now_ms:
+                self.forgo_adoption()  # the entry first removes these fields from the base
+        self.fiber.spend(1 if isinstance(value, bytes) else _CLONE_COST)
+        if key in layer.deferred:
+            for command in layer.deferred.pop(key).values():
+                self._finished(begin_command(keyspace, command, self.now_ms))
+                self.fiber.spend(COMMAND_COST)
+        return True
+
+    def _spread(self, layer: _Layer) -> None:
+        """Give a layer a table that can be walked, and can grow without long pauses."""
+        table = layer.keyspace.table
+        if isinstance(table, ScratchTable):
+            layer.keyspace.table = table.spread()
+            self.fiber.spend(table.key_count)
+
+    def _shadow_missed(self, keyspace: KeySpace, key: bytes) -> bool:
+        """Clone a key that a command reaches without naming it, as SORT and MOVE do."""
+        assert self._databases is not None, "the key space is one of these"
+        for number, each in self._databases.numbered():
+            if each is keyspace:
+                layer = self._layer(number)
+                return key not in layer.shadowed and self._shadow(layer, key)
+        return False
+
+    # Commands on all keys of a database -------------------------------------------------------
+
+    def _write_all_keys(self, layer: _Layer, command: Arguments) -> Result:
+        name = command[0]
+        layers = [layer] if name == b"FLUSHDB" else [*map(self._layer, range(DATABASES))]
+        result = begin_command(layer.keyspace, command, self.now_ms)
+        if result == OK and name == b"SWAPDB":
+            one, other = parse_database(command[1]), parse_database(command[2])
+            self._layers[one], self._layers[other] = layers[other], layers[one]
+        elif result == OK:
+            for flushed in layers:
+                flushed.below, flushed.shadowed = None, {}
+        self.fiber.spend(_CLONE_COST * len(layers))
+        return result
+
+    def _read_all_keys(self, database: int, command: Arguments) -> Result:
+        layer = self._layer(database)
+        if command[0] == b"SCAN":
+            return self._scan(layer, command)
+        if command[0] == b"KEYS":
+            return [key for page in self._pages(layer, command[1]) for key in page]
+        count = layer.keyspace.key_count - sum(layer.shadowed.values())
+        self.fiber.spend(4 * _CLONE_COST + len(layer.shadowed) // 32 + len(layer.expired))
+        if layer.below is not None:
+            count += self._read_below(layer, [b"DBSIZE"])
+            for expired in layer.expired:
+                count -= self.base.clone(layer.below, expired, self.now_ms)[1] is not None
+        if command[0] == b"DBSIZE":
+            return count
+        key = self._random_key(layer, count)
+        return [] if key is None else [count, key]
+
+    def _read_below(self, layer: _Layer, command: Arguments) -> Any:  # noqa: ANN401 - by command
+        """Read the base of a layer, or the layer itself if it was flushed."""
+        if layer.below is None:
+            self._spread(layer)
+            return self.whole(begin_command(layer.keyspace, command, self.now_ms))
+        return self.whole(self.base.read(layer.below, command, self.now_ms))
+
+    def _scan(self, layer: _Layer, command: Arguments) -> Result:
+        """Return a page of the base without the deleted keys. New keys come with the last page."""
+        options = scan_options(command)
+        if not isinstance(options, str):  # the base cannot pause, so the pattern is matched here
+            command = [*command, b"MATCH", b"*"]
+        page = self._read_below(layer, command)
+        if isinstance(options, str) or isinstance(page, str):
+            error: str = page
+            return error
+        self.fiber.spend(options.keys_count)
+        pattern = self.fiber.finish(parse_pattern(options.pattern))
+        position, typed = page
+        if layer.below is None or not layer.shadowed:
+            return [position, [*self.fiber.finish(pattern.select(typed))]]
+        kind, keys = options.type_name, typed
+        if kind:  # a shadowed key may have another type by now
+            _, keys = self._read_below(layer, [*command, b"TYPE", b""])
+        if position == b"0":
+            keys = [*keys, *[k for k, old in layer.shadowed.items() if not old]]
+        found: list[Result] = []
+        in_base = set(typed)
+        for key in self.fiber.finish(pattern.select(keys)):
+            self.fiber.spend(1)
+            if key in layer.shadowed:
+                value = layer.keyspace.look_at(key, self.now_ms)
+                if value is not None and kind in ("", type_name(value)):
+                    found.append(key)
+            elif key in in_base:
+                found.append(key)
+        return [position, found]
+
+    def _pages(self, layer: _Layer, pattern: bytes) -> Iterator[list[bytes]]:
+        options, position = [b"MATCH", pattern, b"COUNT", b"%d" % (SCAN_COUNT_MAX // 4)], b""
+        while position != b"0":
+            page: Any = self._scan(layer, [b"SCAN", position or b"0", *options])
+            position = page[0]
+            yield page[1]
+
+    def _random_key(self, layer: _Layer, count: int) -> bytes | None:
+        self._spread(layer)
+        for _ in range(_PICKS_MAX if count else 0):
+            is_own = self.random.below(count) < layer.keyspace.key_count
+            picked: Any = (
+                begin_command(layer.keyspace, [b"RANDOMKEY"], self.now_ms)
+                if is_own
+                else self._read_below(layer, [b"RANDOMKEY"])
+            )
+            if picked and (is_own or picked[1] not in layer.shadowed):
+                key: bytes = picked[1]
+                return key
+        return next((page[0] for page in self._pages(layer, b"*") if page), None)
+
+
+def size_of(command: Arguments) -> int:
+    """Return a write's size for the limits on written bytes."""
+    arguments: list[bytes] = command if isinstance(command, list) else [*command]
+    size_bytes = ARGUMENT_BYTES * len(arguments)
+    for argument in arguments:
+        size_bytes += len(argument)
+    return size_bytes

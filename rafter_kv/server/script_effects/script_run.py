@@ -1,0 +1,535 @@
+"""One run of a script or function: its arguments, flags and limits, and what `redis.call` does.
+
+The same code serves a leader and the coordinator of a cross-group script. They differ only in their
+`ScriptData`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from mypy_extensions import mypyc_attr
+
+from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
+from rafter_core.slices import STEPS_PER_TURN
+from rafter_kv.data.command_spec import CommandSpec
+from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.rename import parse_database
+from rafter_kv.data.lua_runtime.runtime import (
+    Program,
+    ScriptCalls,
+    ScriptStopped,
+    load_script,
+    run_script,
+)
+from rafter_kv.data.machine.effects import MESSAGES
+from rafter_kv.data.script_requests import FUNCTION_KIND, REPORTS_CALLS, REPORTS_READS, SCRIPT_KIND
+from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT, limit_at
+from rafter_kv.results import (
+    NO_ARRAY,
+    NOT_AN_INTEGER,
+    OK,
+    OUT_OF_MEMORY,
+    STRING_TOO_LONG,
+    SYNTAX_ERROR,
+    Arguments,
+    CommandError,
+    Result,
+)
+from rafter_kv.server.commands.info import info_text
+from rafter_kv.server.commands.local_command import find_subcommand
+from rafter_kv.server.commands.permissions import why_forbidden
+from rafter_kv.server.commands.replication import wait_for_replicas
+from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.commands.user_rules import parse_user
+from rafter_kv.server.front_end.acl.user import User
+from rafter_kv.server.front_end.caching.tracked_keys import READ_KEYS_MAX
+from rafter_kv.server.front_end.monitoring.key_sampler import Sample
+from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.overlay import COMMAND_COST, size_of
+from rafter_kv.server.script_effects.progress import Progress
+
+if TYPE_CHECKING:
+    from rafter_kv.server.front_end.front_end import FrontEnd
+
+WRITTEN_BYTES_ASSURED: Final = 64 << 20
+"""A script may write this much whatever memory is free."""
+WRITTEN_BYTES_MAX: Final = 1 << 30
+"""Its effects are one batch, behind which all other writes of the group wait."""
+WRITE_COPIES: Final = 4
+"""A written byte is in the overlay, in the effects, in the log's cache and in the applied data."""
+HEAP_BYTES_MAX: Final = 1 << 30
+KILLABLE_SECONDS: Final = 0.1
+"""SCRIPT KILL leaves a script alone that has run for less."""
+ELAPSED_FACTOR: Final = 12
+"""Including waits for other groups, a script may take this multiple of its CPU time limit."""
+
+_NO_SCRIPT: Final = "-NOSCRIPT No matching script. Please use EVAL."
+_UNKNOWN: Final = "-ERR Unknown Redis command called from script"
+_WRONG_COUNT: Final = "-ERR Wrong number of args calling Redis command from script"
+_NOT_ALLOWED: Final = "-ERR This Redis command is not allowed from script"
+_READ_ONLY: Final = "-ERR Write commands are not allowed from read-only scripts."
+_WRITES: Final = "-ERR Can not execute a script with write flag using *_ro command."
+_NO_MEMORY: Final = (
+    "-OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
+)
+_READ_BYTES_MAX: Final = 1 << 20
+_REPORTED_BYTES_MAX: Final = 512 << 10
+_SECONDS_PER_VALUE: Final = 50e-6
+"""The time to pass a value of a long result to Lua, and on to another command."""
+_RESERVED_STEP_BYTES: Final = 1 << 20
+_NAME_LENGTH: Final = 40
+_ONLY_IN_REDIS: Final = frozenset(b"DEBUG FAILOVER MODULE REPLICAOF SHUTDOWN SLAVEOF".split())
+_SPECS: Final[dict[bytes, CommandSpec]] = {
+    name: spec for spec in COMMANDS.values() for name in (spec.name, spec.name.lower())
+}
+_CALLABLE: Final = frozenset(
+    part.name
+    for spec in COMMANDS.values()
+    for part in (spec, *spec.subcommands)
+    if part.operation is not None
+    and part.group != "scripting"
+    and ("noscript" not in part.flags or part.blocking is not None)
+)
+"""The data commands that scripts may call. Blocking ones return at once."""
+
+
+def stopped(reason: str) -> ScriptStopped:
+    """Return the exception that stops a script at a limit."""
+    return ScriptStopped(f"-ERR The script was stopped and has changed nothing: {reason}")
+
+
+def killed(kind: int) -> ScriptStopped:
+    """Return the exception for SCRIPT KILL or FUNCTION KILL, with Redis's message prefix."""
+    name = "SCRIPT" if kind == SCRIPT_KIND else "FUNCTION"
+    return ScriptStopped(f"-ERR Script killed by user with {name} KILL... It has changed nothing")
+
+
+class LocalWorkspaces:
+    """The workspaces of a group with a replica in this shard: a shortcut past the router."""
+
+    def call_here(self, number: int, token: int, marked: Arguments, caller: Fiber) -> list[Result]:
+        """Like CALL for one data command, keeping the token. May suspend `caller`.
+
+        Returns the written bytes of the workspace or why the call failed, and the whole result. An
+        empty list means that nothing was done, and the caller has to send a CALL.
+        """
+        raise NotImplementedError
+
+
+def _never(_name: str) -> bool:
+    return False
+
+
+def _nothing_free() -> int:
+    return 0
+
+
+def _decline(_request: Arguments, answer: Callable[[Result], None]) -> None:
+    answer([])
+
+
+class ScriptEnvironment:
+    """State shared by a shard's scripts. `log` takes the level and text of `redis.log`."""
+
+    def __init__(
+        self,
+        front_end: FrontEnd,
+        cpu_seconds_max: float,
+        now_seconds: Callable[[], float],
+        log: Callable[[int, bytes], None],
+    ) -> None:
+        self.front_end = front_end
+        self.cpu_seconds_max = cpu_seconds_max
+        """For a script that makes no progress: see `rafter_kv.server.script_effects.progress`."""
+        self.total_cpu_seconds_max = 0.0
+        """For any script, if it is higher."""
+        self.free_bytes: Callable[[], int] = _nothing_free
+        """Returns the memory that the node has left."""
+        self.now_seconds = now_seconds
+        self.log = log
+        self.workspaces: dict[int, LocalWorkspaces] = {}
+        """By group, for those that this shard leads."""
+        self.running: list[ScriptRun] = []
+        self.buggify: Callable[[str], bool] = _never
+        """Lets the simulator force rare paths."""
+        self.execute_here: Callable[[Arguments, Callable[[Result], None]], None] = _decline
+        """Answers EXECUTE, now or later. The coordinator sets it."""
+
+    def kill(self, kind: int) -> int:
+        """Have the long-running scripts of a kind stop; return how many there are."""
+        runs = [run for run in self.running if run.long_kind == kind]
+        for run in runs:
+            run.is_killed = True
+        return len(runs)
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class ScriptData:
+    """The data as a script sees it. Each method may suspend the fiber, or raise to end the run."""
+
+    def call(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
+        """Execute a data command that was checked, and return its whole result."""
+        raise NotImplementedError
+
+    def publish(self, command: list[bytes]) -> None:
+        """Have PUBLISH or SPUBLISH executed after the commit."""
+        raise NotImplementedError
+
+    def find_script(self, name: bytes) -> Program | None:
+        """Return a cached script by its SHA-1."""
+        raise NotImplementedError
+
+    def keep_script(self, program: Program) -> None:
+        """Add a script to the cache."""
+        raise NotImplementedError
+
+    def find_function(self, name: bytes) -> Program | None:
+        """Return a function of one of the libraries."""
+        raise NotImplementedError
+
+    def is_full(self, keys: Sequence[bytes]) -> bool:
+        """Return whether a node that holds one of the keys has reached maxmemory."""
+        raise NotImplementedError
+
+    def wall_ms(self) -> int:
+        """Return the wall-clock time at which all commands are executed."""
+        raise NotImplementedError
+
+    def seed(self) -> int:
+        """Return 32 random bits."""
+        raise NotImplementedError
+
+
+class ScriptRun(ScriptCalls):
+    """Runs one command such as EVAL, inside `fiber`. `user` is from `User.packed_rules`."""
+
+    def __init__(
+        self, environment: ScriptEnvironment, data: ScriptData, fiber: Fiber, user: bytes
+    ) -> None:
+        self._environment = environment
+        self._data = data
+        self._fiber = fiber
+        self._calls: list[tuple[int, list[bytes]]] | None = None
+        self._calls_bytes = self._omitted_count = 0
+        if user and user.startswith(REPORTS_CALLS):
+            self._calls, user = [], user[1:]
+        self._reports_reads = bool(user) and user.startswith(REPORTS_READS)
+        self._read_keys: dict[bytes, None] | None = None  # None also once they are too many
+        self._read_bytes = 0
+        if self._reports_reads:
+            self._read_keys, user = {}, user[1:]
+        self._user = _unpack_user(user) if user else None
+        self._is_below_level = environment.front_end.feature_level < FEATURE_LEVEL
+        self._database = 0
+        self._kind = SCRIPT_KIND
+        self._began_seconds = environment.now_seconds()
+        self._began_cpu_seconds = self._checked_cpu_seconds = fiber.cpu_seconds
+        self._progress = Progress()
+        self._progress_seconds, self._progress_cpu_seconds = self._began_seconds, fiber.cpu_seconds
+        self._written_bytes = 0
+        self._allowed_bytes = WRITTEN_BYTES_ASSURED
+        self._heap_bytes = 0
+        self._is_read_only = False
+        self._may_grow = False
+        self._sample: Sample | None = None
+        self.is_killed = False
+
+    @property
+    def long_kind(self) -> int:
+        """Whether it is a script or a function; 0 until it has run long enough to be killed."""
+        seconds = self._environment.now_seconds() - self._began_seconds
+        return self._kind if seconds >= KILLABLE_SECONDS else 0
+
+    @property
+    def reserved_bytes(self) -> int:
+        """The free memory that it counts on."""
+        return self._heap_bytes + WRITE_COPIES * (self._allowed_bytes - WRITTEN_BYTES_ASSURED)
+
+    def execute(self, database: int, command: Arguments) -> Result:
+        """Return the whole reply. On ScriptStopped the caller has to undo the writes."""
+        self._database = database
+        self._is_read_only = command[0].endswith(b"_RO")
+        try:
+            program, keys_end = self._find_program(command)
+            keys = [*command[3:keys_end]]
+            if program.flags is not None:
+                self._obey(program.flags, keys)
+        except CommandError as error:
+            return error.line
+        self._fiber.spend(4 * COMMAND_COST + len(command))
+        sampler = self._environment.front_end.clients.statistics.sampler
+        sample = self._sample = Sample() if sampler.is_due() else None
+        running = self._environment.running
+        running.append(self)
+        try:
+            reply = run_script(program, keys, [*command[keys_end:]], self)
+        finally:
+            running.remove(self)
+        if self.is_killed:
+            raise killed(self._kind)
+        if sample is not None:
+            sample.add(keys, range(len(keys)), False)
+            sampler.keep(sample)
+        if self._reports_reads:
+            read = self._read_keys
+            reply = [None if read is None else msgspec.msgpack.encode([*read]), reply]
+        if self._calls is not None:
+            reply = [msgspec.msgpack.encode([self._omitted_count, self._calls]), reply]
+        return reply
+
+    def _find_program(self, command: Arguments) -> tuple[Program, int]:
+        """Return the program and the end of its keys, or raise the error that Redis finds first."""
+        name, data = command[0], self._data
+        if name.startswith(b"FCALL"):
+            self._kind = FUNCTION_KIND
+            program = data.find_function(command[1])
+            if program is None:
+                raise CommandError("-ERR Function not found")
+            return program, _keys_end(command, "-ERR Bad number of keys provided")
+        is_by_name = name.startswith(b"EVALSHA")
+        if is_by_name and len(command[1]) != _NAME_LENGTH:
+            raise CommandError(_NO_SCRIPT)
+        keys_end = _keys_end(command, NOT_AN_INTEGER)
+        script = command[1]
+        program = data.find_script(script.lower()) if is_by_name else load_script(script, self.tick)
+        if program is None:
+            raise CommandError(_NO_SCRIPT)
+        data.keep_script(program)
+        return program, keys_end
+
+    def _obey(self, flags: frozenset[bytes], keys: list[bytes]) -> None:
+        if b"no-writes" in flags:
+            self._is_read_only = True
+        elif self._is_read_only:
+            raise CommandError(_WRITES)
+        elif b"allow-oom" not in flags and self._data.is_full(keys):
+            raise CommandError(_NO_MEMORY)
+        self._may_grow = b"allow-oom" in flags
+
+    # Called by the Lua runtime ----------------------------------------------------------------
+
+    def call(self, command: list[bytes]) -> Result:
+        self._check_limits()
+        spec = _find_spec(command)
+        if isinstance(spec, str):
+            return spec
+        if self._user is not None:
+            refusal = self._refuse(self._user, command)
+            if refusal is not None:
+                return refusal
+        if spec.level > 1 and spec.level > self._environment.front_end.feature_level:
+            return _UNKNOWN
+        name = command[0] = spec.name
+        if self._is_below_level and self._needs_newer_level(spec, command):
+            return SYNTAX_ERROR  # as the replicas would find
+        if self._calls is not None:
+            self._note_call(self._calls, command)
+        try:
+            if name not in _CALLABLE:
+                return self._call_server(command)
+            keys = spec.keys(command)
+            if self._sample is not None:
+                self._sample.add(command, spec.key_positions(command), spec.is_write)
+            if self._read_keys is not None and "readonly" in spec.flags:
+                self._note_reads(self._read_keys, keys)
+            if spec.is_write:
+                self._admit_write(spec, command, keys)
+            if spec.blocking is not None:
+                spec.blocking.timeout_seconds(command)
+            result = self._data.call(self._database, spec, command)
+        except CommandError as error:
+            return error.line
+        if spec.blocking is not None and isinstance(result, list) and result[:1] == [NO_ARRAY]:
+            result = None
+        self._progress.note(spec, keys, result)
+        return result
+
+    def _needs_newer_level(self, spec: CommandSpec, command: list[bytes]) -> bool:
+        level = spec.needed_level(command)
+        return level >= ENTRY_RULES_LEVEL and level > self._environment.front_end.feature_level
+
+    def _note_call(self, calls: list[tuple[int, list[bytes]]], command: list[bytes]) -> None:
+        self._calls_bytes += size_of(command)
+        if self._calls_bytes > _REPORTED_BYTES_MAX:
+            self._omitted_count += 1
+        else:
+            calls.append((self._database, command.copy()))
+
+    def is_permitted(self, command: list[bytes]) -> bool | str:
+        spec = _find_spec(command)
+        if spec == _UNKNOWN:
+            return "-ERR Invalid command passed to redis.acl_check_cmd()"
+        if self._user is None:
+            return True
+        if isinstance(spec, str):
+            return spec
+        return why_forbidden(self._user, COMMANDS[command[0].upper()], command) is None
+
+    def tick(self) -> None:
+        self._fiber.tick()
+        self._check_limits()
+
+    def reserve_heap(self, extra_bytes: int, /) -> bool:
+        if extra_bytes > HEAP_BYTES_MAX or not self._fits(extra_bytes - self._heap_bytes):
+            return False
+        self._heap_bytes = max(self._heap_bytes, extra_bytes)
+        return True
+
+    def _fits(self, added_bytes: int) -> bool:
+        environment = self._environment
+        reserved_bytes = sum([run.reserved_bytes for run in environment.running])
+        return reserved_bytes + added_bytes <= environment.free_bytes()
+
+    def log(self, level: int, text: bytes) -> None:
+        self._environment.log(level, text)
+        self._fiber.spend(STEPS_PER_TURN // 8)
+
+    def seed(self) -> int:
+        return self._data.seed()
+
+    def _check_limits(self) -> None:
+        cpu_seconds = self._fiber.cpu_seconds
+        if self.is_killed:
+            raise killed(self._kind)
+        if cpu_seconds == self._checked_cpu_seconds:
+            return  # the fiber was not suspended since
+        self._checked_cpu_seconds = cpu_seconds
+        environment = self._environment
+        limit, now_seconds = environment.cpu_seconds_max, environment.now_seconds()
+        if environment.total_cpu_seconds_max > limit:
+            if found := self._progress.take():
+                earned = found * _SECONDS_PER_VALUE
+                self._progress_seconds = max(self._progress_seconds, now_seconds + earned)
+                self._progress_cpu_seconds = max(self._progress_cpu_seconds, cpu_seconds + earned)
+            _check_time(
+                cpu_seconds - self._began_cpu_seconds,
+                now_seconds - self._began_seconds,
+                environment.total_cpu_seconds_max,
+                "client.script_total_cpu_seconds",
+            )
+        _check_time(
+            cpu_seconds - self._progress_cpu_seconds,
+            now_seconds - self._progress_seconds,
+            limit,
+            "client.script_cpu_seconds",
+        )
+
+    def _note_reads(self, read: dict[bytes, None], keys: list[bytes]) -> None:
+        for key in keys:
+            if key not in read:
+                read[key] = None
+                self._read_bytes += len(key)
+        if len(read) > READ_KEYS_MAX or self._read_bytes > _READ_BYTES_MAX:
+            self._read_keys = None
+
+    def _admit_write(self, spec: CommandSpec, command: Arguments, keys: list[bytes]) -> None:
+        self._count_write(command)
+        # As in Redis, a script that has begun to write may finish.
+        if not self._may_grow and "denyoom" in spec.flags and self._data.is_full(keys):
+            raise CommandError(OUT_OF_MEMORY)
+        self._may_grow = True
+
+    def _count_write(self, command: Arguments) -> None:
+        if self._is_read_only:
+            raise CommandError(_READ_ONLY)
+        size_bytes = size_of(command)
+        if size_bytes > VALUE_BYTES_MAX:
+            front_end = self._environment.front_end
+            limit = limit_at(front_end.feature_level, front_end.limits.value_bytes_max)
+            if max(map(len, command)) > limit:
+                raise CommandError(STRING_TOO_LONG)
+            # An entry cannot be divided, so a restore has to send it in one request.
+            limit = max(limit, front_end.limits.query_buffer_bytes_max, STRING_BYTES_DEFAULT)
+            if size_bytes > limit and command[0] == b"XADD":
+                raise CommandError(f"-ERR a stream entry exceeds the limit of {limit} bytes")
+        self._written_bytes += size_bytes
+        if self._written_bytes > self._allowed_bytes:
+            self._allow_more_writes()
+
+    def _allow_more_writes(self) -> None:
+        if self._written_bytes > WRITTEN_BYTES_MAX:
+            raise stopped(f"it wrote more than {WRITTEN_BYTES_MAX >> 20} MiB; split the work")
+        wanted_bytes = min(self._written_bytes + _RESERVED_STEP_BYTES, WRITTEN_BYTES_MAX)
+        if not self._fits(WRITE_COPIES * (wanted_bytes - self._allowed_bytes)):
+            raise stopped(
+                f"it wrote more than {self._allowed_bytes >> 20} MiB, and the node has no memory "
+                "for more; split the work, or raise maxmemory"
+            )
+        self._allowed_bytes = wanted_bytes
+
+    def _refuse(self, user: User, command: list[bytes]) -> str | None:
+        forbidden = why_forbidden(user, COMMANDS[command[0].upper()], command)
+        if forbidden is None:
+            return None
+        refusals = self._environment.front_end.clients.watch.refusals
+        refusals.add(forbidden.reason, b"lua", forbidden.about, user.name, b"user=" + user.name)
+        return f"-ERR ACL failure in script: {forbidden.text}"
+
+    def _call_server(self, command: list[bytes]) -> Result:
+        """Execute a command that is not about keys. Raises CommandError."""
+        name = command[0]
+        self._fiber.spend(COMMAND_COST)
+        if name in MESSAGES:
+            self._count_write(command)
+            self._data.publish(command)
+            return 0
+        if name == b"TIME":
+            seconds, milliseconds = divmod(self._data.wall_ms(), 1000)
+            return [b"%d" % seconds, b"%d" % (1000 * milliseconds)]
+        if name == b"SELECT":
+            self._database = parse_database(command[1])
+            return OK
+        if name in (b"PING", b"ECHO"):
+            return "+PONG" if len(command) == 1 else _WRONG_COUNT if command[2:] else command[1]
+        self._fiber.spend(STEPS_PER_TURN)
+        if name == b"INFO":
+            return info_text(self._environment.front_end, None, command)
+        if name == b"WAIT":
+            return wait_for_replicas(self._environment.front_end, command)
+        return _NOT_ALLOWED
+
+
+def _check_time(cpu_seconds: float, seconds: float, limit: float, setting: str) -> None:
+    if cpu_seconds > limit:
+        raise stopped(f"it used more than {limit:g} s of CPU time ({setting})")
+    if seconds > ELAPSED_FACTOR * limit:
+        raise stopped(
+            f"it ran for more than {ELAPSED_FACTOR * limit:g} s ({ELAPSED_FACTOR} times {setting})"
+        )
+
+
+def _find_spec(command: list[bytes]) -> CommandSpec | str:
+    """Return the declaration of a command or subcommand whose arity is right, or an error."""
+    spec = _SPECS.get(command[0]) or _SPECS.get(command[0].upper())
+    if spec is None:
+        return _NOT_ALLOWED if command[0].upper() in _ONLY_IN_REDIS else _UNKNOWN
+    if len(command) != spec.arity and not len(command) >= -spec.arity > 0:
+        return _WRONG_COUNT
+    if not spec.subcommands:
+        return spec
+    found = find_subcommand(spec, command)
+    if isinstance(found, str):
+        return _WRONG_COUNT if found.startswith("-ERR wrong number") else _UNKNOWN
+    return found
+
+
+def _keys_end(command: Arguments, not_a_number: str) -> int:
+    count = parse_integer(command[2])
+    if count is None:
+        raise CommandError(not_a_number)
+    if count < 0:
+        raise CommandError("-ERR Number of keys can't be negative")
+    if 3 + count > len(command):
+        raise CommandError("-ERR Number of keys can't be greater than number of args")
+    return 3 + count
+
+
+@lru_cache(maxsize=256)
+def _unpack_user(packed: bytes) -> User:
+    name, *rules = packed.split(b" ")
+    return parse_user(name, rules, COMMANDS)

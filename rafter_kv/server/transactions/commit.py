@@ -1,0 +1,207 @@
+"""The driver of two-phase commit, for static and interactive transactions and slot handovers.
+
+It performs no I/O and never waits: each phase returns an `Answer` that is filled later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final, TypeAlias
+
+from rafter_core.sessions.outcome import Outcome, Status
+from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, TOGETHER, timing
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.server.transactions.outcomes import DONE, NO_ANSWER, outcome_of
+
+Commands: TypeAlias = list[list[bytes]]
+
+_NO_CLIENT: Final = CommandSource(False)
+
+
+class Answer(Replies):
+    """The results of one request on a lane. `outcome` is valid once none is `waiting`."""
+
+    __slots__ = ("_lane", "_then", "group", "is_needed", "outcome")
+
+    def __init__(
+        self, lane: Lane, group: int, count: int, then: Callable[[Answer], None] | None
+    ) -> None:
+        super().__init__(_NO_CLIENT, count)
+        self._lane = lane
+        self._then = then
+        self.group = group
+        self.outcome: Outcome = DONE
+        self.is_needed = False
+        """See `Replies.needs_outcome`."""
+
+    def needs_outcome(self) -> bool:
+        return self.is_needed
+
+    def reads_values(self) -> bool:
+        return self._lane.reads_values
+
+    def is_shared(self) -> bool:
+        return self._lane.is_shared
+
+    def deadline_seconds(self) -> float:
+        return self._lane.deadline_seconds
+
+    def complete(self) -> None:
+        self.outcome = outcome_of(self.replies[0])
+        then, self._then = self._then, None
+        if then is not None:
+            then(self)
+        self._lane.answered(self)
+
+
+class Lane:
+    """The requests of one transaction. Those for one group are executed in order."""
+
+    def __init__(self, lanes: TransactionLanes, reads_values: bool) -> None:
+        self.lanes = lanes
+        self.reads_values = reads_values
+        self.deadline_seconds = 0.0
+        """The deadline for subsequent requests; 0 gives each its own timeout."""
+        self.is_shared = False
+        """See `Replies.is_shared`."""
+        self._on_answer: Callable[[Answer], None] | None = None
+        self._number = self._unanswered = 0
+
+    def open(self, on_answer: Callable[[Answer], None]) -> bool:
+        """Take a lane, and report its answers until `close`. Returns False if none is free."""
+        self._number = self.lanes.take()
+        self._on_answer = on_answer if self._number else None
+        return self._number > 0
+
+    def close(self) -> None:
+        """Give the lane back once all requests are answered."""
+        self._on_answer = None
+        if self._number and not self._unanswered:
+            self.lanes.give_back(self._number)
+            self._number = 0
+
+    def log(
+        self, group: int, commands: Commands, then: Callable[[Answer], None] | None = None
+    ) -> Answer:
+        """Send a batch for the log of a group. `then` is called even after `close`."""
+        answer = Answer(self, group, len(commands), then)
+        self._unanswered += 1
+        self.lanes.submit(self._number, group, commands, answer)
+        return answer
+
+    def call(self, group: int, commands: Commands) -> Answer:
+        """Send a direct request, which may be answered before this returns."""
+        answer = Answer(self, group, len(commands), None)
+        self._unanswered += 1
+        self.lanes.call(self._number, group, commands, answer)
+        return answer
+
+    def answered(self, answer: Answer) -> None:
+        """Count a complete answer."""
+        self._unanswered -= 1
+        if self._on_answer is None:
+            self.close()
+        else:
+            self._on_answer(answer)
+
+
+class Commit:
+    """One two-phase commit: `prepare` the participants, `decide`, and `finish`; or `abort`.
+
+    If it `is_timed`, all groups execute at the timestamp of the decision, and `wait_ms` applies.
+    """
+
+    def __init__(self, lane: Lane, number: int, coordinator: int, is_timed: bool = False) -> None:
+        self._lane = lane
+        self._is_timed = is_timed
+        self.number = number
+        self.coordinator = coordinator
+        self.locking: list[int] = []
+        """The groups that may hold locks, and that `abort` has to release."""
+        self.wait_ms = 0
+        """The longest wait for locks in the next phases; 0 for no limit but the deadline."""
+        self._participants: list[int] = []
+        self._expiry_ms = self._timestamp_ms = self._unfinished = 0
+
+    def prepare(
+        self,
+        group: int,
+        commands: Commands,
+        *,
+        may_wait: bool,
+        watched: Sequence[bytes] = (),
+        reads: int = 0,
+    ) -> Answer:
+        """Have a group lock the keys of commands, execute the first `reads`, and store the rest."""
+        is_first = group not in self.locking
+        if is_first:
+            self.locking.append(group)
+        numbers = [self.coordinator, int(not may_wait), reads]
+        head = self._head(HOLD, numbers, watched, 0)
+        return self._lane.log(group, head + commands, partial(self._prepared, is_first))
+
+    def _prepared(self, is_first: bool, answer: Answer) -> None:
+        status = answer.outcome.status
+        if status is Status.UNKNOWN:
+            answer.outcome = NO_ANSWER  # it may hold locks, but executes nothing without a decision
+        elif status is not Status.DONE:
+            if is_first and answer.group in self.locking:
+                self.locking.remove(answer.group)
+        elif due_ms := self._time_in(answer):
+            self._expiry_ms = min(self._expiry_ms or due_ms, due_ms)
+
+    def decide(self, commands: Commands, watched: Sequence[bytes] = ()) -> Answer:
+        """Commit by having the coordinator group execute its commands.
+
+        From now on `abort` does nothing, unless the decision is certainly refused. If the outcome
+        is unknown, the participants ask the coordinator group.
+        """
+        locking, self.locking = self.locking, []
+        self._participants = sorted([group for group in locking if group != self.coordinator])
+        head = self._head(DECIDE, self._participants, watched, self._expiry_ms)
+        return self._lane.log(self.coordinator, head + commands, partial(self._decided, locking))
+
+    def _decided(self, locking: list[int], answer: Answer) -> None:
+        if answer.outcome.status is Status.DONE:
+            self._timestamp_ms = self._time_in(answer)
+        elif answer.outcome.status is not Status.UNKNOWN:
+            self.locking = locking
+
+    def finish(self, commands: Mapping[int, Commands], *, is_awaited: bool) -> list[Answer]:
+        """Have the participants of a committed transaction execute, with further `commands`."""
+        if not is_awaited:
+            self._lane.deadline_seconds = 0.0
+        self._unfinished = len(self._participants)
+        self._forget_if_finished()
+        head = self._head(FINISH, [1 if is_awaited else 2], (), self._timestamp_ms)
+        return [
+            self._lane.log(group, [*head, *commands.get(group, ())], self._finished)
+            for group in self._participants
+        ]
+
+    def _finished(self, answer: Answer) -> None:
+        if answer.outcome.status is Status.DONE:
+            self._unfinished -= 1
+            self._forget_if_finished()
+
+    def _forget_if_finished(self) -> None:
+        if not self._unfinished:
+            self._lane.lanes.forget(self.coordinator, self.number)
+
+    def abort(self, above: int = 0) -> None:
+        """Release the locks in all groups above a number."""
+        for group in [group for group in self.locking if group > above]:
+            self.locking.remove(group)
+            self._lane.log(group, self._head(FINISH, [0], (), 0))
+
+    def _head(
+        self, name: bytes, numbers: list[int], watched: Sequence[bytes], time_ms: int
+    ) -> Commands:
+        head = [[TOGETHER, *watched], [name, *[b"%d" % each for each in [self.number, *numbers]]]]
+        return [*head, timing(time_ms, self.wait_ms)] if self._is_timed else head
+
+    def _time_in(self, answer: Answer) -> int:
+        time_ms = answer.replies[2] if self._is_timed else None
+        return max(0, time_ms) if isinstance(time_ms, int) else 0

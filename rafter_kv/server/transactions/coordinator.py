@@ -1,0 +1,284 @@
+"""The coordinator of a shard: it plans and starts transactions, and decides on retries."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from rafter_core.features import LARGE_REQUESTS_LEVEL
+from rafter_core.sessions.batch import COMMANDS_MAX, COMMANDS_MAX_BELOW_LEVEL_4
+from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.slices import Work
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
+from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.script_requests import CROSS_GROUP
+from rafter_kv.results import OUT_OF_MEMORY, Arguments, Result
+from rafter_kv.server.commands.scripts import changes_functions
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
+from rafter_kv.server.front_end.in_flight.transaction import Transaction
+from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults
+from rafter_kv.server.script_effects.script_run import ScriptEnvironment
+from rafter_kv.server.transactions.contention import (
+    CallLater,
+    ContentionQueue,
+    Member,
+    Round,
+    is_pipeline,
+)
+from rafter_kv.server.transactions.division import Division, GroupPart
+from rafter_kv.server.transactions.interactive import InteractiveCommits
+from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
+from rafter_kv.server.transactions.planner import (
+    STEPS_AT_ONCE_MAX,
+    Method,
+    Plan,
+    for_leader,
+    may_interact,
+    plan,
+    planning,
+)
+from rafter_kv.server.transactions.single_group import UnitResults, as_block, send_steps
+from rafter_kv.server.transactions.static_commit import StaticCommit
+from rafter_kv.server.transactions.timeouts import Deadlines
+from rafter_kv.server.transactions.versioned_reads import VersionedRead
+
+PHASE_SECONDS_MIN: Final = 4.0
+"""Backups and large transactions have the timeout, or at least this, for each of their phases."""
+_HEADERS_MAX: Final = 3
+"""The commands that precede those of a transaction in its batch."""
+
+
+class Coordinator:
+    """Implements `rafter_kv.server.front_end.in_flight.transaction.TransactionRunner`."""
+
+    def __init__(
+        self,
+        environment: ScriptEnvironment,
+        timeout_seconds: float = 4.0,
+        call_later: CallLater | None = None,
+    ) -> None:
+        self.environment = environment
+        self._front_end = front_end = environment.front_end
+        self.deadlines = deadlines = Deadlines(environment.now_seconds, timeout_seconds)
+        self._queue = ContentionQueue(front_end, deadlines, self._start, self._settle, call_later)
+        self._interactive = InteractiveCommits(environment, deadlines)
+        self.keep_deadline: Callable[[int, CommandSource, float], None] | None = None
+        """Gives the commands that a source has just submitted to a group an earlier deadline."""
+
+    def is_needed(self, command: Arguments) -> bool:
+        front_end, spec = self._front_end, DATA_COMMANDS.get(command[0])
+        if len(front_end.groups) == 1:
+            return False
+        if spec is None:
+            return changes_functions(command)
+        return may_interact(spec, command, front_end.group_by_slot, front_end.feature_level)
+
+    def submit(self, transaction: Transaction) -> None:
+        front_end = self._front_end
+        if len(transaction.steps) > STEPS_AT_ONCE_MAX and transaction.is_atomic:
+            front_end.slices.begin(self._plan_in_slices(transaction))
+        else:
+            self._follow(transaction, plan(transaction, front_end.table, front_end.feature_level))
+
+    def _plan_in_slices(self, transaction: Transaction) -> Work:
+        front_end, table = self._front_end, self._front_end.table
+        chosen = yield from planning(transaction, table, front_end.feature_level)
+        if front_end.table is table:
+            self._follow(transaction, chosen)
+        else:
+            self.submit(transaction)
+
+    def _follow(self, transaction: Transaction, chosen: Plan) -> None:
+        front_end = self._front_end
+        is_first = not transaction.deadline_seconds
+        if is_first:
+            self.deadlines.start(transaction)
+        elif _is_batched_write(chosen) and self.deadlines.has_waited(transaction):
+            chosen.method = Method.INTERACTIVE_COMMIT  # see SHARED_PART_MIN
+        if chosen.has_scripts and self._queue.is_contended(transaction.steps[0].command):
+            chosen.method = Method.INTERACTIVE_COMMIT  # its group is likely to refuse it
+        if not (transaction.steps or transaction.watched):
+            transaction.finish(DONE, [])
+        elif chosen.method is Method.INTERACTIVE_COMMIT:
+            transaction.is_interactive = True
+            self._queue.add(Member(transaction, None))
+        elif chosen.method is Method.SINGLE_GROUP and not chosen.is_divided:
+            self._send(transaction, chosen)
+            if chosen.is_write and not is_first and self.keep_deadline is not None:
+                self.keep_deadline(chosen.group, transaction.source, transaction.deadline_seconds)
+        elif chosen.is_large:
+            front_end.slices.begin(self._divide(Division(front_end, transaction), chosen))
+        else:
+            for _ in self._divide(Division(front_end, transaction), chosen):
+                pass
+
+    def tick(self) -> None:
+        """Renew leases, and end waits that take too long. Call it about every 0.1 s."""
+        self._queue.tick()
+        self._interactive.tick()
+
+    def _settle(
+        self, transaction: Transaction, outcome: Outcome, results: list[Result] | None = None
+    ) -> None:
+        """End a transaction, unless it was not executed and another plan may succeed."""
+        if results is not None:
+            transaction.finish(outcome, results)
+        elif outcome.status is Status.MOVED:
+            self.submit(transaction)
+        elif outcome == CROSS_GROUP or _may_run_in_part(transaction, outcome):
+            transaction.is_interactive = True
+            self.submit(transaction)
+        elif outcome == TRANSACTION_WITHOUT_MEMORY and _is_one_command(transaction):
+            transaction.finish(Outcome(Status.REFUSED, OUT_OF_MEMORY))
+        else:
+            transaction.finish(outcome)
+
+    # Without locks ----------------------------------------------------------------------------
+
+    def _send(self, transaction: Transaction, chosen: Plan) -> None:
+        front_end, steps, group = self._front_end, transaction.steps, chosen.group
+        if transaction.is_small:
+            send_steps(front_end, group, as_block(transaction), b"")
+            return
+        if chosen.is_plain and not transaction.is_atomic and transaction.end is None:
+            send_steps(front_end, group, steps, transaction.user)
+            return
+        commands = [for_leader(step, transaction.user, front_end.feature_level) for step in steps]
+        if chosen.has_scripts and _is_one_command(transaction):
+            result = StepResults(transaction.source, group, 1, partial(self._tried, transaction))
+            front_end.submit(group, commands[0], chosen.is_write, result, 0)
+        elif self._fits_batch(transaction, len(steps)):
+            watched = transaction.watched_by_group(front_end.group_by_slot).get(group, [])
+            then = partial(self._sent, transaction)
+            results = UnitResults(transaction.source, len(steps), not chosen.is_plain, then)
+            commands.insert(0, [TOGETHER, *watched])
+            front_end.submit_together(group, commands, chosen.is_write, results, 0)
+
+    def _fits_batch(self, transaction: Transaction, count: int) -> bool:
+        """Return whether one group can execute so many commands; otherwise end the transaction."""
+        has_level = self._front_end.feature_level >= LARGE_REQUESTS_LEVEL
+        count_max = COMMANDS_MAX - _HEADERS_MAX if has_level else COMMANDS_MAX_BELOW_LEVEL_4 - 1
+        if count > count_max:
+            reason = f"a group has more than {count_max} commands to execute"
+            line = f"-EXECABORT Transaction discarded because of: {reason}"
+            transaction.finish(Outcome(Status.REFUSED, line))
+        return count <= count_max
+
+    def _tried(self, transaction: Transaction, _group: int, results: list[Result]) -> None:
+        self._sent(transaction, DONE, results)
+
+    def _sent(
+        self, transaction: Transaction, outcome: Outcome, results: list[Result] | None
+    ) -> None:
+        if results is not None and CROSS_GROUP in results:
+            self._settle(transaction, Outcome(Status.CONFLICT, CROSS_GROUP))
+        else:
+            self._settle(transaction, outcome, results)
+
+    def _divide(self, division: Division, chosen: Plan) -> Work:
+        front_end, transaction, parts = self._front_end, division.transaction, division.parts
+        yield from division.dividing()
+        if chosen.is_large:
+            self.deadlines.start(transaction)  # it has worked, not waited
+        if front_end.table is not division.table:
+            self._settle(transaction, SLOTS_MOVED)
+        elif not parts:
+            division.succeed()
+        elif not self._fits_batch(transaction, max([len(x.commands) for x in parts.values()])):
+            return
+        elif len(parts) == 1 and not is_pipeline(transaction):
+            ((group, part),) = parts.items()
+            then = partial(self._part_sent, division, part)
+            results = UnitResults(transaction.source, len(part.commands), True, then)
+            commands = [[TOGETHER, *part.watched], *part.commands]
+            front_end.submit_together(group, commands, chosen.is_write, results, 0)
+        elif chosen.method is Method.VERSIONED_READ:
+            end = partial(self._read, division)
+            VersionedRead(
+                front_end, parts, transaction.source, end, is_pipeline(transaction)
+            ).begin()
+        else:
+            self._queue.add(Member(transaction, division))
+
+    def _part_sent(
+        self, division: Division, part: GroupPart, outcome: Outcome, results: list[Result] | None
+    ) -> None:
+        if results is None:
+            self._settle(division.transaction, outcome)
+        else:
+            part.deliver(results)
+            division.succeed()
+
+    def _read(self, division: Division, outcome: Outcome) -> None:
+        if outcome is DONE:
+            division.succeed()
+        elif outcome.status in (Status.WATCH_FAILED, Status.UNKNOWN):
+            self._queue.add(Member(division.transaction, division))
+        else:
+            self._settle(division.transaction, outcome)
+
+    # With locks -------------------------------------------------------------------------------
+
+    def _start(self, round_: Round) -> None:
+        if round_.is_interactive:
+            self._interactive.start(round_, partial(self._ended, round_))
+            return
+        front_end, members = self._front_end, round_.members
+        round_.is_open = False
+        divisions = [each.division for each in members if each.division is not None]
+        if any(each.table is not front_end.table for each in divisions):
+            self._ended(round_, SLOTS_MOVED)
+            return
+        parts = divisions[0].parts if len(divisions) == 1 else _merged(divisions)
+        end = partial(self._ended, round_)
+        commit = StaticCommit(front_end.lanes, parts, end, self.deadlines.now_seconds)
+        commit.is_shared = len(members) > 1
+        is_long = members[0].is_large or len(members[0].transaction.steps) > STEPS_AT_ONCE_MAX
+        if divisions[0].is_administrative or is_long:
+            commit.phase_seconds = max(self.deadlines.timeout_seconds, PHASE_SECONDS_MIN)
+        commit.begin(min([each.transaction.deadline_seconds for each in members]))
+
+    def _ended(self, round_: Round, outcome: Outcome) -> None:
+        """Answer the members of a commit. If one of several may be to blame, each tries alone."""
+        self._queue.ended(round_)
+        status = outcome.status
+        is_retried = status is Status.CONFLICT or (
+            len(round_.members) > 1 and status not in (Status.MOVED, Status.UNKNOWN)
+        )
+        for member in round_.members:
+            if status is Status.DONE:
+                member.succeed()
+            elif is_retried and not self.deadlines.is_expired(member.transaction):
+                member.is_alone = True
+                self._queue.add(member)
+            elif is_retried and not outcome.is_outage:
+                member.transaction.finish(EXPIRED)
+            else:
+                self._settle(member.transaction, outcome)
+
+
+def _is_batched_write(chosen: Plan) -> bool:
+    return chosen.is_write and chosen.method is Method.SINGLE_GROUP and not chosen.is_divided
+
+
+def _is_one_command(transaction: Transaction) -> bool:
+    return len(transaction.steps) == 1 and not transaction.is_atomic
+
+
+def _may_run_in_part(transaction: Transaction, outcome: Outcome) -> bool:
+    """Tell whether an interactive commit could refuse only some of a transaction's commands."""
+    is_refused = outcome.status is Status.REFUSED
+    return is_refused and is_pipeline(transaction) and not transaction.is_interactive
+
+
+def _merged(divisions: list[Division]) -> dict[int, GroupPart]:
+    """Return parts that execute several transactions one after the other."""
+    merged: dict[int, GroupPart] = {}
+    for division in divisions:
+        for group, part in division.parts.items():
+            if group not in merged:
+                merged[group] = GroupPart()
+            merged[group].extend(part)
+    return merged

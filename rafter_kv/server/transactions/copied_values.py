@@ -1,0 +1,104 @@
+"""Whole values that travel between groups, in the format of DUMP.
+
+Commands such as SUNIONSTORE and SORT need the values of several groups in one place. They run in an
+overlay at the coordinator, and the keys that they change go back as RESTORE or DEL.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from rafter_kv.data.commands.dump import EXACT_DUMP
+from rafter_kv.data.lua_runtime.runtime import ScriptStopped
+from rafter_kv.data.machine.effects import begin_command
+from rafter_kv.data.state.key_changes import FLUSHED
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.state.scripts import ScriptStore
+from rafter_kv.data.values.collection import Value
+from rafter_kv.results import LongResult, Result, is_error
+from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.overlay import Base, Overlay
+from rafter_kv.server.transactions.moves import restoring
+from rafter_kv.server.transactions.outcomes import TOO_MANY
+
+TOO_LARGE: Final = (
+    "-ERR The values are too large to travel between groups: give the keys the same {tag}, or "
+    "raise peer.frame_bytes_max; nothing was executed"
+)
+_LARGEST_MAX: Final = 4
+"""A shard's budget for copied values, as a multiple of one command's limit."""
+_BYTES_PER_STEP: Final = 8
+
+
+def copying_reads(key: bytes) -> list[list[bytes]]:
+    """Return the two reads whose results `CopiedValues.add` takes."""
+    return [[EXACT_DUMP, key], [b"PEXPIRETIME", key]]
+
+
+class CopiedValues(Base):
+    """The values that were fetched for an overlay. Its methods raise ScriptStopped at a limit."""
+
+    def __init__(self, lanes: TransactionLanes, fiber: Fiber) -> None:
+        super().__init__(ScriptStore())
+        self._lanes = lanes
+        self._fiber = fiber
+        self._size_bytes = 0
+        self._scratch = KeySpace()
+        self.dumps: dict[tuple[int, bytes], tuple[Result, Result]] = {}
+        """By database and key."""
+        self.missing: dict[tuple[int, bytes], None] = {}
+        """Keys that were assumed absent because they were not fetched."""
+
+    def add(self, database: int, key: bytes, payload: Result, deadline_ms: Result) -> None:
+        """Store a fetched value."""
+        if is_error(payload) or is_error(deadline_ms):
+            raise ScriptStopped(TOO_LARGE)
+        self.reserve(len(payload) if isinstance(payload, bytes) else 0)
+        self.dumps[database, key] = payload, deadline_ms
+
+    def reserve(self, size_bytes: int) -> None:
+        """Count fetched bytes towards the limits of the command and the shard, until `close`."""
+        lanes = self._lanes
+        self._size_bytes += size_bytes
+        lanes.executing_bytes += size_bytes
+        if self._size_bytes > lanes.bytes_max:
+            raise ScriptStopped(TOO_LARGE)
+        if lanes.executing_bytes > _LARGEST_MAX * lanes.bytes_max:
+            raise ScriptStopped(TOO_MANY.line)
+
+    def close(self) -> None:
+        """Let other commands have the space."""
+        self._lanes.executing_bytes -= self._size_bytes
+
+    def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        if (database, key) not in self.dumps:
+            self.missing[database, key] = None
+        payload, deadline_ms = self.dumps.get((database, key), (None, None))
+        if not isinstance(payload, bytes):
+            return None, None
+        restored = begin_command(self._scratch, restoring(key, payload, deadline_ms), now_ms)
+        if isinstance(restored, LongResult):
+            restored = self._fiber.finish(restored.in_slices())
+        if is_error(restored):
+            raise ScriptStopped(TOO_LARGE)
+        self._fiber.spend(len(payload) // _BYTES_PER_STEP)
+        found = self._scratch.look_at(key, now_ms), self._scratch.deadline_ms(key)
+        self._scratch.remove(key)
+        return found
+
+    def changes(self, overlay: Overlay) -> Iterator[tuple[int, list[bytes]]]:
+        """Yield database and command for each key that has changed in an overlay."""
+        size_bytes = 0
+        for database, keyspace in overlay.changes():
+            for key in {key: None for change, key in keyspace.changes or () if change != FLUSHED}:
+                payload = overlay.whole(begin_command(keyspace, [EXACT_DUMP, key], overlay.now_ms))
+                if not isinstance(payload, bytes):
+                    yield database, [b"DEL", key]
+                    continue
+                size_bytes += len(payload)
+                if size_bytes > self._lanes.bytes_max:
+                    raise ScriptStopped(TOO_LARGE)
+                self._fiber.spend(len(payload) // _BYTES_PER_STEP)
+                yield database, restoring(key, payload, keyspace.deadline_ms(key))

@@ -1,0 +1,215 @@
+"""Divides the commands of a transaction among its groups, and joins their results."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from rafter_core.sessions.completion import deliver
+from rafter_core.slices import Slices, Work
+from rafter_kv.data.command_spec import CommandSpec
+from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.steps import TRANSACTION
+from rafter_kv.data.state.databases import split_database, with_database
+from rafter_kv.results import OK, Result, wrong_arity
+from rafter_kv.server.dispatch.keyless import ask_groups
+from rafter_kv.server.dispatch.relayed_groups import RelayedGroups
+from rafter_kv.server.dispatch.splitter import (
+    LargeGather,
+    is_malformed,
+    owners_of,
+    split_small,
+    splitting,
+)
+from rafter_kv.server.front_end.in_flight.reply_slot import (
+    CommandSource,
+    Gather,
+    Replies,
+    ReplySlot,
+)
+from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.server.transactions.outcomes import DONE
+from rafter_kv.server.transactions.planner import (
+    EVALUATED,
+    STEPS_AT_ONCE_MAX,
+    STEPS_PER_PAGE,
+    for_leader,
+    needs_slices,
+)
+
+if TYPE_CHECKING:
+    from rafter_kv.server.front_end.front_end import Groups
+
+_LIFETIME_MAX: Final = 1 << 32
+"""A TTL up to this value is valid in both seconds and milliseconds."""
+
+
+class GroupPart:
+    """What one group does for a transaction. It may have only `watched` keys."""
+
+    __slots__ = ("_positions", "_slots", "commands", "is_foreseen", "watched")
+
+    def __init__(self) -> None:
+        self.commands: list[list[bytes]] = []
+        self.is_foreseen = True
+        """Whether each command returns OK, whatever it finds."""
+        self.watched: list[bytes] = []
+        self._slots: list[Replies] = []
+        self._positions: list[int] = []
+
+    def add(self, command: list[bytes], slot: Replies, position: int) -> None:
+        """Append a command with its database prefix, and where its result belongs."""
+        self.commands.append(command)
+        self.is_foreseen = self.is_foreseen and _returns_ok(command)
+        self._slots.append(slot)
+        self._positions.append(position)
+
+    def extend(self, other: GroupPart) -> None:
+        """Append the commands and the watched keys of another transaction."""
+        self.commands += other.commands
+        self.is_foreseen = self.is_foreseen and other.is_foreseen
+        self.watched += other.watched
+        self._slots += other._slots
+        self._positions += other._positions
+
+    def deliver(self, results: list[Result]) -> None:
+        """Deliver each command's result to its position. Called once, after execution."""
+        deliver(self._slots, self._positions, results)
+
+
+class _Results(ReplySlot):
+    """One result for each step."""
+
+    __slots__ = ("_slices", "_transaction")
+
+    def __init__(self, transaction: Transaction, slices: Slices) -> None:
+        super().__init__(transaction.source, len(transaction.steps), 0)
+        self._transaction = transaction
+        self._slices = slices
+        self.waiting += 1  # for `Division.succeed`
+
+    def complete(self) -> None:
+        transaction = self._transaction
+        if len(transaction.steps) > STEPS_AT_ONCE_MAX and transaction.is_atomic:
+            self._slices.begin_soon(transaction.finishing(DONE, self.replies))
+        else:
+            transaction.finish(DONE, self.replies)
+
+
+class Division:
+    """The parts of a transaction under one slot table. It is dropped unless it succeeds."""
+
+    def __init__(self, groups: Groups, transaction: Transaction) -> None:
+        self._groups = groups
+        self._results = _Results(transaction, groups.slices)
+        self.transaction = transaction
+        self.table = groups.table
+        self.parts: dict[int, GroupPart] = {}
+        self.is_administrative = False
+
+    def part(self, group: int) -> GroupPart:
+        """Return the part of a group, which is added if necessary."""
+        part = self.parts.get(group)
+        if part is None:
+            part = self.parts[group] = GroupPart()
+        return part
+
+    def dividing(self) -> Work:
+        """Fill `parts`. It yields only for large commands, and between pages of steps."""
+        group_by_slot, results = self.table.group_by_slot, self._results
+        for group, watched in self.transaction.watched_by_group(group_by_slot).items():
+            self.part(group).watched = watched
+        for at, step in enumerate(self.transaction.steps):
+            if at % STEPS_PER_PAGE == STEPS_PER_PAGE - 1:
+                yield STEPS_PER_PAGE
+            command = step.command
+            if step.hash_slot >= 0:
+                marked = with_database(step.database, command)
+                self.part(group_by_slot[step.hash_slot]).add(marked, results, at)
+                continue
+            if command[0] == TRANSACTION:
+                deliver((results,), (at,), (OK,))
+                continue
+            spec = DATA_COMMANDS[command[0]]
+            if is_malformed(spec, command):
+                deliver((results,), (at,), (wrong_arity(spec.name),))
+            elif needs_slices(spec, command):
+                level = self._groups.feature_level
+                split = yield from splitting(spec, command, group_by_slot, level)
+                gather = LargeGather(results, at, split, spec.is_write, self._groups.slices)
+                self._add_subcommands(step, split.by_group, gather)
+            elif spec.is_keyless and spec.name not in EVALUATED:
+                self._add_keyless(step, spec, at)
+            else:
+                self._add_small(step, spec, at)
+
+    def succeed(self) -> None:
+        """End the transaction. All parts have got their results."""
+        results = self._results
+        results.waiting -= 1
+        if not results.waiting:
+            results.complete()
+
+    def _add_small(self, step: Step, spec: CommandSpec, at: int) -> None:
+        owners = owners_of(self.table, spec, step.command)
+        split = split_small(spec, step.command, owners)
+        if split is None:
+            command = for_leader(step, self.transaction.user, self._groups.feature_level)
+            self.part(owners[0]).add(command, self._results, at)
+        else:
+            gather = Gather(self._results, at, len(split.by_group), split.combine, spec.is_write)
+            self._add_subcommands(step, split.by_group, gather)
+
+    def _add_subcommands(
+        self, step: Step, by_group: dict[int, list[list[bytes]]], gather: Gather
+    ) -> None:
+        position = 0
+        for group, commands in by_group.items():
+            for command in commands:
+                self.part(group).add(with_database(step.database, command), gather, position)
+                position += 1
+
+    def _add_keyless(self, step: Step, spec: CommandSpec, at: int) -> None:
+        client, results = self.transaction.source, self._results
+        source = results.connection = CommandSource(client.answers_for_shard)
+        source.is_transaction = True
+        source.listed_slots, source.expected_slots = client.listed_slots, client.expected_slots
+        self.is_administrative = self.is_administrative or "admin" in spec.flags
+        recorder = _Recorder(self._groups, step.database, self)
+        answered = ask_groups(recorder, spec, step.command, results, at)
+        results.waiting -= answered
+
+
+class _Recorder(RelayedGroups):
+    """Implements `Groups` by adding to a division."""
+
+    def __init__(self, groups: Groups, database: int, division: Division) -> None:
+        super().__init__(groups, database)
+        self._division = division
+
+    def submit(
+        self,
+        group: int,
+        command: list[bytes],
+        is_write: bool,  # noqa: ARG002 - the plan knows
+        slot: Replies,
+        position: int,
+    ) -> None:
+        self._division.part(group).add(with_database(self.database, command), slot, position)
+
+    def submit_together(
+        self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
+    ) -> None:
+        for position, command in enumerate(commands, first):
+            self.submit(group, command, is_write, slot, position)
+
+
+def _returns_ok(marked: list[bytes]) -> bool:
+    """Return whether a command is an MSET, or a SET with no option other than a valid TTL."""
+    _, command = split_database(marked)
+    if command[0] == b"SET" and len(command) == 5:
+        seconds = parse_integer(command[4]) if command[3].upper() in (b"EX", b"PX") else None
+        return seconds is not None and 0 < seconds <= _LIFETIME_MAX
+    if command[0] == b"MSET":
+        return len(command) % 2 == 1
+    return command[0] == b"SET" and len(command) == 3

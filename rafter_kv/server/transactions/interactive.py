@@ -1,0 +1,385 @@
+"""Interactive commits: lock, execute, commit, and start again after a conflict."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL
+from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.session import kept_bytes
+from rafter_kv.data.commands.scripts import SOURCE
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.lua_runtime.runtime import ScriptStopped
+from rafter_kv.data.machine.steps import ABORTED, HELD, TOO_LATE
+from rafter_kv.data.script_requests import CROSS_GROUP, EXECUTE, LOST
+from rafter_kv.data.state.transactions import HOLD_SECONDS_MAX
+from rafter_kv.results import Arguments, PagedArray, Result, in_parts
+from rafter_kv.server.front_end.in_flight.reply_slot import Answers, CommandSource
+from rafter_kv.server.front_end.in_flight.transaction import End, Step
+from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.script_run import ScriptEnvironment
+from rafter_kv.server.transactions import relocation
+from rafter_kv.server.transactions.cluster_data import ClusterData, Prediction, UnknownScript
+from rafter_kv.server.transactions.contention import INTERACTIVE_ROUNDS_MAX, Member, Round
+from rafter_kv.server.transactions.level1_participants import Level1Participants
+from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
+from rafter_kv.server.transactions.participants import (
+    RELOCATE,
+    Failure,
+    LockSet,
+    Participants,
+    Restart,
+)
+from rafter_kv.server.transactions.small_values import MISPREDICTED
+from rafter_kv.server.transactions.step_runner import StepRunner
+from rafter_kv.server.transactions.timeouts import Deadlines
+from rafter_kv.slot_table import MOVED
+from rafter_kv.slots import slot_of
+
+_CONFLICTS_MAX: Final = 6
+"""After this many attempts it locks whole groups, since its keys keep changing."""
+_RENEWALS_MAX: Final = 8
+"""How often a long-running transaction gets a new deadline."""
+_SHARE_OF_TIMEOUT: Final = 8
+"""After 1/N of the timeout, the remaining members wait for the next commit."""
+_GUESSING_STEPS_MIN: Final = 4
+_SLOW_BYTES: Final = 8 << 20
+"""A lease may expire while so much travels."""
+_HOME_TICKS: Final = 600
+
+
+class InteractiveCommits:
+    """The interactive commits that run in one shard, for its own clients and for other shards."""
+
+    def __init__(self, environment: ScriptEnvironment, deadlines: Deadlines) -> None:
+        self._environment = environment
+        self._deadlines = deadlines
+        self._homes = relocation.Homes()
+        self._running: dict[_InteractiveCommit, None] = {}
+        self._ticks = 0
+        environment.execute_here = self._execute_here
+
+    def start(self, round_: Round, end: End) -> None:
+        """Commit the members of a round. Those that it leaves out are moved to `waiting`."""
+        commit = _InteractiveCommit(self._environment, self._deadlines, round_, self._homes)
+        self._running[commit] = None
+        commit.fiber.start_soon(partial(self._run, commit, end))
+
+    def tick(self) -> None:
+        """Renew the leases of the workspaces."""
+        self._ticks += 1
+        if self._ticks % _HOME_TICKS == 0:
+            self._homes.clear()
+        for commit in [*self._running]:
+            commit.tick()
+
+    def _run(self, commit: _InteractiveCommit, end: End) -> None:
+        outcome = commit.run()
+        del self._running[commit]
+        end(outcome)
+
+    def _execute_here(self, request: Arguments, answer: Callable[[Result], None]) -> None:
+        """Answer EXECUTE."""
+        front_end = self._environment.front_end
+        has_level = front_end.feature_level >= DEADLINES_LEVEL  # nodes learn it at different times
+        is_current = has_level and int(request[1]) == front_end.table.epoch
+        round_ = None
+        if is_current and len(self._running) < INTERACTIVE_ROUNDS_MAX:
+            round_ = relocation.unpack_round(request[-1], self._deadlines)
+        if round_ is None:
+            answer([])
+            return
+        round_.expects_conflict = request[3] == b"1"
+        commit = _InteractiveCommit(self._environment, self._deadlines, round_, None)
+        commit.lease_seconds = max(1, min(int(request[2]), HOLD_SECONDS_MAX))
+        self._running[commit] = None
+        commit.fiber.start_soon(partial(self._run, commit, partial(_report, commit, answer)))
+
+
+def _report(commit: _InteractiveCommit, answer: Callable[[Result], None], end: Outcome) -> None:
+    answer(commit.report if end is DONE else [end.status.name, end.line])
+
+
+class _InteractiveCommit:
+    """One round. Without `homes` it runs for another shard, and leaves a `report` to commit."""
+
+    def __init__(
+        self,
+        environment: ScriptEnvironment,
+        deadlines: Deadlines,
+        round_: Round,
+        homes: relocation.Homes | None,
+    ) -> None:
+        self._environment = environment
+        self._front_end = front_end = environment.front_end
+        self._deadlines = deadlines
+        self._round = round_
+        self._received = [*round_.members]
+        self._homes = homes
+        self.fiber = Fiber(front_end.slices)
+        self.lease_seconds = 1
+        self.report: list[Any] = []
+        self._table, self._locks = front_end.table, LockSet()
+        self._runner = StepRunner(environment)
+        has_copies = front_end.feature_level >= DEADLINES_LEVEL
+        self._prediction = Prediction.NEW_KEYS if has_copies else Prediction.NONE
+        self._may_relocate = has_copies
+        # The same in each attempt, so that a script chooses the same keys again.
+        self._seed = front_end.lanes.new_number()
+        self._found: dict[bytes, bytes | None] = {}
+        self._conflicts = 0
+        self._participants: Participants | None = None
+        self._executing: Member | None = None
+        self._has_dropped_member = False
+
+    def run(self) -> Outcome:
+        """Make attempts while members have time left. Called in `fiber`."""
+        try:
+            while True:
+                members = self._round.members
+                self._postpone([m for m in members if self._deadlines.is_expired(m.transaction)])
+                if not members:
+                    return EXPIRED
+                if self._try():
+                    return DONE
+                self.fiber.pause()
+        except Failure as failure:
+            return failure.outcome
+
+    def tick(self) -> None:
+        """Renew the leases, and release the members whose time another is using up."""
+        members, executing = self._round.members, self._executing
+        if executing is not None and self._homes is not None:
+            is_expired = self._deadlines.is_expired
+            late = [m for m in members if m is not executing and is_expired(m.transaction)]
+            self._has_dropped_member |= bool(late) and members.index(late[0]) < members.index(
+                executing
+            )
+            self._postpone(late)
+        if self._participants is not None:
+            self._participants.lane.is_shared = len(members) > 1
+            self._runner.tick(self._participants)
+            self._participants.renew()
+
+    def _postpone(self, members: list[Member]) -> None:
+        for member in members:
+            self._round.members.remove(member)
+        self._round.waiting[:0] = members
+
+    def _try(self) -> bool:
+        """Make one attempt; return whether it has succeeded. Raises Failure."""
+        front_end = self._front_end
+        if front_end.table is not self._table:
+            if self._homes is None:  # the client's shard may not know the new groups
+                raise Failure(SLOTS_MOVED)
+            self._table, self._locks = front_end.table, LockSet()
+        coordinator = self._declare_keys(self._round.members)
+        if front_end.table is not self._table:
+            return False
+        kind = Participants if front_end.feature_level >= EFFECTS_LEVEL else Level1Participants
+        participants = kind(front_end, self.fiber, self._locks, coordinator, self.lease_seconds)
+        try:
+            self._attempt(participants)
+        except ScriptStopped:
+            return False  # the next attempt leaves out what was stopped
+        except UnknownScript as unknown:
+            self._found[unknown.name] = self._look_for(unknown.name)
+            return False
+        except Restart as restart:
+            self._adapt(participants, restart.reason)
+            return False
+        return True
+
+    def _adapt(self, participants: Participants, reason: str) -> None:
+        """Adjust the next attempt to avoid the same failure."""
+        self._conflicts += 1
+        self._round.expects_conflict = True
+        if participants.is_killed:
+            self._runner.note_kill()
+        if reason == ABORTED or (reason == LOST and participants.moved_bytes > _SLOW_BYTES):
+            self.lease_seconds = min(4 * self.lease_seconds, HOLD_SECONDS_MAX)
+        elif reason == CROSS_GROUP:
+            self._runner.forwards_scripts = False
+        elif reason == MISPREDICTED:
+            has_guessed = self._prediction is Prediction.NEW_KEYS
+            self._prediction = Prediction.COPIES if has_guessed else Prediction.NONE
+        elif reason == HELD and self._conflicts >= _CONFLICTS_MAX:
+            for group in [*self._locks.by_group]:
+                self._locks.add(group, None)
+
+    def _declare_keys(self, members: list[Member]) -> int:
+        """Add the keys that members name to the lock set; return the best coordinator group."""
+        locks, group_by_slot, groups = self._locks, self._table.group_by_slot, self._table.groups
+        for member in members:
+            for step in member.transaction.steps:
+                spec = DATA_COMMANDS.get(step.command[0])
+                for at in () if spec is None else spec.key_positions(step.command):
+                    key = step.command[at]
+                    locks.add(group_by_slot[slot_of(key)], (key,))
+                    self.fiber.spend(2)
+            for key in member.watched:
+                locks.add(group_by_slot[slot_of(key)], (key,))
+        if len(groups) == 1:  # whose own scripts do not look for locks
+            locks.add(groups[0], None)
+        elif not locks.by_group:
+            locks.add(groups[0], ())
+        local = [group for group in locks.by_group if group in self._environment.workspaces]
+        return local[0] if local else next(iter(locks.by_group))
+
+    # One attempt ------------------------------------------------------------------------------
+
+    def _attempt(self, participants: Participants) -> None:
+        members, homes = self._round.members, self._homes
+        self._participants, participants.local = participants, self._environment.workspaces
+        participants.lane.deadline_seconds = _earliest(members)
+        participants.lane.is_shared = len(members) > 1
+        key, self._runner.steps = relocation.home_key(members[0]), 0
+        try:
+            if homes is None:
+                self._execute(participants)
+                self._hand_back(participants)
+                return
+            home = homes.choose(key, _count_steps(members)) if self._may_relocate else 0
+            if home is None and self._environment.buggify("scripts.relocate"):
+                home = self._table.groups[self._seed // 2 % len(self._table.groups)]
+            if home in self._table.groups and home not in participants.local:
+                self._execute_at(participants, home or 0, homes)
+            else:
+                participants.may_relocate = home is None and relocation.may_relocate(members)
+                self._execute(participants)
+            self._commit(participants)
+        finally:
+            self._participants = None
+            participants.close()
+            if homes is not None:
+                homes.record(key, participants.trips, self._runner.steps)
+
+    def _execute(self, participants: Participants) -> None:
+        members, deadlines = self._round.members, self._deadlines
+        declared = len(members)
+        participants.lock(in_order=self._round.expects_conflict)
+        self._round.is_open = False
+        self._declare_keys(members[declared:])
+        prediction = self._prediction
+        pays = _count_steps(members) >= _GUESSING_STEPS_MIN
+        if prediction is Prediction.NEW_KEYS and not (
+            pays or self._environment.buggify("scripts.guess")
+        ):
+            prediction = Prediction.COPIES
+        data = ClusterData(participants, self._found, self._seed, prediction)
+        end_seconds = deadlines.now_seconds() + deadlines.timeout_seconds / _SHARE_OF_TIMEOUT
+        for at, member in enumerate(members):
+            began_seconds = deadlines.now_seconds()
+            if at and began_seconds > end_seconds:
+                self._postpone(members[at:])
+                break
+            self._executing, self._has_dropped_member = member, False
+            try:
+                self._runner.run(data, member)
+            finally:
+                self._executing = None
+                if deadlines.now_seconds() - began_seconds > deadlines.timeout_seconds / 2:
+                    self._renew_deadline(member)
+            if self._has_dropped_member:  # the workspaces hold its writes
+                raise Restart(TOO_LATE)
+        participants.may_relocate = False
+        try:
+            data.dispatcher.flush(is_last=True)
+        except ScriptStopped:  # without deferred commands, the limit stops the script to blame
+            raise Restart(MISPREDICTED) from None
+
+    def _renew_deadline(self, member: Member) -> None:
+        """Let a transaction finish that has used its time for running, not for waiting."""
+        member.renewals += 1
+        if member.renewals <= _RENEWALS_MAX:
+            self._deadlines.start(member.transaction)
+
+    def _commit(self, participants: Participants) -> None:
+        members = self._round.members
+        if not members or _earliest(members) <= self._deadlines.now_seconds():
+            raise Restart(TOO_LATE)
+        participants.lane.deadline_seconds = _earliest(members)
+        self._round.spans_groups = participants.count > 1
+        steps = [step for member in members for step in member.transaction.steps[:1]]
+        participants.needs_outcome = any(step.slot.needs_outcome() for step in steps)
+        try:
+            participants.commit()
+        except ScriptStopped as stop:
+            raise Failure(Outcome(Status.REFUSED, stop.line)) from None
+        for member in members:
+            if member.results is not None:
+                pairs = zip(member.transaction.steps, member.results, strict=True)
+                member.results = [self._reply(step, result) for step, result in pairs]
+
+    def _reply(self, step: Step, result: Result) -> Result:
+        """Return a result for the client: a long array is encoded as the client reads it."""
+        if isinstance(result, list) and not step.slot.reads_values():
+            result = self.fiber.finish(in_parts(result))
+        elif isinstance(result, PagedArray):
+            is_read = step.slot.reads_values()
+            result = self.fiber.finish(result.in_slices() if is_read else result.stored())
+        return result
+
+    def _look_for(self, name: bytes) -> bytes | None:
+        """Return the source of a script that any group has. No lock may be held meanwhile."""
+        groups = self._front_end.groups
+        answers = Answers(CommandSource(False), len(groups), lambda _: self.fiber.wake())
+        for at, group in enumerate(groups):
+            self._front_end.submit(group, [SOURCE, name], False, answers, at)
+        while answers.waiting:
+            self.fiber.wait()
+        if MOVED in answers.replies:
+            return self._look_for(name)
+        return next((source for source in answers.replies if isinstance(source, bytes)), None)
+
+    # Relocation -------------------------------------------------------------------------------
+
+    def _execute_at(self, participants: Participants, home: int, homes: relocation.Homes) -> None:
+        """Have the leader of a group execute the members, and take over its workspaces."""
+        round_, members = self._round, [*self._round.members]
+        round_.is_open = False
+        report: list[Any] = []
+        if relocation.may_relocate(members):
+            numbers = [self._table.epoch, self.lease_seconds, int(round_.expects_conflict)]
+            packed = relocation.pack_round(members, self._deadlines)
+            report = participants.ask(home, [EXECUTE, *[b"%d" % n for n in numbers], packed])
+        if len(report) == 2:
+            raise Failure(Outcome(Status[report[0]], report[1]))
+        if len(report) < 2:
+            self._may_relocate = False
+            if report:
+                homes.forbid(relocation.home_key(members[0]))
+            raise Restart(RELOCATE)
+        participants.adopt(report[0])
+        self._runner.steps = report[1]
+        self._postpone([member for at, member in enumerate(members) if not report[2][at]])
+        for member, row in zip(members, report[2], strict=True):
+            if row:
+                renewals, line, member.results = row
+                member.outcome = Outcome(Status.REFUSED, line) if member.results is None else DONE
+                if renewals:
+                    self._renew_deadline(member)
+
+    def _hand_back(self, participants: Participants) -> None:
+        """Fill `report`. If the results are too large, the client's shard has to execute again."""
+        members = self._round.members
+        results = [result for each in members for result in each.results or []]
+        is_paged = any(isinstance(result, PagedArray) for result in results)
+        if is_paged or kept_bytes(results) > relocation.BYTES_MAX:
+            self.report = [None]
+        else:
+            rows = [
+                [each.renewals, each.outcome.line, each.results] if each in members else []
+                for each in self._received
+            ]
+            self.report = [participants.hand_over(), self._runner.steps, rows]
+
+
+def _earliest(members: list[Member]) -> float:
+    return min([each.transaction.deadline_seconds for each in members])
+
+
+def _count_steps(members: list[Member]) -> int:
+    return sum([len(each.transaction.steps) for each in members])

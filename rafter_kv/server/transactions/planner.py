@@ -1,0 +1,183 @@
+"""Chooses how a transaction is executed, by its commands, the slot table and the feature level."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Sequence
+from enum import Enum, auto
+from typing import Final
+
+from rafter_core.features import EFFECTS_LEVEL
+from rafter_kv.data.command_spec import CommandSpec, Routing
+from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS, SOURCE
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.legacy.interface import runs_in_log
+from rafter_kv.data.machine.steps import ONLY_KEY, TRANSACTION
+from rafter_kv.data.script_requests import RUN, is_logged
+from rafter_kv.data.state.databases import with_database
+from rafter_kv.results import Arguments
+from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, SPLIT_BY_KEYS
+from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.server.transactions.cross_group import groups_of
+from rafter_kv.slot_table import SlotTable
+from rafter_kv.slots import slot_of
+
+LOGGED: Final = frozenset(name for name, spec in DATA_COMMANDS.items() if is_logged(spec))
+WRITING: Final = LOGGED | {b"SORT_RO"}
+"""The commands that make a transaction a write. SORT_RO may convert the encoding of its key."""
+EVALUATED: Final = frozenset(
+    name for name, spec in DATA_COMMANDS.items() if spec.group == "scripting" and name != SOURCE
+)
+OF_ONE_REPLICA: Final = b"MEMORY|USAGE"
+"""Its result differs between replicas, so it must not be in the log."""
+STEPS_AT_ONCE_MAX: Final = 8192
+"""A transaction with more commands is planned and divided incrementally."""
+STEPS_PER_PAGE: Final = 256
+_SEVERAL: Final = -1
+
+
+class Method(Enum):
+    """The ways to execute a transaction, from the cheapest."""
+
+    SINGLE_GROUP = auto()
+    VERSIONED_READ = auto()
+    STATIC_COMMIT = auto()
+    """Two-phase commit of commands that are known in advance."""
+    INTERACTIVE_COMMIT = auto()
+    """Commands run under locks before two-phase commit."""
+
+
+class Plan:
+    """How to execute one transaction under one slot table."""
+
+    __slots__ = (
+        "group",
+        "has_scripts",
+        "is_divided",
+        "is_interactive",
+        "is_large",
+        "is_write",
+        "method",
+    )
+
+    def __init__(self) -> None:
+        self.method = Method.SINGLE_GROUP
+        self.group = 0
+        """The group of SINGLE_GROUP."""
+        self.is_write = False
+        self.has_scripts = False
+        """Whether a script may turn out to need other groups than it declares."""
+        self.is_divided = False
+        """Whether a command has no keys, or `is_large`."""
+        self.is_large = False
+        """Whether it, or one of its commands, has to be divided incrementally."""
+        self.is_interactive = False
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether it is routed like a single-key command, in order with its group's commands."""
+        return self.method is Method.SINGLE_GROUP and not (self.has_scripts or self.is_divided)
+
+    def add_group(self, group: int) -> None:
+        """Record that the transaction uses a group."""
+        if self.group != group:
+            self.group = _SEVERAL if self.group else group
+
+
+def plan(transaction: Transaction, table: SlotTable, level: int) -> Plan:
+    """Return the cheapest way that may succeed. Call it again after slots have moved."""
+    found = Plan()
+    _add_steps(found, transaction.steps, table, level)
+    return _completed(found, transaction, table, level)
+
+
+def planning(transaction: Transaction, table: SlotTable, level: int) -> Generator[int, None, Plan]:
+    """Like `plan`, but incremental."""
+    found, steps = Plan(), transaction.steps
+    for begin in range(0, len(steps), STEPS_PER_PAGE):
+        _add_steps(found, steps[begin : begin + STEPS_PER_PAGE], table, level)
+        yield STEPS_PER_PAGE
+    return _completed(found, transaction, table, level)
+
+
+def _add_steps(found: Plan, steps: list[Step], table: SlotTable, level: int) -> None:
+    group_by_slot = table.group_by_slot
+    for step in steps:
+        name = step.command[0]
+        found.is_write = found.is_write or name in WRITING
+        if step.hash_slot >= 0:
+            found.add_group(group_by_slot[step.hash_slot])
+        elif name != TRANSACTION and not _add_command(found, step.command, table, level):
+            found.is_interactive = True
+
+
+def _completed(found: Plan, transaction: Transaction, table: SlotTable, level: int) -> Plan:
+    if len(table.groups) > 1 and transaction.watched:
+        for _, key in transaction.watched:
+            found.add_group(table.group_by_slot[slot_of(key)])
+    if len(transaction.steps) > STEPS_AT_ONCE_MAX and not found.has_scripts:
+        found.is_large = found.is_divided = True
+    is_interactive = found.is_interactive or transaction.is_interactive
+    if is_interactive or (found.has_scripts and (found.group == _SEVERAL or found.is_divided)):
+        found.method = Method.INTERACTIVE_COMMIT
+    elif found.group != _SEVERAL:
+        found.group = found.group or table.groups[0]
+    elif found.is_write or transaction.watched or level < EFFECTS_LEVEL:
+        found.method = Method.STATIC_COMMIT
+    else:
+        found.method = Method.VERSIONED_READ
+    return found
+
+
+def _add_command(found: Plan, command: list[bytes], table: SlotTable, level: int) -> bool:
+    """Add a command to a plan; return False if it needs an interactive commit."""
+    name = command[0]
+    spec = DATA_COMMANDS[name]
+    is_large = needs_slices(spec, command)
+    found.is_large = found.is_large or is_large
+    found.is_divided = found.is_divided or is_large or spec.is_keyless
+    if name == OF_ONE_REPLICA:
+        return False
+    if len(table.groups) == 1:
+        return True
+    if name in ONLY_KEY:
+        found.add_group(table.group_by_slot[slot_of(command[spec.first_key])])
+        return True
+    if name in RUNNING_SCRIPTS and level >= EFFECTS_LEVEL:
+        found.has_scripts = True
+    elif may_interact(spec, command, table.group_by_slot, level):
+        return False
+    groups = None if is_large else groups_of(table.group_by_slot, spec, command)
+    for group in [_SEVERAL] if groups is None else [*groups]:
+        found.add_group(group)
+    return True
+
+
+def may_interact(
+    spec: CommandSpec, command: Arguments, group_by_slot: Sequence[int], level: int
+) -> bool:
+    """Return whether a command's effect in one group may depend on another group."""
+    if spec.name in EVALUATED:
+        if level >= EFFECTS_LEVEL or not runs_in_log(command):
+            return True
+    elif spec.name in (b"MSETNX", b"MSETEX"):
+        if len(command) > ARGUMENTS_PER_PART_MAX:
+            return True  # looking at all its keys would take long
+    elif spec.routing not in (Routing.TOGETHER, Routing.WAIT):
+        return False
+    groups = groups_of(group_by_slot, spec, command)
+    return groups is None or len(groups) > 1
+
+
+def needs_slices(spec: CommandSpec, command: list[bytes]) -> bool:
+    """Tell whether a command is divided because of its size."""
+    return len(command) > ARGUMENTS_PER_PART_MAX and (
+        spec.division is not None or spec.routing in SPLIT_BY_KEYS
+    )
+
+
+def for_leader(step: Step, user: bytes, level: int) -> list[bytes]:
+    """Return a command as its group receives it."""
+    command = step.command
+    if step.hash_slot < 0 and level >= EFFECTS_LEVEL and command[0] in EVALUATED:
+        command = [RUN, user, *command]
+    return with_database(step.database, command)

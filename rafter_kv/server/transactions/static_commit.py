@@ -1,0 +1,159 @@
+"""One attempt to commit commands whose division among the groups is known in advance.
+
+The highest group is the coordinator group. The participants lock their keys at once if they are
+free. Otherwise the attempt waits for the lowest that has refused, while it holds no locks in higher
+groups, so no two transactions wait for each other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from rafter_core.sessions.outcome import Outcome, Status
+from rafter_kv.data.machine.steps import HELD, RESULT
+from rafter_kv.data.machine.wall_times import unit_of_result
+from rafter_kv.data.state.databases import names_in
+from rafter_kv.data.state.transactions import with_hold_seconds
+from rafter_kv.results import OK
+from rafter_kv.server.front_end.in_flight.reply_slot import REPLY_LOST
+from rafter_kv.server.front_end.in_flight.transaction import End
+from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.server.transactions.commit import Answer, Commands, Commit, Lane
+from rafter_kv.server.transactions.division import GroupPart
+from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, TOO_MANY
+
+SHARED_WAIT_MILLISECONDS: Final = 250
+LOCKED_WAIT_MILLISECONDS: Final = 2000
+"""The longest wait of an attempt that holds locks elsewhere, where others may wait for it."""
+_COMMANDS_PER_LEASE_SECOND: Final = 4096
+"""Renewals wait behind long steps, and a participant that finishes by itself returns no results."""
+_LEASE_SECONDS_MAX: Final = 16
+_FINISH_PHASES: Final = 2
+"""All participants execute their commands in this phase, maybe on one core."""
+_CONTENDED_MILLISECONDS: Final = 1000
+"""For so long after a conflict, transactions that begin with that group lock it first."""
+
+
+class StaticCommit:
+    """Calls `end` once: with DONE after the results of all parts are delivered."""
+
+    def __init__(
+        self,
+        lanes: TransactionLanes,
+        parts: dict[int, GroupPart],
+        end: End,
+        now_seconds: Callable[[], float],
+    ) -> None:
+        self._lanes = lanes
+        self._lane = Lane(lanes, False)
+        count = sum([len(part.commands) for part in parts.values()])
+        seconds = min(1 + count // _COMMANDS_PER_LEASE_SECOND, _LEASE_SECONDS_MAX)
+        number = with_hold_seconds(lanes.new_number(), seconds)
+        self._commit = Commit(self._lane, number, max(parts), lanes.has_timing())
+        self._parts = parts
+        self._participants = sorted(parts)[:-1]
+        self._end = end
+        self._now_seconds = now_seconds
+        self._awaited: list[Answer] = []
+        self._then: Callable[[list[Answer]], None] | None = None
+        self.is_shared = False
+        """Whether unrelated clients share it, so that it soon stops waiting for locks."""
+        self.phase_seconds = 0.0
+        """If not 0, each phase has this much time instead of the deadline."""
+
+    def begin(self, deadline_seconds: float) -> None:
+        """Start the attempt. It is not decided after the deadline."""
+        lanes = self._lanes
+        if not self._lane.open(self._answered):
+            self._end(TOO_MANY)
+            return
+        self._lane.deadline_seconds, self._lane.is_shared = deadline_seconds, self.is_shared
+        conflict_ms = lanes.conflict_ms.get(min(self._parts), 0)
+        is_contended = lanes.now_ms() < conflict_ms + _CONTENDED_MILLISECONDS
+        self._continue(self._participants[:1] if is_contended else self._participants)
+
+    def _continue(self, groups: list[int]) -> None:
+        """Prepare some groups, of which only a single one may wait; without any, decide."""
+        commit, parts = self._commit, self._parts
+        if self.phase_seconds:
+            self._lane.deadline_seconds = self._now_seconds() + self.phase_seconds
+        elif self._now_seconds() >= self._lane.deadline_seconds:
+            self._leave(EXPIRED)
+            return
+        wait_ms = LOCKED_WAIT_MILLISECONDS if commit.locking else 0
+        commit.wait_ms = SHARED_WAIT_MILLISECONDS if self.is_shared else wait_ms
+        if not groups:
+            part = parts[commit.coordinator]
+            self._awaited, self._then = [commit.decide(part.commands, part.watched)], self._decided
+            return
+        self._then = self._prepared
+        for group in groups:
+            part, may_wait = parts[group], len(groups) == 1
+            self._awaited.append(
+                commit.prepare(group, part.commands, may_wait=may_wait, watched=part.watched)
+            )
+
+    def _answered(self, _answer: Answer) -> None:
+        answers, then = self._awaited, self._then
+        if then is not None and not any(each.waiting for each in reversed(answers)):
+            self._awaited, self._then = [], None
+            then(answers)
+
+    def _prepared(self, answers: list[Answer]) -> None:
+        refused = [each for each in answers if each.outcome.status is not Status.DONE]
+        failures = [each.outcome for each in refused if each.outcome != HELD]
+        if failures:
+            self._leave(failures[0])
+        elif refused:
+            lowest = refused[0].group
+            self._lanes.conflict_ms[lowest] = self._lanes.now_ms()
+            self._commit.abort(lowest)
+            self._continue([lowest])
+        else:
+            self._continue(self._participants[len(self._commit.locking) :])
+
+    def _decided(self, answers: list[Answer]) -> None:
+        if answers[0].outcome.status is not Status.DONE:
+            self._leave(answers[0].outcome)
+            return
+        self._deliver(answers[0])
+        parts = {group: self._parts[group] for group in self._participants}
+        if all(part.is_foreseen for part in parts.values()):
+            # The locks hide the old values until the participants have finished.
+            self._commit.finish({}, is_awaited=False)
+            for part in parts.values():
+                part.deliver([OK] * len(part.commands))
+            self._leave(DONE)
+        else:
+            if self.phase_seconds:  # the results are lost unless it waits for them
+                self._lane.deadline_seconds = (
+                    self._now_seconds() + _FINISH_PHASES * self.phase_seconds
+                )
+            places = {group: _places_for_results(part) for group, part in parts.items()}
+            self._awaited, self._then = self._commit.finish(places, is_awaited=True), self._finished
+
+    def _finished(self, answers: list[Answer]) -> None:
+        for answer in answers:
+            self._deliver(answer)
+        self._leave(DONE)
+
+    def _deliver(self, answer: Answer) -> None:
+        part, results = self._parts[answer.group], answer.replies
+        count, is_told = len(part.commands), answer.outcome.status is Status.DONE
+        part.deliver(results[len(results) - count :] if is_told else [REPLY_LOST] * count)
+
+    def _leave(self, outcome: Outcome) -> None:
+        self._lane.deadline_seconds = 0.0
+        self._commit.abort()
+        self._lane.close()
+        self._end(outcome)
+
+
+def _places_for_results(part: GroupPart) -> Commands:
+    names = names_in(part.commands)
+    places: dict[bytes, list[bytes]] = {}
+    for name in set(names):
+        unit = unit_of_result([name])
+        places[name] = [RESULT, b"%d" % unit] if unit else [RESULT]
+    return [places[name] for name in names]

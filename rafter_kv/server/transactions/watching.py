@@ -1,0 +1,102 @@
+"""WATCH: ask the leaders of keys for tokens, by which they see later whether a key has changed."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from rafter_core.sessions.completion import deliver
+from rafter_kv.data.machine.steps import WATCH
+from rafter_kv.data.state.databases import with_database
+from rafter_kv.results import OK, Result
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Answers, Replies, joined_error
+from rafter_kv.server.front_end.in_flight.transaction import End, Transaction
+from rafter_kv.server.transactions.outcomes import DONE, WATCH_FAILED, outcome_of
+from rafter_kv.slot_table import MOVED
+from rafter_kv.slots import slot_of
+
+if TYPE_CHECKING:
+    from rafter_kv.server.front_end.front_end import ClientConnection, Groups
+    from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+
+KEYS_MAX: Final = 16384
+"""Keys that one connection may watch."""
+_NO_TOKEN: Final = b"0"
+"""The token after a failed WATCH. The key counts as changed, unless a later WATCH succeeds."""
+
+
+def watch_keys(connection: ClientConnection, keys: list[bytes]) -> Result:
+    """Answer WATCH. The connection is held until the tokens arrive."""
+    watched, database = connection.watched, connection.database
+    distinct = [*islice(dict.fromkeys(keys), KEYS_MAX + 1)]
+    keys = [key for key in distinct if watched.get((database, key), _NO_TOKEN) == _NO_TOKEN]
+    if len(watched) + sum([(database, key) not in watched for key in keys]) > KEYS_MAX:
+        watched[0, b""] = _NO_TOKEN
+        return f"-ERR too many watched keys: the limit is {KEYS_MAX}"
+    if not keys:
+        return OK
+    for key in keys:
+        watched[database, key] = _NO_TOKEN
+    connection.hold()
+    _ask(connection, keys, connection.own_slot(), connection.current_position)
+    return PENDING
+
+
+def check_tokens(groups: Groups, transaction: Transaction, end: End) -> None:
+    """Read whether the watched keys are unchanged so far. A commit has to check them again."""
+    watched = transaction.watched or {}
+    tokens: list[Result] = [[token] for token in watched.values()]
+    answers = Answers(transaction.source, len(watched), partial(_compare, tokens, end))
+    for at, (database, key) in enumerate(watched):
+        request = with_database(database, [WATCH, key])
+        groups.submit(groups.group_by_slot[slot_of(key)], request, False, answers, at)
+
+
+def _compare(tokens: list[Result], end: End, replies: list[Result]) -> None:
+    error = joined_error(replies, False)
+    end(outcome_of(error) if error else DONE if replies == tokens else WATCH_FAILED)
+
+
+def _ask(connection: ClientConnection, keys: list[bytes], slot: ReplySlot, position: int) -> None:
+    groups = connection.groups
+    parts: dict[int, list[bytes]] = {}
+    for key in keys:
+        parts.setdefault(groups.group_by_slot[slot_of(key)], []).append(key)
+    tokens = _Tokens(connection, [*parts.values()], slot, position)
+    for part, (group, of_group) in enumerate(parts.items()):
+        groups.submit(group, [WATCH, *of_group], False, tokens, part)
+
+
+class _Tokens(Replies):
+    """The tokens from the leaders, for the keys of each group."""
+
+    __slots__ = ("_client", "_database", "_keys", "_position", "_slot")
+
+    def __init__(
+        self, client: ClientConnection, keys: list[list[bytes]], slot: ReplySlot, position: int
+    ) -> None:
+        super().__init__(client, len(keys))
+        self._client = client
+        self._database = client.database
+        self._keys = keys
+        self._slot = slot
+        self._position = position
+
+    def replans(self) -> bool:
+        return True
+
+    def complete(self) -> None:
+        client = self._client
+        if MOVED in self.replies:
+            _ask(client, [key for keys in self._keys for key in keys], self._slot, self._position)
+            return
+        error = joined_error(self.replies, False)
+        if error is None:
+            for keys, tokens in zip(self._keys, self.replies, strict=True):
+                assert isinstance(tokens, list)
+                for key, token in zip(keys, tokens, strict=True):
+                    assert isinstance(token, bytes)
+                    client.watched[self._database, key] = token
+        deliver((self._slot,), (self._position,), (error or OK,))
+        client.release()

@@ -1,0 +1,1 @@
+"""`rafter-cli`, and the backups, archives and imports that it makes."""

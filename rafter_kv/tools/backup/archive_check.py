@@ -1,0 +1,186 @@
+"""Finds the usable restore points and the damaged files of an archive."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from rafter_kv.tools.backup.archive_file import (
+    ArchiveReader,
+    ChunkHeader,
+    CopyHeader,
+    Position,
+    read_entries,
+)
+from rafter_kv.tools.backup.archive_flushes import find_flushes
+from rafter_kv.tools.backup.archive_folder import ArchiveFolder
+from rafter_kv.tools.backup.archive_replay import RestorePoint
+from rafter_kv.tools.backup.blocks import BackupError, unpacked
+from rafter_kv.tools.backup.timestamps import exact_text
+
+
+class Stretch(NamedTuple):
+    """Consecutive restore points that are all intact, or all damaged."""
+
+    first_ms: int
+    last_ms: int
+    moments: int
+    longest_ms: int
+    """The longest gap between restore points: nothing changed, or no archiver ran."""
+    is_lost: bool
+    """Whether a file that is needed to restore them is damaged or missing."""
+
+
+class Flush(NamedTuple):
+    """The first FLUSHALL, or FLUSHDB of one database, between two restore points."""
+
+    command: str
+    moment_ms: int
+    before_ms: int | None
+    """The last intact restore point before it, if the archive has one."""
+
+
+class _Ends(NamedTuple):
+    """How far the log of each group continues from one full copy."""
+
+    history: str
+    positions: dict[int, Position]
+
+
+def cluster_spans(folder: ArchiveFolder) -> list[tuple[int, int]]:
+    """Return the first and last restore point of each cluster in an archive. Raises OSError."""
+    points = folder.points()
+    clusters = [[ms for each in copies for ms in points[each]] for copies in folder.clusters()]
+    return [(each[0], each[-1]) for each in clusters if each]
+
+
+def spans_text(spans: list[tuple[int, int]]) -> str:
+    """Describe the result of `cluster_spans`."""
+    listed = "; ".join(f"'{exact_text(first)}' to '{exact_text(last)}'" for first, last in spans)
+    return f"it has restore points of {len(spans)} clusters ({listed})"
+
+
+def open_restore_point(folder: ArchiveFolder, to_ms: int | None) -> RestorePoint:
+    """Return the newest restore point, or the last one that is not after `to_ms`.
+
+    If the newest copies before it are damaged, older ones are used. Raises BackupError and OSError.
+    """
+    if not folder.chunks:
+        raise BackupError(
+            "no restore point: the archive is missing or its first copy is incomplete"
+        )
+    if to_ms is None and len(spans := cluster_spans(folder)) > 1:
+        raise BackupError(f"{spans_text(spans)}: choose one with --to")
+    moments = [each for each in folder.chunks if to_ms is None or each <= to_ms]
+    if not moments:
+        raise BackupError(f"the archive begins at {exact_text(next(iter(folder.chunks)))}")
+    moment_ms = moments[-1]
+    fault = BackupError("the full copies that it needs are missing")
+    for number, copies_ms in enumerate(folder.copies_before(moment_ms)):
+        try:
+            return RestorePoint(folder, copies_ms, moment_ms)
+        except BackupError as error:
+            if not number:
+                fault = error
+    raise fault
+
+
+class ArchiveCheck:
+    """Reads all files of an archive."""
+
+    def __init__(self, folder: ArchiveFolder) -> None:
+        self._folder = folder
+        self.damages: list[str] = []
+        self.flushes: list[Flush] = []
+        # By history, the last restore point so far that is intact.
+        self._intact: dict[str, int] = {}
+
+    def stretches(self) -> Iterator[Stretch]:
+        """Yield the restore points in order, and collect `damages`. Raises OSError."""
+        stretch: Stretch | None = None
+        for moment_ms, is_lost in self._moments():
+            if stretch is None or stretch.is_lost != is_lost:
+                if stretch is not None:
+                    yield stretch
+                stretch = Stretch(moment_ms, moment_ms, 1, 0, is_lost)
+            else:
+                pause_ms = max(stretch.longest_ms, moment_ms - stretch.last_ms)
+                stretch = stretch._replace(
+                    last_ms=moment_ms, moments=stretch.moments + 1, longest_ms=pause_ms
+                )
+        if stretch is not None:
+            yield stretch
+
+    def _moments(self) -> Iterator[tuple[int, bool]]:
+        """Yield each restore point, and whether it is lost."""
+        folder = self._folder
+        # Where the logs are that can be followed on, from older copies and from the newest.
+        ends: list[_Ends] = []
+        steps = [(each, "") for each in folder.copies] + [*folder.chunks.items()]
+        for moment_ms, name in sorted(steps):
+            if not name:
+                ends.append(self._read_copies(moment_ms))
+                continue
+            try:
+                reader, since = self._read_chunk(name)
+            except BackupError as error:
+                self.damages.append(f"{name}: {error}")
+                ends = []
+                yield moment_ms, True
+                continue
+            followed = [_followed(end, reader, since) for end in ends]
+            ends = [end for at, end in enumerate(followed) if end not in followed[:at]]
+            history = reader.header.history
+            is_intact = any(
+                end.history == history and since.keys() <= end.positions.keys() for end in ends
+            )
+            if is_intact:
+                self._intact[history] = moment_ms
+            yield moment_ms, not is_intact
+
+    def _read_chunk(self, name: str) -> tuple[ArchiveReader[ChunkHeader], dict[int, Position]]:
+        """Read a log chunk to its end and note its flushes; return where each log begins in it."""
+        since, stamps = {}, {}
+        with self._folder.store.read(name) as file:
+            reader = ArchiveReader(file, ChunkHeader)
+            for group, position, parts in reader.sections():
+                since[group] = position
+                entries = read_entries(position, unpacked(parts))
+                stamps[group] = find_flushes(payload for _, payload in entries)
+        first: dict[str, Flush] = {}
+        for moment_ms, command in sorted(
+            (timestamp_ms - reader.ends[group].ahead_ms, command)
+            for group, found in stamps.items()
+            for command, timestamp_ms in found.items()
+        ):
+            before_ms = self._intact.get(reader.header.history)
+            first.setdefault(command, Flush(command, moment_ms, before_ms))
+        self.flushes += first.values()
+        return reader, since
+
+    def _read_copies(self, copies_ms: int) -> _Ends:
+        positions: dict[int, Position] = {}
+        history = ""
+        for group, name in self._folder.copies[copies_ms].items():
+            try:
+                with self._folder.store.read(name) as file:
+                    reader = ArchiveReader(file, CopyHeader)
+                    for _ in reader.sections():
+                        pass
+            except BackupError as error:
+                self.damages.append(f"{name}: {error}")
+            else:
+                positions[group] = reader.header.position
+                history = reader.header.history
+        return _Ends(history, positions)
+
+
+def _followed(end: _Ends, chunk: ArchiveReader[ChunkHeader], since: dict[int, Position]) -> _Ends:
+    """Return the log positions after a chunk, omitting logs in which it leaves a gap."""
+    positions = {}
+    for group, found in end.positions.items():
+        if group not in since:
+            positions[group] = found
+        elif chunk.header.history == end.history and since[group].index <= found.index:
+            positions[group] = chunk.ends[group].position
+    return _Ends(end.history if positions else "", positions)

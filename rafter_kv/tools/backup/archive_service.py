@@ -1,0 +1,140 @@
+"""Runs an archiver while it has the lease, and stands by while another has it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import count
+from typing import Final, NamedTuple, NoReturn
+
+from rafter_kv.client.client import Client
+from rafter_kv.client.connection import RafterError, Unavailable
+from rafter_kv.tools.backup.archive_folder import ArchiveFolder
+from rafter_kv.tools.backup.archive_lease import ArchiveLease, NotHolder
+from rafter_kv.tools.backup.archive_source import ArchiveSource
+from rafter_kv.tools.backup.archiver import Archiver, Written
+from rafter_kv.tools.backup.timestamps import exact_text
+
+_RETRY_SECONDS_MAX: Final = 60.0
+_TRIES_PER_LEASE: Final = 10
+"""How often an archiver that stands by asks for the lease within its duration."""
+_REMOVALS_MIN: Final = 8
+"""Pruning gets this far in each step, however slow the storage, so that it outpaces archiving."""
+
+
+class Schedule(NamedTuple):
+    """When an archiver does what."""
+
+    every_seconds: float
+    lease_seconds: float
+    copy_milliseconds: int
+    prune: Callable[[ArchiveFolder, Callable[[], bool]], None]
+    """Removes old files, until the function says that the time is up."""
+
+
+class ArchiveService:
+    """A failure to archive gives up the lease, so that one with better luck can take over."""
+
+    def __init__(
+        self, client: Client, lease: ArchiveLease, schedule: Schedule, tell: Callable[[str], None]
+    ) -> None:
+        self.newest_ms = 0
+        """The newest restore point, after a step."""
+        self._client = client
+        self._lease = lease
+        self._schedule = schedule
+        self._tell = tell
+        self._prune_warning = ""
+        self._term: tuple[ArchiveFolder, Archiver] | None = None
+
+    def step(self, *, is_last: bool = False) -> Written | None:
+        """Archive what has changed, and prune. Raises NotHolder, RafterError and OSError."""
+        lease = self._lease
+        try:
+            folder, archiver = self._term = self._term or self._take_over()
+            try:
+                lease.check_folder()
+                written = archiver.step(is_last=is_last)
+                lease.renew(archiver.restorable_ms, archiver.positions)
+            except (RafterError, OSError):
+                # Pruning may be what it takes to continue.
+                with suppress(RafterError, OSError):
+                    self._prune(folder, is_last)
+                raise
+            self._prune(folder, is_last)
+        except (NotHolder, RafterError, OSError) as error:
+            self._term = None
+            lease.release(_reason(error))
+            raise
+        self.newest_ms = folder.newest_chunk_ms
+        return written
+
+    def run_once(self) -> Written | None:
+        """Take one step, after waiting for the lease. Raises RafterError and OSError."""
+        lease_seconds = self._schedule.lease_seconds
+        end = time.monotonic() + lease_seconds
+        while True:
+            is_late = time.monotonic() > end
+            try:
+                return self.step(is_last=True)
+            except NotHolder as error:
+                if is_late:
+                    raise Unavailable(f"nothing was archived: {error}") from error
+            time.sleep(min(0.5, lease_seconds / _TRIES_PER_LEASE))
+
+    def run(self, name: str) -> NoReturn:
+        """Take a step at each interval, forever. `name` is the archive in messages."""
+        every_seconds = retry_seconds = self._schedule.every_seconds
+        told = ""
+        while True:
+            started, trouble = time.monotonic(), ""
+            try:
+                self.step()
+            except NotHolder as error:
+                trouble = f"{name}: {error}; standing by"
+                pause_seconds = min(every_seconds, self._schedule.lease_seconds / _TRIES_PER_LEASE)
+            except (RafterError, OSError) as error:
+                trouble = f"{name}: {_reason(error)}; trying again"
+                retry_seconds = min(2 * retry_seconds, max(every_seconds, _RETRY_SECONDS_MAX))
+                # From now on: after a slow failure, others need time to take the lease.
+                started, pause_seconds = time.monotonic(), retry_seconds
+            else:
+                pause_seconds = retry_seconds = every_seconds
+            if trouble != told:
+                self._tell(trouble or f"archiving resumed, up to {exact_text(self.newest_ms)}")
+                told = trouble
+            self._lease.show_life(pause_seconds)
+            time.sleep(max(0.0, started + pause_seconds - time.monotonic()))
+
+    def _prune(self, folder: ArchiveFolder, is_last: bool) -> None:
+        """Unless this is the last step, take half an interval at most, and only warn of errors."""
+        end, turns = time.monotonic() + self._schedule.every_seconds / 2, count()
+        try:
+            self._schedule.prune(
+                folder,
+                lambda: not is_last and next(turns) >= _REMOVALS_MIN and time.monotonic() > end,
+            )
+        except OSError as error:
+            if is_last:
+                raise
+            warning = f"Warning: old restore points cannot be removed: {_reason(error)}"
+            if warning != self._prune_warning:
+                self._prune_warning = warning
+                self._tell(warning)
+
+    def _take_over(self) -> tuple[ArchiveFolder, Archiver]:
+        lease = self._lease
+        lease.acquire()
+        folder = ArchiveFolder(lease.store)
+        return folder, Archiver(
+            ArchiveSource(self._client, lease.show_life),
+            folder,
+            copy_milliseconds=self._schedule.copy_milliseconds,
+            tell=self._tell,
+            keep_log=lambda positions: lease.renew(positions=positions),
+        )
+
+
+def _reason(error: Exception) -> str:
+    return (isinstance(error, OSError) and error.strerror) or str(error)

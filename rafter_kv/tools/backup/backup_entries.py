@@ -1,0 +1,157 @@
+"""Extracts keys, scripts and function libraries from a group's snapshot."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, TypeAlias
+
+from rafter_core.sessions.served_machine import SnapshotError
+from rafter_kv.data.commands.plain_streams import plain_stream
+from rafter_kv.data.commands.plain_values import plain_value, with_moved_deadlines
+from rafter_kv.data.rdb.file_reader import Entry
+from rafter_kv.data.rdb.values import StreamData, StreamEntry, Value
+from rafter_kv.data.state.feed_set import FeedSet
+from rafter_kv.data.state.image_frames import FrameKind
+from rafter_kv.data.state.snapshots import read_frames
+from rafter_kv.data.state.table.records import decode, kinds_in
+from rafter_kv.data.values.collection import Value as StoredValue
+from rafter_kv.data.values.entry_chunk import unpack_fields
+from rafter_kv.data.values.kinds import KINDS, NAMES
+from rafter_kv.data.values.packed_collection import PackedCollection
+from rafter_kv.data.values.stream import ENTRIES, Stream
+from rafter_kv.tools.backup.blocks import BackupError
+
+Commands: TypeAlias = list[tuple[bytes, ...]]
+
+_STRING: Final = "string"
+
+
+class SnapshotCounts:
+    """Validates snapshots and counts their contents."""
+
+    def __init__(self) -> None:
+        self.by_database: Counter[int] = Counter()
+        self.by_type: Counter[str] = Counter()
+        self.scripts: set[bytes] = set()
+        self.libraries: set[bytes] = set()
+
+    @property
+    def keys(self) -> int:
+        """All keys."""
+        return self.by_database.total()
+
+    def take(self, chunks: Iterable[bytes]) -> None:
+        """Read a snapshot. Raises BackupError."""
+        database = 0
+        for kind, *fields in _valid_frames(chunks):
+            if kind == FrameKind.KEYS:
+                count = len(fields[0]) // 3
+                self.by_database[database] += count
+                self.by_type[_STRING] += count
+            elif kind == FrameKind.PAGES:
+                for number, count in Counter(kinds_in(b"".join(fields[2]))).items():
+                    self.by_database[database] += count
+                    self.by_type[NAMES.get(number, _STRING)] += count
+            elif kind in (FrameKind.COLLECTION, FrameKind.PACKED):
+                self.by_database[database] += 1
+                self.by_type[NAMES[fields[0]]] += 1
+            elif kind == FrameKind.DATABASE:
+                (database,) = fields
+            elif kind == FrameKind.SCRIPTS:
+                self.scripts.update(fields[0])
+            elif kind == FrameKind.LIBRARIES:
+                self.libraries.update(fields[0][::2])
+
+
+def snapshot_content(
+    chunks: Iterable[bytes], ahead_ms: int, feeds: FeedSet | None = None
+) -> Iterator[Entry | Commands]:
+    """Yield the keys of a snapshot, and the commands that load its scripts and functions.
+
+    `ahead_ms` is taken from each time to live. `feeds` takes the change feeds. Raises BackupError.
+    """
+    frames = _valid_frames(chunks)
+    database = 0
+    for kind, *fields in frames:
+        if kind == FrameKind.KEYS:
+            items = iter(fields[0])
+            for key, value, deadline_ms in zip(items, items, items, strict=True):
+                yield Entry(database, key, _moved(deadline_ms, ahead_ms), value, iter(()))
+        elif kind in (FrameKind.PAGES, FrameKind.PACKED):
+            yield from _packed_entries(database, kind, fields, ahead_ms)
+        elif kind == FrameKind.COLLECTION:
+            number, key, deadline_ms, part, is_last = fields
+            parts = _values(number, part, is_last, frames, ahead_ms)
+            value = next(parts)
+            yield Entry(database, key, _moved(deadline_ms, ahead_ms), value, parts)
+            for _ in parts:
+                pass
+        elif kind == FrameKind.DATABASE:
+            (database,) = fields
+        elif kind == FrameKind.FEED and feeds is not None:
+            feeds.restore(fields[0])
+        elif kind == FrameKind.SCRIPTS:
+            yield [(b"SCRIPT", b"LOAD", source) for source in fields[0]]
+        elif kind == FrameKind.LIBRARIES:
+            yield [(b"FUNCTION", b"LOAD", b"REPLACE", source) for source in fields[0][1::2]]
+
+
+def _packed_entries(database: int, kind: int, fields: list[Any], ahead_ms: int) -> Iterator[Entry]:
+    records: list[tuple[bytes, StoredValue, int]]
+    if kind == FrameKind.PAGES:
+        records = decode(b"".join(fields[2]))
+    else:
+        records = [(fields[1], PackedCollection(fields[0], fields[3]), fields[2])]
+    for key, stored, deadline_ms in records:
+        value = plain_value(stored.unpack() if isinstance(stored, PackedCollection) else stored)
+        value = with_moved_deadlines(value, -ahead_ms)
+        yield Entry(database, key, _moved(deadline_ms or None, ahead_ms), value, iter(()))
+
+
+def _moved(deadline_ms: int | None, ahead_ms: int) -> int | None:
+    return None if deadline_ms is None else max(1, deadline_ms - ahead_ms)
+
+
+def _valid_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
+    try:
+        yield from read_frames(chunks)
+    except SnapshotError as error:
+        raise BackupError(f"the snapshot data of a group cannot be read: {error}") from error
+
+
+def _values(
+    number: int, part: list[Any], is_last: bool, frames: Iterator[list[Any]], ahead_ms: int
+) -> Iterator[Value]:
+    """Yield the chunks of a value, which continue in the following frames."""
+    stream = Stream()
+    while True:
+        value = KINDS[number]()
+        if isinstance(value, Stream):
+            yield _part_of_stream(part, is_last, stream)
+        else:
+            value.take_part(part)
+            yield with_moved_deadlines(plain_value(value), -ahead_ms)
+        if is_last:
+            return
+        _, part, is_last = next(frames)
+
+
+def _part_of_stream(part: list[Any], is_last: bool, stream: Stream) -> Value:
+    """Return a chunk's entries. The last chunk also has the metadata collected in `stream`."""
+    entries: list[StreamEntry] = []
+    for kind, *items in part:
+        if kind == ENTRIES:
+            for _, *run in items:
+                fields = iter(run)
+                entries += [
+                    StreamEntry((ms, sequence), unpack_fields(packed))
+                    for ms, sequence, packed in zip(fields, fields, fields, strict=True)
+                ]
+        else:
+            stream.take_part([[kind, *items]])
+    if not is_last:
+        return StreamData(entries)
+    whole = plain_stream(stream)
+    whole.entries = entries
+    return whole

@@ -1,0 +1,129 @@
+"""Checks a whole dump before anything is written, and reports what cannot be imported."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from itertools import chain
+from typing import Final, Protocol
+
+from rafter_kv.client.client import Client
+from rafter_kv.client.connection import RafterError
+from rafter_kv.data.rdb.errors import RdbError, RdbFileError
+from rafter_kv.data.rdb.file_reader import ARRAYS, MODULE_KEYS, NAMED_KEYS_MAX, Entry
+from rafter_kv.data.rdb.values import HashData, ListData, SetData, SortedSetData, StreamData, Value
+from rafter_kv.terminal.output import escaped
+from rafter_kv.terminal.printing import complain, printable
+
+DATABASES: Final = 16
+KEY_BYTES_DEFAULT: Final = 64 << 10
+KEY_BYTES_MAX: Final = 16 << 20
+VALUE_BYTES_DEFAULT: Final = 64 << 20
+BYTES_MAX: Final = 512 << 20
+"""No setting allows a longer string or member."""
+
+
+class Dump(Protocol):
+    """An `RdbFile`, or a reader with the same interface."""
+
+    passed_over: Counter[str]
+    unread_keys: list[bytes]
+    libraries: list[bytes]
+    is_of_cluster: bool
+
+    @property
+    def offset(self) -> int:
+        """How many bytes were read."""
+
+    def entries(self) -> Iterator[Entry]:
+        """Yield the keys."""
+
+
+def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
+    """Read entries with their target databases, and warn of those above the default limits.
+
+    Raises RdbError.
+    """
+    warnings = 0
+    for entry, database in entries:
+        longest = _longest_text(entry, database)
+        for setting, size, default in (
+            ("key_bytes_max", len(entry.key), KEY_BYTES_DEFAULT),
+            ("value_bytes_max", longest, VALUE_BYTES_DEFAULT),
+        ):
+            if default < size <= BYTES_MAX and warnings < NAMED_KEYS_MAX:
+                warnings += 1
+                complain(f"{escaped(entry.key[:100])}: needs client.{setting} of {size} or more")
+
+
+def refusal_of(entry: Entry, database: int) -> str:
+    """Read an entry, and return why every cluster refuses it, or "". Raises RdbError."""
+    size = _longest_text(entry, database)
+    if len(entry.key) > KEY_BYTES_MAX:
+        return f"a key of {len(entry.key):,} bytes exceeds the maximum of {KEY_BYTES_MAX:,}"
+    if size > BYTES_MAX:
+        return f"a string or member of {size:,} bytes exceeds the maximum of {BYTES_MAX:,}"
+    return ""
+
+
+def _longest_text(entry: Entry, database: int) -> int:
+    """Return the length of a string, or of the longest member of a collection."""
+    if database >= DATABASES:
+        raise RdbError(
+            f"it has keys in database {database}, and rafter has 0 to {DATABASES - 1}; "
+            "choose others with --db and --to-db"
+        )
+    lengths = map(_longest_member, chain([entry.value], entry.more))
+    return sum(lengths) if isinstance(entry.value, bytes) else max(lengths)
+
+
+def _longest_member(value: Value) -> int:
+    members: Iterable[bytes]
+    match value:
+        case bytes():
+            members = [value]
+        case ListData(members) | SetData(members) | SortedSetData(members):
+            pass
+        case HashData(fields):
+            members = chain(fields, fields.values())
+        case StreamData(entries):
+            members = chain.from_iterable(entry.fields for entry in entries)
+    return max(map(len, members), default=0)
+
+
+def name_omissions(dump: Dump) -> None:
+    """Print the contents of a dump that cannot be imported."""
+    for what, count in dump.passed_over.items():
+        complain(f"not imported: {what} ({count:,})")
+    for key in dump.unread_keys:
+        complain(f"not imported: {escaped(key)}")
+
+
+def unsupported_text(passed_over: Mapping[str, int]) -> str:
+    """Say how many keys have types that rafter lacks; "" if none."""
+    count = passed_over.get(MODULE_KEYS, 0) + passed_over.get(ARRAYS, 0)
+    text = f"{count:,} keys have types that rafter lacks; --skip-unsupported leaves them out"
+    return text if count else ""
+
+
+def advise_standalone_mode(target: Client | None, source: str) -> None:
+    """Tell the user of `announce_mode`, unless the target is known to have it set."""
+    with suppress(RafterError):
+        info = None if target is None else target.call(b"INFO", b"cluster", read_only=True)
+        if isinstance(info, bytes) and b"cluster_enabled:0" in info:
+            return
+    complain(
+        f'{source}: its clients need announce_mode = "standalone", or some switch to cluster '
+        "mode; run CONFIG SET announce-mode standalone before they connect"
+    )
+
+
+def fault_text(error: RdbError | OSError) -> str:
+    """Say why a dump cannot be read, and where."""
+    if isinstance(error, RdbFileError):
+        at_key = "" if error.key is None else f", in the value of {escaped(error.key)}"
+        return f"{printable(error.reason)} (byte {error.offset}{at_key})"
+    if isinstance(error, OSError):
+        return printable(f"{error.filename or 'it'} cannot be read: {error.strerror}")
+    return printable(str(error))

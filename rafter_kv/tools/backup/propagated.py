@@ -1,0 +1,61 @@
+"""Translates the commands that Redis writes to replicas and append-only files."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from rafter_kv.data.command_spec import CommandSpec
+from rafter_kv.data.commands.stream_producers import request_of
+from rafter_kv.data.commands.table import DATA_COMMANDS
+
+_WITHOUT_DATA: Final = frozenset(b"MULTI EXEC PING REPLCONF PUBLISH SPUBLISH SCRIPT".split())
+_DROPPED_OPTIONS: Final = {b"KEEPREF": 1, b"LIMIT": 2, b"IDMPAUTO": 2, b"IDMP": 3}
+"""Options of XADD and XTRIM that no longer apply once Redis has chosen the ID, with lengths."""
+
+
+def translated(command: list[bytes]) -> list[list[bytes]]:
+    """Return commands with the same effect on the data, their names in upper case."""
+    name = command[0] = command[0].upper()
+    if name in _WITHOUT_DATA:
+        return []
+    if name in (b"XADD", b"XTRIM"):
+        return _without_stream_options(command)
+    if name == b"MSETEX" and len(command) > 1 and command[1].isdigit():
+        end = min(2 + 2 * int(command[1]), len(command))
+        # SET works at every feature level. Of repeated options, Redis makes only the last absolute.
+        expiry = [word for word in command[end:] if word.upper() not in (b"NX", b"XX")][-2:]
+        return [[b"SET", *command[at : at + 2], *expiry] for at in range(2, end, 2)]
+    return [command]
+
+
+def _without_stream_options(command: list[bytes]) -> list[list[bytes]]:
+    kept, at = command[:2], 2
+    request: list[bytes] = []
+    while at < len(command):
+        word = command[at].upper()
+        if word in _DROPPED_OPTIONS:
+            if word.startswith(b"IDMP"):
+                request = command[at + 1 : at + _DROPPED_OPTIONS[word]]
+            at += _DROPPED_OPTIONS[word]
+            continue
+        if word in (b"MAXLEN", b"MINID"):
+            length = 3 if command[at + 1 : at + 2] in ([b"="], [b"~"]) else 2
+        elif word in (b"NOMKSTREAM", b"DELREF", b"ACKED"):
+            length = 1
+        else:
+            break
+        kept += command[at : at + length]
+        at += length
+    fields = command[at + 1 :]
+    if not request or not fields or len(fields) % 2:
+        return [kept + command[at:]]
+    name = request[1] if len(request) > 1 else request_of(fields)
+    return [kept + command[at:], [b"XIDMPRECORD", command[1], request[0], name, command[at]]]
+
+
+def spec_of(command: list[bytes]) -> CommandSpec | None:
+    """Return the declaration of a translated command; None if rafter cannot execute it."""
+    spec = DATA_COMMANDS.get(command[0])
+    if spec is None and len(command) > 1:
+        spec = DATA_COMMANDS.get(b"%b|%b" % (command[0], command[1].upper()))
+    return spec if spec is not None and spec.accepts(len(command)) else None

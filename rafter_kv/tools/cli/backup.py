@@ -1,0 +1,255 @@
+"""`rafter-cli backup`: takes and verifies backups.
+
+Slow imports are deferred until a command runs.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, BinaryIO, Final
+
+import click
+
+from rafter_kv.terminal.printing import PrintingGroup, complain, printable
+from rafter_kv.tools.backup.backup_users import users_for_backup
+from rafter_kv.tools.backup.file_store import file_store, is_remote, split_location
+from rafter_kv.tools.backup.timestamps import timestamp_text
+from rafter_kv.tools.cli.health import record_backup
+from rafter_kv.tools.cli.opened_files import Location, fail, is_archive, opened_input, opened_output
+from rafter_kv.tools.cli.options import Settings, common_options
+
+if TYPE_CHECKING:
+    from rafter_kv.tools.backup.backup_file import BackupWriter
+    from rafter_kv.tools.backup.backup_source import BackupSource
+
+LINE_SECONDS: Final = 10.0
+"""Between two lines of progress."""
+_TAKE: Final = "take"
+_VERBS: Final = ("check", "help", "info", "ls", "prune", "restore", "show", "status")
+"""Likely mistakes for a subcommand. They name a file, as in earlier releases."""
+_DAMAGES_SHOWN: Final = 10
+
+
+class _BackupGroup(PrintingGroup):
+    """Treats `backup FILE` as `backup take FILE`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Insert the default subcommand if none is given."""
+        if args and args[0] in _VERBS:
+            complain(f"Warning: {args[0]!r} is not a command, so the backup goes to ./{args[0]}")
+        if args and args[0] not in (*self.commands, *self.get_help_option_names(ctx)):
+            args = [_TAKE, *args]
+        return super().parse_args(ctx, args)
+
+
+@click.group(cls=_BackupGroup, subcommand_metavar="FILE | COMMAND [ARGS]...")
+def backup() -> None:
+    """Write a consistent backup of the cluster to FILE.
+
+    The backup holds all databases, TTLs, scripts, functions, users and CONFIG SET values. The
+    cluster keeps serving, and the data is from one point in time. It is written to FILE.partial,
+    which replaces FILE when complete. Restore it with `rafter-cli restore`.
+
+    With --keep N, FILE is a directory of timestamped backups, and the newest N of this cluster are
+    kept. Backups of other clusters are never removed.
+
+    FILE may be `-` for standard output, or s3://BUCKET/KEY for S3-compatible storage.
+    """
+
+
+@backup.command(_TAKE, hidden=True)
+@click.argument("name", metavar="FILE", type=Location(allow_dash=True))
+@click.option("--keep", metavar="N", type=click.IntRange(1), help="Keep the newest N backups.")
+@common_options(top=False)
+@click.pass_obj
+def take(settings: Settings, name: str, keep: int | None) -> None:
+    """Back up the whole cluster into FILE, or `-` for standard output."""
+    from rafter_kv.tools.backup.backup_file import BackupWriter, Header
+    from rafter_kv.tools.backup.backup_source import BackupSource
+    from rafter_kv.tools.backup.blocks import BackupError
+    from rafter_kv.tools.backup.retention import prune_backups, unused_name
+    from rafter_kv.version import RAFTER_VERSION
+
+    if name == "-" and sys.stdout.isatty():
+        raise click.UsageError("cannot write a backup to a terminal: name a file, or use a pipe")
+    if _may_be_folder(name, keep is not None) != (keep is not None):
+        raise click.UsageError("--keep N requires a directory, and a directory requires --keep N")
+    started = time.monotonic()
+    try:
+        store = None if keep is None else file_store(name)
+    except OSError as error:
+        fail(f"{printable(name)} cannot be written: {error.strerror}")
+    with settings.client() as client, BackupSource(client) as source:
+        users = users_for_backup(client)
+        moment_ms = source.prepare()
+        if store is not None:
+            name = os.path.join(name, unused_name(store, moment_ms))
+        with opened_output(name) as file:
+            header = Header(
+                moment_ms,
+                len(source.groups),
+                RAFTER_VERSION,
+                format=source.format,
+                nodes=source.nodes,
+                users=users,
+                settings=source.settings,
+            )
+            writer = BackupWriter(file, header)
+            try:
+                keys = _copy(source, writer)
+            except BackupError as error:
+                fail(f"{error}; run the backup again")
+        record_backup(client, moment_ms)
+    print_summary(settings, name, keys, moment_ms, writer.size_bytes, time.monotonic() - started)
+    written = os.path.basename(name)
+    if store and keep and not prune_backups(store, keep, written, moment_ms, source.nodes):
+        fail("the backup is complete, but older ones could not be removed")
+
+
+def print_summary(
+    settings: Settings, name: str, keys: int, moment_ms: int, size_bytes: int, seconds: float
+) -> None:
+    """Report a written file; on standard error if the file went to standard output."""
+    text = f"{keys:,} keys of {timestamp_text(moment_ms)} in {size_bytes:,} bytes, {seconds:.1f} s"
+    if name == "-":
+        complain(text)
+    else:
+        record = {"keys": keys, "moment_ms": moment_ms, "bytes": size_bytes}
+        settings.output().fields({**record, "seconds": round(seconds, 3)}, plain=text)
+
+
+def _may_be_folder(name: str, expected: bool) -> bool:
+    """Return whether a location is a folder or a URL, which may be one."""
+    return (expected or not split_location(name)[1]) if is_remote(name) else os.path.isdir(name)
+
+
+def _copy(source: BackupSource, writer: BackupWriter) -> int:
+    """Write all images, and return how many keys they have."""
+    from rafter_kv.tools.backup.backup_entries import SnapshotCounts
+    from rafter_kv.tools.backup.backup_file import Totals
+
+    keys = 0
+    groups = source.groups
+    shown_seconds = time.monotonic()
+
+    def copied(group: int) -> Iterator[bytes]:
+        nonlocal shown_seconds
+        for chunk in source.chunks(group):
+            writer.add(chunk)
+            yield chunk
+            if time.monotonic() - shown_seconds > LINE_SECONDS:
+                shown_seconds = time.monotonic()
+                number = groups.index(group) + 1
+                complain(f"group {number} of {len(groups)}, {writer.size_bytes:,} bytes written")
+
+    for group in groups:
+        writer.begin_group(group, source.ahead_ms(group))
+        counts = SnapshotCounts()
+        counts.take(copied(group))
+        keys += counts.keys
+    writer.finish(Totals(keys))
+    return keys
+
+
+@backup.command("list")
+@click.argument("name", metavar="FOLDER", type=Location(exists=True))
+@common_options(top=False)
+@click.pass_obj
+def list_folder(settings: Settings, name: str) -> None:
+    """List the backups and restore points in FOLDER, oldest first.
+
+    It reads only the names of the files; `verify` and `drill` check them.
+    """
+    from rafter_kv.tools.backup.archive_folder import ArchiveFolder
+    from rafter_kv.tools.backup.retention import dated_backups
+
+    try:
+        store = file_store(name)
+        backups, points = dated_backups(store), ArchiveFolder(store).points()
+    except OSError as error:
+        fail(f"{printable(name)} cannot be listed: {error.strerror}")
+    found = [
+        (ms, ms, f"{file.name}, {file.size_bytes:,} bytes") for ms, file in backups.items()
+    ] + [
+        (each[0], each[-1], f"{len(each):,} restore point{'s' * (len(each) > 1)} of a full copy")
+        for each in points.values()
+        if each
+    ]
+    records = [
+        {"first": timestamp_text(first_ms), "last": timestamp_text(last_ms), "content": content}
+        for first_ms, last_ms, content in sorted(found)
+    ]
+    settings.output(default="table").records(("first", "last", "content"), records)
+
+
+@backup.command()
+@click.argument("name", metavar="FILE|FOLDER", type=Location(exists=True, allow_dash=True))
+@common_options(top=False)
+@click.pass_obj
+def verify(settings: Settings, name: str) -> None:
+    """Verify a backup or archive offline.
+
+    Reads all of FILE, and reports its contents or the damaged ranges. For an archive FOLDER, lists
+    the restore points and each FLUSHALL and FLUSHDB.
+    """
+    from rafter_kv.tools.backup.backup_entries import SnapshotCounts
+    from rafter_kv.tools.backup.backup_file import BackupReader
+    from rafter_kv.tools.backup.blocks import BackupError
+    from rafter_kv.tools.cli.archive_verify import verify_archive
+
+    if is_archive(name):
+        verify_archive(settings, name)
+        return
+    counts = SnapshotCounts()
+    with opened_input(name) as (file, size_bytes):
+        try:
+            reader = BackupReader(file)
+            for image in reader.groups():
+                counts.take(image.chunks)
+        except BackupError as error:
+            if size_bytes is not None:
+                file.seek(0)
+                check(file, name)  # it names all damage
+            fail(f"{printable(name)}: {error}")
+    header = reader.header
+    record = {
+        "moment_ms": header.moment_ms,
+        "version": header.version,
+        "groups": header.groups,
+        "keys": counts.keys,
+        "databases": {str(number): keys for number, keys in sorted(counts.by_database.items())},
+        "types": dict(sorted(counts.by_type.items())),
+        "scripts": len(counts.scripts),
+        "libraries": len(counts.libraries),
+    }
+    databases = ", ".join(
+        f"db{number}: {keys:,}" for number, keys in sorted(counts.by_database.items())
+    )
+    types = ", ".join(f"{kind}: {keys:,}" for kind, keys in sorted(counts.by_type.items()))
+    settings.output().fields(
+        record,
+        plain=f"sound: {counts.keys:,} keys of {timestamp_text(header.moment_ms)}"
+        + (f" ({databases}; {types})" if counts.keys else "")
+        + f", {len(counts.scripts):,} scripts, {len(counts.libraries):,} libraries of functions",
+    )
+
+
+def check(file: BinaryIO, name: str) -> None:
+    """Check a file for damage and rewind it. Exits if it is damaged."""
+    from rafter_kv.tools.backup.backup_file import find_damage
+    from rafter_kv.tools.backup.blocks import BackupError
+
+    damages = 0
+    try:
+        for damage in find_damage(file):
+            damages += 1
+            if damages <= _DAMAGES_SHOWN:
+                complain(f"{printable(name)}: {damage}")
+    except BackupError as error:
+        fail(f"{printable(name)}: {error}")
+    if damages:
+        fail(f"{printable(name)} is damaged in {damages:,} places")
+    file.seek(0)

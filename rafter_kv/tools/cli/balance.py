@@ -1,0 +1,129 @@
+"""`rafter-cli balance`: the planned replica moves, with their cost and benefit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+import click
+
+from rafter_kv.client.cluster_status import (
+    ClusterStatus,
+    Record,
+    fetch_status,
+    members_of,
+    number_of,
+)
+from rafter_kv.replica_placement.plan import all_moves
+from rafter_kv.replica_placement.spread import Load, Move
+from rafter_kv.replica_placement.zones import zones_in
+from rafter_kv.terminal.output import cell_text
+from rafter_kv.terminal.printing import complain
+from rafter_kv.tools.cli.options import Settings, common_options
+
+MOVE_COLUMNS: Final = ("group", "from", "to", "keys", "bytes", "role")
+NODE_COLUMNS: Final = ("node", "when", "replicas", "leads", "bytes", "writes", "commands")
+_LOAD_FIELDS: Final = ("data_bytes", "writes_per_second", "commands_per_second")
+
+
+@click.command()
+@click.option("--nodes", is_flag=True, help="Show each node's current and planned share.")
+@common_options(top=False)
+@click.pass_obj
+def balance(settings: Settings, nodes: bool) -> None:
+    """Show the planned replica and leader moves.
+
+    Rebalancing is automatic; this command changes nothing. Moves in progress are not shown.
+    """
+    with settings.client() as client:
+        status = fetch_status(client)
+    groups = {number_of(each.get("group")): each for each in status.groups if members_of(each)}
+    places = {group: _ordered_members(each) for group, each in groups.items()}
+    moving = {group for group, each in groups.items() if each.get("moving")}
+    zones = {
+        number_of(each.get("id")): cell_text(each.get("zone"))
+        for each in status.nodes
+        if each.get("incarnation") and cell_text(each.get("stage")) == "serving"
+    }
+    loads = {group: _load(each) for group, each in groups.items()}
+    copies = number_of(status.others.get("replication"))
+    leader_zones = zones_in(cell_text(status.others.get("leader_zones")))
+    # As the cluster does, plan the groups without slots separately.
+    unused = {group: places[group] for group, each in groups.items() if each.get("slot_count") == 0}
+    used = {group: nodes for group, nodes in places.items() if group not in unused}
+    moves = [*all_moves(used, zones, copies, moving, loads, leader_zones)]
+    if unused:
+        moves += all_moves(unused, zones, copies, moving, {}, leader_zones)
+    after = places | {move.group: move.nodes for move in moves}
+    output = settings.output(default="table")
+    if nodes:
+        rows = [*_node_rows(zones, places, loads, "now"), *_node_rows(zones, after, loads, "then")]
+        rows.sort(key=lambda row: number_of(row["node"]))
+        output.records(NODE_COLUMNS, rows)
+    else:
+        output.records(MOVE_COLUMNS, [row for move in moves for row in _move_rows(move, groups)])
+    if moves and not _is_followed(status):
+        complain(
+            "The cluster keeps its initial placement. To enable rebalancing, run: rafter-cli "
+            f"replicas {copies}"
+        )
+
+
+def _is_followed(status: ClusterStatus) -> bool:
+    """Whether automatic rebalancing is on. Older versions do not report that."""
+    return status.others.get("balanced") != 0
+
+
+def _ordered_members(group: Record) -> list[int]:
+    """Return the nodes of a group, the preferred leader first."""
+    members = members_of(group)
+    return [*dict.fromkeys([number_of(group.get("preferred")) or members[0], *members])]
+
+
+def _load(group: Record) -> Load:
+    return Load(*(number_of(group.get(field)) for field in _LOAD_FIELDS))
+
+
+def _move_rows(move: Move, groups: Mapping[int, Record]) -> list[Record]:
+    """Return a row for each added or removed replica, and for each leader-only change."""
+    group, before, after = move.group, move.before, move.nodes
+    came: list[int | None] = [node for node in after if node not in before]
+    went: list[int | None] = [node for node in before if node not in after]
+    role = "replica"
+    if not came and not went:
+        if not groups[group].get("preferred"):
+            return []  # `raft.first_leader` is not "spread": leaders stay where they are
+        came, went, role = [after[0]], [before[0]], "leader"
+    count = max(len(came), len(went))
+    came += [None] * (count - len(came))
+    went += [None] * (count - len(went))
+    replicas = groups[group]["replicas"]
+    assert isinstance(replicas, list), "parse_status made it one"
+    size: Record = {
+        "keys": max((number_of(replica.get("keys")) for replica in replicas), default=0),
+        "bytes": number_of(groups[group].get("data_bytes")),
+    }
+    nothing: Record = dict.fromkeys(size, 0)
+    return [
+        {"group": group, "from": source, "to": target, "role": role}
+        | (size if target and role == "replica" else nothing)
+        for source, target in zip(went, came, strict=True)
+    ]
+
+
+def _node_rows(
+    nodes: Iterable[int], places: Mapping[int, list[int]], loads: Mapping[int, Load], when: str
+) -> list[Record]:
+    """Return the load of each node under a placement."""
+    sums = {node: [0.0, 0.0, 0.0, 0.0, 0.0] for node in nodes}
+    for group, members in places.items():
+        data_bytes, writes, commands = loads[group]
+        for node in members:
+            leads = node == members[0]
+            borne = (1, leads, data_bytes, writes, commands if leads else 0)
+            if node in sums:
+                sums[node] = [old + new for old, new in zip(sums[node], borne, strict=True)]
+    return [
+        dict(zip(NODE_COLUMNS, (node, when, *map(int, row)), strict=True))
+        for node, row in sums.items()
+    ]

@@ -1,0 +1,306 @@
+"""`rafter-cli restore`: a backup into an empty cluster, of any number of nodes and groups."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from tempfile import gettempdir
+from typing import TYPE_CHECKING, Final, Protocol
+
+import click
+
+from rafter_kv.client.client import Client
+from rafter_kv.client.cluster_status import number_of
+from rafter_kv.client.connection import RafterError
+from rafter_kv.data.algorithms.patterns import compile_pattern
+from rafter_kv.terminal.output import escaped
+from rafter_kv.terminal.printing import complain, printable
+from rafter_kv.tools.backup.backup_settings import restore_settings
+from rafter_kv.tools.backup.backup_users import restore_users
+from rafter_kv.tools.backup.eviction_check import eviction_check
+from rafter_kv.tools.backup.file_store import file_store
+from rafter_kv.tools.backup.importer import Importer, execute
+from rafter_kv.tools.backup.timestamps import Timestamp, exact_text, timestamp_text
+from rafter_kv.tools.cli.backup import check
+from rafter_kv.tools.cli.import_progress import Progress, shown_progress
+from rafter_kv.tools.cli.opened_files import Location, fail, is_archive, opened_input
+from rafter_kv.tools.cli.options import BYTES, Settings, common_options
+
+if TYPE_CHECKING:
+    from rafter_kv.tools.backup.backup_file import GroupSnapshot
+
+_DATABASES: Final = 16
+
+
+class Source(Protocol):
+    """The source of a restore: a backup file, or a restore point of an archive."""
+
+    @property
+    def moment_ms(self) -> int:
+        """Its point in time."""
+
+    @property
+    def offset(self) -> int:
+        """How many bytes were read."""
+
+    @property
+    def users(self) -> list[bytes] | None:
+        """The users, if it includes them."""
+
+    @property
+    def settings(self) -> dict[str, str] | None:
+        """The values of CONFIG SET, if it includes them."""
+
+    @property
+    def recorded_keys(self) -> int | None:
+        """The number of keys that it claims to have, once it was read; None for an archive."""
+
+    def groups(self) -> Iterator[GroupSnapshot]:
+        """Yield the images of the groups."""
+
+    def rewind(self) -> None:
+        """Prepare to yield the images again."""
+
+
+@click.command()
+@click.argument("name", metavar="FILE|FOLDER", type=Location(exists=True, allow_dash=True))
+@click.option(
+    "--to",
+    "to_ms",
+    type=Timestamp(),
+    help="Use the archive's last restore point at or before this time: 2026-12-20T14:30:00 with "
+    "an optional UTC offset, a Unix time, or a time from `backup verify`. Default: the "
+    "newest.",
+)
+@click.option(
+    "--continue",
+    "goes_on",
+    is_flag=True,
+    help="Keep existing keys, for example to resume an interrupted restore.",
+)
+@click.option("--replace", is_flag=True, help="Overwrite existing keys.")
+@click.option(
+    "--match",
+    "pattern",
+    type=BYTES,
+    help="Only keys that match this glob pattern, and no scripts, functions or feeds.",
+)
+@click.option(
+    "--users",
+    "with_users",
+    is_flag=True,
+    help="Also create the saved users; with --replace, overwrite existing ones. Never changes "
+    "`default` or your own user.",
+)
+@click.option(
+    "--settings", "with_settings", is_flag=True, help="First apply the saved values of CONFIG SET."
+)
+@common_options(top=False)
+@click.pass_obj
+def restore(
+    settings: Settings,
+    name: str,
+    to_ms: int | None,
+    goes_on: bool,
+    replace: bool,
+    pattern: bytes | None,
+    with_users: bool,
+    with_settings: bool,
+) -> None:
+    """Restore a backup or archive into a running cluster.
+
+    FILE is from `rafter-cli backup`, or `-` for standard input. FOLDER is from `rafter-cli
+    archive`, and allows point-in-time recovery.
+
+    The number of nodes and groups may differ from the original. The cluster must be empty unless
+    --continue or --replace is given. Expired keys are skipped.
+    """
+    from rafter_kv.tools.backup.blocks import BackupError
+
+    started = time.monotonic()
+    connect = settings.connector()
+    from_archive = is_archive(name)
+    if to_ms is not None and not from_archive:
+        raise click.UsageError("--to requires an archive: a backup has only one restore point")
+    with opened_archive(name, to_ms) if from_archive else opened_file(name) as (source, size_bytes):
+        users = source.users
+        if with_users and users is None:
+            fail(f"{printable(name)} does not include users; restore it without --users")
+        if not (goes_on or replace):
+            _refuse_keys(connect)
+        _take_settings(connect, name, source.settings, with_settings)
+        with shown_progress(printable(name), size_bytes) as progress:
+            restoring = Restoring(connect, replace, progress, source, pattern)
+            try:
+                restoring.run()
+            except (BackupError, OSError, RafterError) as error:
+                # By then, the archive may have a newer restore point.
+                to = f" --to '{exact_text(source.moment_ms)}'" * from_archive
+                complain(f"Interrupted: resume with --{'replace' if replace else 'continue'}{to}")
+                if isinstance(error, BackupError):
+                    fail(f"{printable(name)}: {error}")
+                raise
+    if users and with_users:
+        with connect(0) as client:
+            restore_users(client, users, replace=replace)
+    elif users:
+        complain(f"{len(users):,} users were not restored; add them with --continue --users")
+    moment = (exact_text if from_archive else timestamp_text)(source.moment_ms)
+    restoring.report(settings, moment, time.monotonic() - started)
+
+
+@contextmanager
+def opened_file(name: str) -> Iterator[tuple[Source, int | None]]:
+    """Open a backup, and report its length if known."""
+    from rafter_kv.tools.backup.backup_file import BackupReader
+    from rafter_kv.tools.backup.blocks import BackupError
+
+    with opened_input(name) as (file, size_bytes):
+        if size_bytes is not None:
+            check(file, name)
+        try:
+            reader = BackupReader(file)
+        except BackupError as error:
+            fail(f"{printable(name)}: {error}")
+        yield reader, size_bytes
+
+
+@contextmanager
+def opened_archive(name: str, to_ms: int | None) -> Iterator[tuple[Source, int | None]]:
+    """Open a restore point of an archive."""
+    from rafter_kv.tools.backup.archive_check import cluster_spans, open_restore_point, spans_text
+    from rafter_kv.tools.backup.archive_folder import ArchiveFolder
+    from rafter_kv.tools.backup.blocks import BackupError
+
+    try:
+        folder = ArchiveFolder(file_store(name))
+        with open_restore_point(folder, to_ms) as moment:
+            if len(spans := cluster_spans(folder)) > 1:
+                complain(f"Warning: {printable(name)}: {spans_text(spans)}")
+            yield moment, None
+    except BackupError as error:
+        fail(f"{printable(name)}: {error}; see rafter-cli backup verify {printable(name)}")
+    except OSError as error:
+        fail(
+            f"{printable(name)} cannot be read, or cannot be buffered in "
+            f"{printable(gettempdir())}: {error.strerror}"
+        )
+
+
+def _take_settings(
+    connect: Callable[[int], Client], name: str, values: dict[str, str] | None, are_wanted: bool
+) -> None:
+    if are_wanted and values is None:
+        fail(f"{printable(name)} does not include settings; restore it without --settings")
+    if values and are_wanted:
+        with connect(0) as client:
+            restore_settings(client, values)
+    elif values:
+        names = printable(", ".join(values))
+        complain(f"settings are not restored ({names}); add them with --continue --settings")
+
+
+def _refuse_keys(connect: Callable[[int], Client]) -> None:
+    """Exit if the cluster has keys, other than the streams in which feeds report a flush."""
+    from rafter_kv.tools.backup.backup_feeds import live_streams
+
+    def count(database: int) -> int:
+        with connect(database) as client:
+            return number_of(client.call(b"DBSIZE"))
+
+    for database in filter(count, range(_DATABASES)):
+        streams = [found for found, _ in live_streams(connect)].count(database)
+        if (keys := count(database) - streams) > 0:  # counted again, since a stream may be new
+            fail(
+                f"the cluster is not empty: database {database} has {keys:,} keys. Use --continue "
+                "to keep them and resume an interrupted restore, or --replace to overwrite them"
+            )
+
+
+class Restoring:
+    """Sends the content of a source to a cluster."""
+
+    def __init__(
+        self,
+        connect: Callable[[int], Client],
+        replace: bool,
+        progress: Progress,
+        source: Source,
+        pattern: bytes | None,
+    ) -> None:
+        self._connect = connect
+        self._importer = Importer(connect, replace=replace)
+        self._progress = progress
+        self._loaded: set[tuple[bytes, ...]] = set()
+        self._expired = self._kept = 0
+        self._replace = replace
+        self._source = source
+        self._matches = None if pattern is None else compile_pattern(pattern)
+
+    def run(self) -> None:
+        """Send all that is in a backup. Raises BackupError and RafterError."""
+        from rafter_kv.data.state.feed_set import FeedSet
+        from rafter_kv.tools.backup.backup_entries import snapshot_content
+        from rafter_kv.tools.backup.backup_feeds import FirstDeadlines, live_streams, restore_feeds
+
+        keys, feeds, deadlines = 0, [], FirstDeadlines()
+        streams = live_streams(self._connect) if self._replace else set()
+        with self._importer as importer, eviction_check(self._connect) as evictions:
+            for image in self._source.groups():
+                feeds.append(FeedSet())
+                for found in snapshot_content(image.chunks, image.ahead_ms, feeds[-1]):
+                    if isinstance(found, list):
+                        self._load([each for each in found if each not in self._loaded])
+                        continue
+                    keys += 1
+                    self._progress.show(keys, self._source.offset)
+                    if self._matches is not None and not self._matches(found.key):
+                        continue
+                    entry = deadlines.watched(found)
+                    if found.expires_ms is not None and found.expires_ms <= time.time() * 1000:
+                        self._expired += 1
+                    elif (found.database, found.key) in streams:
+                        self._kept += 1
+                    else:
+                        importer.add(entry, found.database)
+                        evictions.add(found, found.database)
+            importer.finish()
+            evictions.verify(importer.outcome.failed)
+        if self._matches is None:
+            restore_feeds(self._connect, feeds, deadlines)
+
+    def _load(self, commands: list[tuple[bytes, ...]]) -> None:
+        """Load scripts and functions; most groups of a backup have the same."""
+        if commands and self._matches is None:
+            with self._connect(0) as client:
+                execute(client, commands)
+            self._loaded.update(commands)
+
+    def report(self, settings: Settings, moment: str, seconds: float) -> None:
+        """Print the summary, and end the process with an error if keys were refused."""
+        outcome = self._importer.outcome
+        existing = outcome.existing + self._kept
+        record = {
+            "moment_ms": self._source.moment_ms,
+            "restored": outcome.imported,
+            "existing": existing,
+            "expired": self._expired,
+            "failed": outcome.failed,
+            "seconds": round(seconds, 3),
+        }
+        plain = f"{outcome.imported:,} keys of {moment} restored in {seconds:.1f} s"
+        settings.output().fields(record, plain=plain)
+        if existing:
+            complain(f"{existing:,} existing keys were kept")
+        if self._expired:
+            complain(f"{self._expired:,} keys have expired since the backup")
+        self.check()
+
+    def check(self) -> None:
+        """End the process with an error if keys were refused."""
+        outcome = self._importer.outcome
+        for key, reason in outcome.failures:
+            complain(f"{escaped(key)}: {printable(reason)}")
+        if outcome.failed:
+            fail(f"{outcome.failed:,} keys were refused; the first reasons are above")

@@ -1,0 +1,110 @@
+"""Per-group updates that shard 0 of each node broadcasts to shard 0 of the others.
+
+A node that connects receives the full state, and then each change. An idle cluster sends nothing.
+
+An item is [name, is_request, [group, number, …, group, number, …]]. With `is_request` 1 the sender
+has just connected, and requests the full state. The answer may be empty. Older versions ignore
+items whose name they do not know.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
+from typing import Any
+
+from rafter_transport.payload import Channel, PayloadError
+from rafterd.multiraft.engine.raft_sender import PeerLinks
+from rafterd.multiraft.shared import WORD_MASK
+
+
+class GroupNews:
+    """Sends and receives the updates of one kind. On the event loop of shard 0.
+
+    `numbers_of(group)` returns a group's `width` integers, and `known_groups()` the groups that
+    have any. `telling` are the connected nodes that have sent an item; older versions send none.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        links: PeerLinks,
+        schedule: Callable[[], None],
+        *,
+        width: int,
+        numbers_of: Callable[[int], Sequence[int]],
+        known_groups: Callable[[], Iterable[int]],
+        groups_per_item_max: int,
+    ) -> None:
+        self._name = name
+        self._links = links
+        self._schedule = schedule
+        self._width = width
+        self._numbers_of = numbers_of
+        self._known_groups = known_groups
+        self._groups_per_item_max = groups_per_item_max
+        # By connected node: the groups with unsent updates.
+        self._unsent: dict[int, set[int]] = {}
+        # Nodes that this one has to ask, and to answer.
+        self._to_request: set[int] = set()
+        self._to_answer: set[int] = set()
+        self.telling: set[int] = set()
+
+    def add(self, groups: Iterable[int]) -> None:
+        """Include these groups in the next `send` to all connected nodes."""
+        changed = {*groups}
+        for unsent in self._unsent.values():
+            unsent.update(changed)
+
+    def connected(self, node: int) -> None:
+        """Send a node all groups, and request its own."""
+        self._unsent[node] = {*self._known_groups()}
+        self._to_request.add(node)
+
+    def disconnected(self, node: int) -> None:
+        """Forget a node. The caller deletes what it has reported."""
+        self._unsent.pop(node, None)
+        for nodes in (self._to_request, self._to_answer, self.telling):
+            nodes.discard(node)
+
+    def send(self) -> None:
+        """Send pending updates, one item per node. Refused items are retried on the next call."""
+        for node, groups in self._unsent.items():
+            if groups or node in self._to_request or node in self._to_answer:
+                self._send_to(node, groups)
+
+    def receive(self, node: int, items: Iterable[list[Any]]) -> list[list[int]]:
+        """Return a node's updates as [group, number, …]. A group may be unknown here.
+
+        Ignores ADMIN items with other names, and nodes that are not connected: they are asked for
+        everything once they are. `StatusGatherer` has already checked that each item is an array of
+        a name, a number and more. Raises PayloadError.
+        """
+        told: list[list[int]] = []
+        size = 1 + self._width
+        for item in items:
+            if item[0] != self._name:
+                continue
+            numbers = item[2] if len(item) > 2 else None
+            if type(numbers) is not list or len(numbers) % size:
+                raise PayloadError(f"news of {self._name} are groups with {self._width} numbers")
+            if any(type(number) is not int or not 0 <= number <= WORD_MASK for number in numbers):
+                raise PayloadError(f"news of {self._name} are integers")
+            if node not in self._unsent:
+                continue
+            self.telling.add(node)
+            if item[1]:
+                self._to_answer.add(node)
+                self._unsent[node].update(self._known_groups())
+            told += [numbers[at : at + size] for at in range(0, len(numbers), size)]
+        return told
+
+    def _send_to(self, node: int, groups: set[int]) -> None:
+        sent = [*islice(groups, self._groups_per_item_max)]
+        numbers = [number for group in sent for number in (group, *self._numbers_of(group))]
+        is_request = int(node in self._to_request)
+        if self._links.post(node, 0, Channel.ADMIN, [self._name, is_request, numbers]):
+            groups.difference_update(sent)
+            self._to_request.discard(node)
+            self._to_answer.discard(node)
+            self._schedule()

@@ -1,0 +1,122 @@
+"""Raft messages between the engine's groups and the links to other shards.
+
+All messages of a round to the same shard of a node leave as one item, whatever their groups.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Protocol
+
+from rafter_core import DecodeError, Message
+from rafter_core.message_wire import messages_from_wire, messages_to_wire
+from rafter_core.messages import MESSAGES_MAX, SNAPSHOT
+from rafter_transport.payload import Channel
+from rafterd.multiraft.placement import node_of, shard_of_group
+
+GroupMessage = tuple[int, Message]
+"""A message, and the group that it belongs to."""
+JoinMessages = Callable[[Sequence[GroupMessage]], object]
+"""Encodes several messages as one item: `rafter_core.messages_to_wire`."""
+
+
+class PeerLinks(Protocol):
+    """The links to other shards, as routers and most others use them; an `Exchanger` is one."""
+
+    def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:  # noqa: ANN401
+        """Queue one item for the next flush; False when it was refused."""
+
+    def flush(self) -> None:
+        """Send one frame to each destination with queued items."""
+
+
+class RaftLinks(Protocol):
+    """The links to other shards, as `RaftSender` uses them; an `Exchanger` is one."""
+
+    def post_joined(
+        self,
+        node: int,
+        shard: int,
+        channel: Channel,
+        parts: Sequence[GroupMessage],
+        join: JoinMessages,
+    ) -> bool:
+        """Queue parts for the next flush, joined to as few items as possible."""
+
+    def flush(self) -> None:
+        """Send one frame to each destination with queued items."""
+
+
+class ShardCounts(Protocol):
+    """How many shards each node has; `rafter_transport.registry.Registry` knows it."""
+
+    def shard_count(self, node: int) -> int | None:
+        """Return the shard count of `node`, or None if it is not known yet."""
+
+
+class RaftSender:
+    """Sends the messages of all groups of a shard. On the shard's loop only.
+
+    Messages that cannot be posted are dropped: raft sends them again in its own time. Snapshots do
+    not leave here; the engine has `on_snapshot(group, message)` hand them to its `SnapshotHandler`.
+    """
+
+    def __init__(
+        self,
+        links: RaftLinks,
+        shard_counts: ShardCounts,
+        on_snapshot: Callable[[int, Message], None],
+    ) -> None:
+        self._on_snapshot = on_snapshot
+        self._links = links
+        self._shard_counts = shard_counts
+        # The messages of this round by sender and receiver, which an item has in common.
+        self._gathered: defaultdict[tuple[int, int], list[GroupMessage]] = defaultdict(list)
+
+    def send(self, group: int, messages: Iterable[Message]) -> None:
+        """Gather messages of one group; they leave with the next `flush`, as they are then."""
+        for message in messages:
+            if message.kind is SNAPSHOT:
+                self._on_snapshot(group, message)
+            else:
+                self._gathered[message.to, message.sender].append((group, message))
+
+    def flush(self) -> None:
+        """Send all gathered messages and posted items: one frame to each destination."""
+        if self._gathered:
+            gathered, self._gathered = self._gathered, defaultdict(list)
+            for (to, _), pairs in gathered.items():
+                self._post_to(node_of(to), pairs)
+        self._links.flush()
+
+    def _post_to(self, node: int, pairs: list[GroupMessage]) -> None:
+        shards = self._shard_counts.shard_count(node)
+        if shards is None:
+            return
+        for shard, shard_pairs in _by_shard(pairs, shards):
+            for begin in range(0, len(shard_pairs), MESSAGES_MAX):
+                part = shard_pairs[begin : begin + MESSAGES_MAX]
+                self._links.post_joined(node, shard, Channel.RAFT, part, messages_to_wire)
+
+
+def _by_shard(pairs: list[GroupMessage], shards: int) -> Iterable[tuple[int, list[GroupMessage]]]:
+    """Divide pairs by the shards of their node; each part keeps its order."""
+    if shards == 1:
+        return ((0, pairs),)
+    divided: defaultdict[int, list[GroupMessage]] = defaultdict(list)
+    for pair in pairs:
+        divided[shard_of_group(pair[0], shards)].append(pair)
+    return divided.items()
+
+
+def decode_items(node: int, items: Iterable[object]) -> Iterator[GroupMessage]:
+    """Yield the (group, message) pairs of items that `node` sent.
+
+    Raises DecodeError at the first item that is malformed, or names another node as the sender.
+    """
+    for item in items:
+        pairs = messages_from_wire(item)
+        # The messages of an item have one sender.
+        sender = node_of(pairs[0][1].sender)
+        if sender != node:
+            raise DecodeError(f"node {node} sent a message in the name of {sender}")
+        yield from pairs

@@ -1,0 +1,426 @@
+"""Many raft groups in one event loop: their log, links and snapshots, and the way to their leaders.
+
+The owner of a `GroupHost` opens groups with its own state machines (`groups.py`), calls `tick` at
+the pace of raft, `publish` each 0.1 s and `housekeep` once a second, and sends commands through
+`router`. A shard of the server is such an owner, and so is `rafterd.Node` in another program.
+"""
+
+import random
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any, TypeVar
+
+from rafter_core import DecodeError, InvariantError
+from rafter_core.features import DELAYS_LEVEL
+from rafter_core.sessions.batch import CommandRules
+from rafter_core.sessions.served_machine import ServedMachine
+from rafter_storage.errors import CorruptionError
+from rafter_transport.exchanger import Exchanger
+from rafter_transport.payload import Channel, PayloadError
+from rafter_transport.registry import Registry
+from rafterd.multiraft.condition import condition_of
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.engine import Engine
+from rafterd.multiraft.engine.interfaces import EngineOwner
+from rafterd.multiraft.engine.leases import LeaseGuard
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.host.component_configs import link_limits
+from rafterd.multiraft.host.groups import Groups
+from rafterd.multiraft.host.interfaces import HostOwner, Surroundings
+from rafterd.multiraft.host.run_exchange import RunExchange
+from rafterd.multiraft.leaders.first_election import FirstElection
+from rafterd.multiraft.leaders.leadership import Leadership
+from rafterd.multiraft.leaders.peer_watch import PeerWatch
+from rafterd.multiraft.leaders.progress_watch import ProgressWatch
+from rafterd.multiraft.routing.clock import Clock
+from rafterd.multiraft.routing.group_service import GroupService
+from rafterd.multiraft.routing.inbound import InboundRequests
+from rafterd.multiraft.routing.reply_sender import ReplySender
+from rafterd.multiraft.routing.requests import (
+    ReplyStatus,
+    Request,
+    decode_reply,
+    not_executed,
+)
+from rafterd.multiraft.routing.router import Router
+from rafterd.multiraft.routing.time_exchange import TimeExchange
+from rafterd.multiraft.routing.waves import Waves
+from rafterd.multiraft.snapshot.service import SnapshotService, open_snapshots
+
+Service = TypeVar("Service", bound=GroupService)
+
+
+class GroupHost(EngineOwner):
+    """Runs the groups of one shard. Created and used on its loop.
+
+    `members` has, for each group that commands may be sent to, the nodes that it was bootstrapped
+    on, preferred leader first. `neighbours` has the members of each group that has a replica here.
+    `groups` opens them, and further ones that come later. `rules` says which commands the state
+    machines accept from other nodes.
+    """
+
+    def __init__(
+        self,
+        surroundings: Surroundings,
+        owner: HostOwner,
+        *,
+        members: Mapping[int, tuple[int, ...]],
+        neighbours: Mapping[int, Iterable[int]],
+        rules: CommandRules,
+    ) -> None:
+        """Build the parts. Raises StorageError if the snapshots cannot be read."""
+        self._runs = RunExchange(surroundings)
+        self._surroundings = surroundings._replace(hello=self._runs.hello)
+        self._owner = owner
+        self.on_fatal = surroundings.on_fatal
+        self.store = surroundings.store
+        self._config = config = surroundings.config
+        self._loop = loop = surroundings.loop
+        self._shared = surroundings.shared
+        self._shard = surroundings.hello.shard
+        self._counters = self._shared.counter_words(self._shard)
+        environment = surroundings.environment
+        self._has_leases = config.raft.read_mode == "lease"
+        self._lease_guard = LeaseGuard(
+            config.raft.election_timeout_ticks,
+            config.raft.tick_milliseconds / 1000,
+            environment.elapsed_seconds,
+        )
+        self._link_limits = link_limits(config)
+        self._services: dict[int, GroupService] = {}
+        self.buggify = environment.buggify
+        self.clock = Clock(environment.wall_seconds, environment.elapsed_seconds)
+        nodes = {node: (address.host, address.port) for node, address in config.nodes.items()}
+        self.registry = Registry(config.node.id, nodes)
+        self.exchanger = self._make_exchanger()
+        self._runs.attach(self.registry, self.exchanger)
+        self._times = TimeExchange(config.node.id, self.clock, self.exchanger, self._time_leapt)
+        self.snapshot_store = open_snapshots(
+            Path(config.node.data_dir), config.snapshot, [*neighbours], environment.files
+        )
+        self.engine = self._make_engine()
+        self._inbound = InboundRequests(
+            self._submit, self.engine.slices, rules, config.peer.node_bytes_max
+        )
+        self.leadership = self._make_leadership()
+        self.snapshots = self._make_snapshots(self._shared.capacity + 1)
+        self.router = self._make_router(members)
+        self._reply_sender = ReplySender(self.exchanger, self.router, self.engine)
+        self._watch = self._make_watch(neighbours)
+        self._progress = ProgressWatch(
+            self.engine, self.registry, self._counters, self._tell_delays
+        )
+        self.first_election = self._make_first_election()
+        self._waves = Waves(self.router, self.engine, loop.time)
+        self.groups = self._make_groups()
+
+    # Building ---------------------------------------------------------------------------------
+
+    def _new_generator(self) -> random.Random:
+        return random.Random(self._surroundings.environment.random_bits(128))
+
+    def _make_exchanger(self) -> Exchanger:
+        return Exchanger(
+            hello=self._surroundings.hello,
+            registry=self.registry,
+            limits=self._link_limits,
+            handlers={
+                Channel.RAFT: self._receive_raft,
+                Channel.REQUEST: self._receive_requests,
+                Channel.REPLY: self._receive_replies,
+                Channel.ADMIN: self._receive_admin,
+                Channel.CLUSTER_MAP: self._owner.receive_map,
+            },
+            on_link_state=self._link_changed,
+            loop=self._loop,
+            generator=self._new_generator(),
+            tls=self._surroundings.tls,
+        )
+
+    def _make_engine(self, engine_type: type[Engine] = Engine) -> Engine:
+        return engine_type(
+            loop=self._loop,
+            owner=self,
+            store=self.store,
+            links=self.exchanger,
+            shard_counts=self.registry,
+            counters=self._counters,
+            sync_mode=self._config.storage.sync,
+            on_fatal=self.on_fatal,
+            make_flusher=self._surroundings.environment.make_flusher,
+            buggify=self._surroundings.environment.buggify,
+            now_seconds=self._surroundings.environment.elapsed_seconds,
+        )
+
+    def _make_leadership(self) -> Leadership:
+        return Leadership(
+            node=self._config.node.id,
+            preferred_leader=self._owner.preferred_leader,
+            shard=self._shard,
+            engine=self.engine,
+            links=self.exchanger,
+            shard_counts=self.registry,
+            counters=self._counters,
+            now_seconds=self._loop.time,
+            is_replayed=lambda: self.groups.is_replayed(),  # noqa: PLW0108 - it is made later
+            is_sick=lambda: bool(condition_of(self._shared)),
+        )
+
+    def _make_snapshots(self, groups_max: int) -> SnapshotService:
+        return SnapshotService(
+            limits=self._config.snapshot,
+            express_limits=self._config.express_limits,
+            hello=self._surroundings.hello,
+            link_limits=self._link_limits,
+            tls=self._surroundings.tls,
+            registry=self.registry,
+            exchanger=self.exchanger,
+            engine=self.engine,
+            store=self.snapshot_store,
+            groups_max=groups_max,
+            loop=self._loop,
+            counters=self._counters,
+            generator=self._new_generator(),
+            on_fatal=self.on_fatal,
+            buggify=self._surroundings.environment.buggify,
+        )
+
+    def _make_router(
+        self, members: Mapping[int, tuple[int, ...]], router_type: type[Router] = Router
+    ) -> Router:
+        config = self._config
+        return router_type(
+            node=config.node.id,
+            shard=self._shard,
+            routes=dict(members),
+            services=self._services,
+            links=self.exchanger,
+            shard_counts=self.registry,
+            shared=self._shared,
+            request_timeout_seconds=config.client.request_timeout_seconds,
+            now_seconds=self._loop.time,
+            scheduler=self.engine,
+            batches_outstanding_max=config.raft.batches_in_flight_max,
+            random_bits=self._surroundings.environment.random_bits,
+            buggify=self._surroundings.environment.buggify,
+        )
+
+    def _make_watch(self, neighbours: Mapping[int, Iterable[int]]) -> PeerWatch:
+        config = self._config
+        groups: dict[int, list[int]] = {node: [] for node in config.nodes if node != config.node.id}
+        for group, nodes in neighbours.items():
+            for node in nodes:
+                if node in groups:
+                    groups[node].append(group)
+        return PeerWatch(
+            groups=groups,
+            exchanger=self.exchanger,
+            shard_counts=self.registry,
+            heartbeat_ticks=config.raft.heartbeat_ticks,
+            timeout_ticks=config.raft.election_timeout_ticks,
+            on_silence=self.engine.report_silence,
+            on_return=self.engine.report_reachable,
+        )
+
+    def _make_first_election(self) -> FirstElection:
+        config = self._config
+        return FirstElection(
+            node=config.node.id,
+            rule=config.raft.first_leader,
+            timeout_ticks=config.raft.election_timeout_ticks,
+            preferred_leader=self._owner.preferred_leader,
+            replicas=self.engine,
+            links=self.exchanger,
+            shard_counts=self.registry,
+            is_welcome=self._owner.is_welcome,
+        )
+
+    def _make_groups(self, groups_type: type[Groups] = Groups) -> Groups:
+        return groups_type(
+            self._surroundings,
+            self._owner,
+            snapshot_store=self.snapshot_store,
+            engine=self.engine,
+            leadership=self.leadership,
+            router=self.router,
+            watch=self._watch,
+            services=self._services,
+            serve=self._serve,
+        )
+
+    # Groups -----------------------------------------------------------------------------------
+
+    def _serve(self, replica: Replica, machine: ServedMachine) -> GroupService:
+        return self._make_service(GroupService, replica, machine)
+
+    def _make_service(
+        self, kind: type[Service], replica: Replica, machine: ServedMachine
+    ) -> Service:
+        return kind(
+            replica,
+            machine,
+            self.clock,
+            self._counters,
+            self.engine,
+            self._reply_sender,
+            self.buggify,
+        )
+
+    def group_condemned(self, replica: Replica, error: CorruptionError) -> None:
+        """Record a replica that is out of service."""
+        self.groups.condemned(replica, error)
+
+    # Time -------------------------------------------------------------------------------------
+
+    async def start(self, host: str, port: int) -> None:
+        """Listen for other nodes and dial them; port 0 takes a free port.
+
+        Raises OSError if the port cannot be had.
+        """
+        await self.exchanger.start(host, port)
+        self.snapshots.start()
+        self.first_election.begin()
+
+    def tick(self) -> None:
+        """Advance the groups and the repetition of commands by one tick of raft."""
+        self._runs.tick()
+        takes_part = self._owner.takes_part() and not self._runs.is_old_copy
+        may_lead = takes_part and self._owner.may_lead()
+        if takes_part:
+            self._watch.tick()
+            self._lease_guard.tick()
+        if may_lead:
+            self.engine.tick()
+        self._tick_requests()
+        if self._reply_sender.send_waiting():
+            self.engine.schedule()
+        if may_lead:
+            self.first_election.tick()
+
+    def _tick_requests(self) -> None:
+        self.router.tick()
+
+    def look_at_clock(self) -> None:
+        """Detect a clock jump. Call it several times a second."""
+        if self.clock.poll():
+            self._time_leapt()
+
+    def _time_leapt(self) -> None:
+        for service in self._services.values():
+            service.time.compare()
+
+    def housekeep(self) -> None:
+        """Maintain the log, the clocks and leader placement. Call it once a second."""
+        self.engine.publish_storage()
+        self.engine.housekeep()
+        self._times.send_time()
+        self._runs.housekeep()
+        self._progress.check(self.groups.is_replayed())
+        self.leadership.housekeep()
+        self.engine.schedule()
+
+    def _tells_delays(self) -> bool:
+        return self._shared.feature_level >= DELAYS_LEVEL
+
+    def _tell_delays(self, item: list[Any]) -> None:
+        if self._tells_delays():
+            for node, shard in self._watch.neighbours():
+                if self.exchanger.is_up(node, shard):
+                    self.exchanger.post(node, shard, Channel.ADMIN, item)
+
+    def publish(self) -> None:
+        """Publish counters and changes, and start due snapshots. Called every 0.1 s."""
+        counters, transport = self._counters, self.exchanger.counters
+        counters[Counter.PEER_FRAMES_SENT_TOTAL] = transport.frames_sent_total
+        counters[Counter.PEER_BYTES_SENT_TOTAL] = transport.bytes_sent_total
+        counters[Counter.PEER_FRAMES_RECEIVED_TOTAL] = transport.frames_received_total
+        counters[Counter.PEER_BYTES_RECEIVED_TOTAL] = transport.bytes_received_total
+        counters[Counter.PEER_DROPPED_TOTAL] = transport.raft_dropped_total
+        counters[Counter.HANDSHAKES_REFUSED_TOTAL] = transport.handshakes_refused_total
+        counters[Counter.TLS_REFUSED_TOTAL] = transport.tls_refused_total
+        counters[Counter.PEER_IDLE_TOTAL] = transport.connections_idle_total
+        counters[Counter.PEER_LINKS_UP] = transport.links_up_total - transport.links_down_total
+        self.snapshots.publish()
+        self.snapshots.poll()
+        self.groups.poll()
+        self.leadership.poll()
+
+    def begin_round(self) -> None:
+        """Let the router form its batches, unless a wave of them is in flight."""
+        self._waves.begin_round()
+        # Behind all commands that this round may answer: see rafterd/multiraft/engine/leases.py.
+        if self._has_leases and self._lease_guard.has_missed_ticks():
+            self.engine.for_each_active(_void_lease)
+
+    def end_round(self) -> None:
+        """Send client replies, and pending items for other shards."""
+        self._owner.round_ended()
+        self._waves.end_round()
+        if self._reply_sender.send_waiting():
+            self.engine.schedule()
+
+    # Between shards ---------------------------------------------------------------------------
+
+    def _receive_raft(self, node: int, shard: int, items: list[Any]) -> None:
+        if not self._owner.takes_part():
+            return
+        try:
+            self.engine.receive(node, shard, items)
+        except DecodeError as error:
+            raise PayloadError(str(error)) from error
+        except InvariantError as error:
+            self.on_fatal(error)
+
+    def _receive_requests(self, node: int, shard: int, items: list[Any]) -> None:
+        self._inbound.receive(node, shard, items)
+
+    def _submit(self, request: Request) -> None:
+        service = self._services.get(request.batch.group)
+        if service is not None:
+            service.submit(request)
+            return
+        leader, term = 0, 0
+        if 1 <= request.batch.group <= self._shared.groups:
+            leader, term = self._shared.route(request.batch.group)
+        reply = not_executed(request, ReplyStatus.NOT_LEADER, leader, term)
+        self._reply_sender.write(request, reply)
+
+    def _receive_replies(self, _node: int, _shard: int, items: list[Any]) -> None:
+        for item in items:
+            self.router.receive_reply(decode_reply(item))
+
+    def _receive_admin(self, node: int, shard: int, items: list[Any]) -> None:
+        others = self._runs.receive(node, self._times.receive(node, items))
+        self._owner.receive_admin(node, shard, others)
+        self.leadership.receive(node, shard, others)
+        self._progress.receive(node, shard, others)
+
+    def _link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        self.leadership.link_changed(node, shard, is_up)
+        if node != self._config.node.id:
+            if is_up:
+                self.engine.report_reachable(node, shard)
+            else:
+                self.engine.report_unreachable(node, shard)
+        self._times.link_changed(node, shard, is_up)
+        self._runs.link_changed(node, shard, is_up)
+        self._reply_sender.link_changed(node, shard, is_up)
+        self._owner.link_changed(node, shard, is_up)
+        self.router.link_changed(node, shard, is_up)
+        self.engine.schedule()
+
+    # The end ----------------------------------------------------------------------------------
+
+    async def close(self) -> None:
+        """Close the links and the log. Acknowledged entries are already durable."""
+        self.groups.end()
+        await self.snapshots.close()
+        self.engine.close()
+        await self.exchanger.close()
+        await self._runs.close()
+        await self.groups.close_machines()
+        self.store.close()
+
+
+def _void_lease(replica: Replica) -> None:
+    replica.node.void_lease()

@@ -1,0 +1,358 @@
+"""Transfers the leadership of a shard's groups: away from this node, and to preferred leaders.
+
+A shard is unwilling to lead while its node stops or is sick, while its disk is full, and while it
+applies its log after a start. It then says so every second to all shards that share a group with
+it. Nobody transfers leadership to an unwilling shard. So when all nodes stop or stall together,
+they do not pass the groups round.
+
+With `raft.first_leader = "spread"` each group has a preferred leader. If another node leads, it
+transfers the leadership once the preferred leader has been connected for a while and has caught up.
+The pause before the next transfer grows each time, whatever the result: a group does not follow a
+node that keeps failing, and a sleeping group is not woken again and again. A group that an operator
+has moved stays where it is until its next election.
+
+The server may also rank the nodes by their zones. A leader then transfers in the same way to any
+node of a better rank, so the second-best zone leads while the best is down.
+
+Older versions ignore the messages of this module.
+"""
+
+import contextlib
+from collections.abc import Callable, Iterable
+from typing import Any, Final, Protocol
+
+from rafter_core import NO_NODE, NotLeader, ProgressMode, TransferRefused
+from rafter_transport.payload import Channel
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.engine import Engine
+from rafterd.multiraft.engine.raft_sender import ShardCounts
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.placement import shard_of_group
+
+UNWILLING_SECONDS: Final = 3.0
+"""How long a shard's refusal to lead remains in effect."""
+SETTLED_SECONDS: Final = 10.0
+"""How long a preferred leader must have been connected before it gets its groups back."""
+PAUSE_SECONDS: Final = 10.0
+"""The first pause between two transfers of a group to its preferred leader; each pause doubles."""
+PAUSE_SECONDS_MAX: Final = 640.0
+ENTRIES_BEHIND_MAX: Final = 8
+"""A follower that lacks at most this many entries has caught up.
+
+Under load a follower always lacks a few. The leader waits for them during the transfer.
+"""
+RECOVERY_SECONDS: Final = 5.0
+"""How long a shard stays unwilling after its node was sick."""
+MANUAL_SECONDS: Final = 5.0
+"""A change of leader counts as manual for this long after the request of an operator."""
+
+_UNWILLING: Final = "unwilling"
+_LEAD: Final = "lead"
+
+
+class Links(Protocol):
+    """The part of the exchanger that `Leadership` uses."""
+
+    def post(self, node: int, shard: int, channel: Channel, item: object) -> bool:
+        """Queue one item for the next flush. Returns False if the link refused it."""
+
+    def is_up(self, node: int, shard: int) -> bool:
+        """Whether a link to this shard is up."""
+
+
+class Leadership:
+    """Decides when the groups of one shard change their leader. Call it on the shard's event loop.
+
+    `is_replayed` returns whether the groups have applied what their logs had committed at the
+    start.
+    """
+
+    def __init__(
+        self,
+        *,
+        node: int,
+        preferred_leader: Callable[[int], int],
+        shard: int,
+        engine: Engine,
+        links: Links,
+        shard_counts: ShardCounts,
+        counters: memoryview,
+        now_seconds: Callable[[], float],
+        is_replayed: Callable[[], bool],
+        is_sick: Callable[[], bool],
+    ) -> None:
+        self._node = node
+        self._shard = shard
+        self._preferred_leader = preferred_leader
+        self._engine = engine
+        self._links = links
+        self._shard_counts = shard_counts
+        self._counters = counters
+        self._now_seconds = now_seconds
+        self._is_replayed = is_replayed
+        self._is_sick = is_sick
+        self._rank: Callable[[int], int] = lambda _node: 0
+        self._recovered_seconds = 0.0
+        self._is_stopping = self._is_handing_over = False
+        self._unwilling_until: dict[tuple[int, int], float] = {}
+        self._connected_since: dict[tuple[int, int], float] = {}
+        # Groups that have had a leader since this process started.
+        self._had_leader: set[int] = set()
+        # Groups that this node leads, but another node should.
+        self._misplaced: set[int] = set()
+        # Groups that this node leads on the request of an operator.
+        self._pinned: set[int] = set()
+        # By group: the end of the current pause, and the length of the next one. Every replica
+        # keeps count when the preferred leader takes over, as each may be the next leader.
+        self._pauses: dict[int, tuple[float, float]] = {}
+        # By group: until when a takeover by this node counts as manual.
+        self._manual_until: dict[int, float] = {}
+
+    # Events -----------------------------------------------------------------------------------
+
+    def route_changed(self, group: int, leader: int) -> None:
+        """Record the new leader of a group of this shard, 0 if the group has none."""
+        had_leader = group in self._had_leader
+        if leader:
+            self._had_leader.add(group)
+        if leader != self._node:
+            self._misplaced.discard(group)
+            self._pinned.discard(group)
+            if leader and self._is_better(leader, group):
+                self._begin_pause(group)
+            return
+        if had_leader and not self._engine.replicas[group].node.is_successor:
+            self._counters[Counter.LEADERS_LOST_TOTAL] += 1
+        if self._manual_until.pop(group, 0.0) > self._now_seconds():
+            self._pinned.add(group)
+        self._judge(group)
+
+    def use_ranks(self, rank: Callable[[int], int]) -> None:
+        """Prefer nodes with a lower `rank(node)`. This overrides earlier manual transfers."""
+        self._rank = rank
+        self._pinned.clear()
+        self._pauses.clear()
+        self.preference_changed(self._engine.replicas)
+
+    def preference_changed(self, groups: Iterable[int]) -> None:
+        """Record that these groups may have another preferred leader."""
+        for group in groups:
+            replica = self._engine.replicas.get(group)
+            if replica is not None and replica.is_leader:
+                self._judge(group)
+
+    def _judge(self, group: int) -> None:
+        """Decide whether a group that this node leads should go elsewhere."""
+        is_home = self._preferred_leader(group) in (NO_NODE, self._node)
+        if group in self._pinned or (is_home and not self._rank(self._node)):
+            self._misplaced.discard(group)
+        else:
+            self._misplaced.add(group)
+
+    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        """Record that the link to a shard has come up or gone down."""
+        if is_up:
+            self._connected_since[node, shard] = self._now_seconds()
+            # The shard may have restarted. If it is still unwilling, it repeats that every second.
+            self._unwilling_until.pop((node, shard), None)
+
+    def receive(self, node: int, shard: int, items: list[Any]) -> None:
+        """Handle the ADMIN items of this module; ignore others. `StatusGatherer` checked them."""
+        for item in items:
+            if item[0] == _UNWILLING:
+                self._unwilling_until[node, shard] = self._now_seconds() + UNWILLING_SECONDS
+            elif item[0] == _LEAD:
+                self.take_over(item[1])
+
+    # Manual transfers -------------------------------------------------------------------------
+
+    def request_takeover(self, node: int, group: int) -> bool:
+        """Ask a node to take over the leadership of a group.
+
+        Returns False if the node cannot be reached now.
+        """
+        count = self._shard_counts.shard_count(node)
+        if not count:
+            return False
+        shard = shard_of_group(group, count)
+        if (node, shard) == (self._node, self._shard):
+            self.take_over(group)
+            return True
+        return self._links.post(node, shard, Channel.ADMIN, [_LEAD, group])
+
+    def take_over(self, group: int) -> None:
+        """Ask the leader of a group for the leadership, on the request of an operator.
+
+        If this node leads already, the group stays here until its next election.
+        """
+        replica = self._engine.replicas.get(group)
+        if replica is None or self._is_unwilling():
+            return
+        if replica.is_leader:
+            self._pinned.add(group)
+            self._misplaced.discard(group)
+            return
+        self._manual_until[group] = self._now_seconds() + MANUAL_SECONDS
+        self._engine.for_each_of((replica,), lambda replica: _transfer(replica, self._node))
+
+    # Transfers away from this node ------------------------------------------------------------
+
+    def begin_stop(self) -> None:
+        """Refuse leadership from now on, as this node stops."""
+        self._is_stopping = True
+        self._send_unwilling()
+
+    def housekeep(self) -> None:
+        """Transfer the groups that another node should lead. Call it once a second."""
+        was_sick = self._now_seconds() < self._recovered_seconds
+        if self._is_sick():
+            self._recovered_seconds = self._now_seconds() + RECOVERY_SECONDS
+        # Peers that fall sick too get a second to say so.
+        self._is_handing_over = self._is_unwilling() and (was_sick or not self._is_sick())
+        if self._is_unwilling():
+            self._send_unwilling()
+            self.poll()
+        elif was_sick or not self._is_replayed():
+            # A new leader would keep commands waiting until it has applied its log.
+            self._send_unwilling()
+        else:
+            self._return_groups()
+
+    def poll(self) -> None:
+        """Retry handovers several times a second: no follower is active after a quorum check."""
+        if self._is_handing_over:
+            self.hand_over()
+
+    def hand_over(self) -> None:
+        """Transfer each group that this node leads to its best follower, if one can lead."""
+        self._engine.for_each(self._hand_over)
+
+    def hand_over_one(self, replica: Replica) -> None:
+        """Transfer one group, if this node leads it, to its best follower, if one can lead."""
+        self._engine.for_each_of((replica,), self._hand_over)
+
+    def transfer(self, replica: Replica, node: int) -> None:
+        """As the leader, transfer leadership to another member if possible."""
+        _transfer(replica, node)
+
+    def has_successors(self) -> bool:
+        """Whether this node leads a group that another node could lead."""
+        return any(
+            replica.is_leader and any(self._is_fit(node, replica.group) for node in replica.voters)
+            for replica in self._engine.replicas.values()
+        )
+
+    def _is_unwilling(self) -> bool:
+        # With a full disk here, other nodes may still have space.
+        return self._is_stopping or self._engine.is_disk_full or self._is_sick()
+
+    def _send_unwilling(self) -> None:
+        neighbours = set()
+        for replica in self._engine.replicas.values():
+            for node in replica.members:
+                count = self._shard_counts.shard_count(node)
+                if count and node != self._node:
+                    neighbours.add((node, shard_of_group(replica.group, count)))
+        for node, shard in sorted(neighbours):
+            # A post without a link would dial the shard, maybe before this shard has a map.
+            if self._links.is_up(node, shard):
+                self._links.post(node, shard, Channel.ADMIN, [_UNWILLING, 1])
+
+    def _is_fit(self, node: int, group: int, connected_seconds: float = 0.0) -> bool:
+        """Whether another node may lead a group: it is willing, and connected for long enough."""
+        count = self._shard_counts.shard_count(node)
+        if not count or node == self._node:
+            return False
+        peer = node, shard_of_group(group, count)
+        now_seconds = self._now_seconds()
+        return (
+            self._links.is_up(*peer)
+            and self._connected_since.get(peer, 0.0) + connected_seconds <= now_seconds
+            and self._unwilling_until.get(peer, 0.0) <= now_seconds
+        )
+
+    def _hand_over(self, replica: Replica) -> None:
+        if not replica.is_leader:
+            return
+        fit = [node for node in replica.voters if self._is_fit(node, replica.group)]
+        if len({*map(self._rank, fit)}) > 1:
+            fit = [node for node in fit if _has_caught_up(replica, node)] or fit
+            best = min(map(self._rank, fit))
+            fit = [node for node in fit if self._rank(node) == best]
+        target = _most_advanced(replica, fit) if fit else 0
+        if target:
+            _transfer(replica, target)
+
+    # Transfers to preferred leaders -----------------------------------------------------------
+
+    def _return_groups(self) -> None:
+        now_seconds = self._now_seconds()
+        due = [
+            self._engine.replicas[group]
+            for group in sorted(self._misplaced)
+            if self._pauses.get(group, (0.0, 0.0))[0] <= now_seconds
+            and group in self._engine.replicas
+            and self._better_leaders(self._engine.replicas[group])
+        ]
+        if due:
+            self._engine.for_each_of(due, self._return_group)
+
+    def _return_group(self, replica: Replica) -> None:
+        for node in self._better_leaders(replica) if replica.is_leader else ():
+            if _has_caught_up(replica, node):
+                self._begin_pause(replica.group)
+                _transfer(replica, node)
+                return
+
+    def _is_better(self, node: int, group: int) -> bool:
+        """Whether another node should lead a group rather than this one."""
+        rank, own_rank = self._rank(node), self._rank(self._node)
+        return rank < own_rank or (rank == own_rank and node == self._preferred_leader(group))
+
+    def _better_leaders(self, replica: Replica) -> list[int]:
+        """Return the settled voters that should lead rather than this node, the best first."""
+        group, preferred = replica.group, self._preferred_leader(replica.group)
+        found = [
+            node
+            for node in replica.voters
+            if self._is_better(node, group) and self._is_fit(node, group, SETTLED_SECONDS)
+        ]
+        return sorted(found, key=lambda node: (self._rank(node), node != preferred))
+
+    def _begin_pause(self, group: int) -> None:
+        """Begin the pause after a transfer to the preferred leader, unless one has begun."""
+        now_seconds = self._now_seconds()
+        until_seconds, pause_seconds = self._pauses.get(group, (0.0, PAUSE_SECONDS))
+        if until_seconds > now_seconds:
+            return
+        if until_seconds + PAUSE_SECONDS_MAX < now_seconds:
+            pause_seconds = PAUSE_SECONDS
+        next_seconds = min(2 * pause_seconds, PAUSE_SECONDS_MAX)
+        self._pauses[group] = now_seconds + pause_seconds, next_seconds
+
+
+def _transfer(replica: Replica, target: int) -> None:
+    with contextlib.suppress(TransferRefused, NotLeader):
+        replica.node.transfer_leadership(replica.id_on(target))
+
+
+def _has_caught_up(replica: Replica, node: int) -> bool:
+    status, peer = replica.node.status(), replica.id_on(node)
+    progress = status.progress.get(peer)
+    return (
+        progress is not None
+        and status.membership.is_voter(peer)
+        and progress.mode is ProgressMode.REPLICATE
+        and progress.match + ENTRIES_BEHIND_MAX >= status.last_index
+    )
+
+
+def _most_advanced(replica: Replica, candidates: Iterable[int]) -> int:
+    """Return the active follower that has the most entries, 0 if no candidate is active."""
+    best, best_match = 0, -1
+    progress_of = replica.node.status().progress
+    for node in sorted(candidates):
+        progress = progress_of.get(replica.id_on(node))
+        if progress is not None and progress.recent_active and progress.match > best_match:
+            best, best_match = node, progress.match
+    return best

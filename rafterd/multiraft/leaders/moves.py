@@ -1,0 +1,89 @@
+"""RAFTER.LEAD: moves the leadership of a group to the node that a client names.
+
+The named node asks the current leader for a transfer. The client's shard polls the routes until the
+group has the new leader: every shard of a node can read them. Repeating the request is safe.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import Any, Final, Protocol
+
+from rafter_core.sessions.completion import Completion, deliver
+from rafterd.multiraft.shared import SharedState
+
+MOVES_MAX: Final = 64
+"""The number of moves that one shard may wait for; it refuses further ones."""
+POLLS_MAX: Final = 80
+POLL_SECONDS: Final = 0.05
+
+
+class TakeoverRequester(Protocol):
+    """The part of `Leadership` that `LeaderMoves` uses."""
+
+    def request_takeover(self, node: int, group: int) -> bool:
+        """Ask a node to take over the leadership of a group. False if it cannot be reached now."""
+
+
+class LeaderMoves:
+    """The moves that the clients of one shard have requested. Call it on the shard's event loop.
+
+    `members(group)` are the nodes with a replica.
+    """
+
+    def __init__(
+        self,
+        *,
+        members: Callable[[int], Iterable[int]],
+        shared: SharedState,
+        leadership: TakeoverRequester,
+        call_later: Callable[..., Any],
+        schedule: Callable[[], None],
+    ) -> None:
+        self._members = members
+        self._shared = shared
+        self._leadership = leadership
+        self._call_later = call_later
+        self._schedule = schedule
+        self._pending = 0
+
+    def request(self, group: int, node: int, slot: Completion, position: int) -> None:
+        """Make `node` the leader of a group, and fill `slot.replies[position]` with the result."""
+        refusal = self._refusal(group, node)
+        if refusal:
+            self._deliver(slot, position, refusal)
+            return
+        self._pending += 1
+        self._poll(group, node, slot, position, False, POLLS_MAX)
+
+    def _refusal(self, group: int, node: int) -> str:
+        if not 1 <= group <= self._shared.groups:
+            return f"-ERR there is no group {group}: they are 1 to {self._shared.groups}"
+        members = sorted(self._members(group))
+        if node not in members:
+            return f"-ERR node {node} has no replica of group {group}: nodes {members} have"
+        if self._pending >= MOVES_MAX:
+            return "-BUSY too many groups are being moved; this one is not"
+        return ""
+
+    def _poll(
+        self, group: int, node: int, slot: Completion, position: int, is_requested: bool, left: int
+    ) -> None:
+        # A node that leads already gets the request too, so that the group stays there.
+        is_requested = is_requested or self._leadership.request_takeover(node, group)
+        if is_requested and self._shared.newest_route(group)[0] == node:
+            answer = "+OK"
+        elif left:
+            self._schedule()
+            self._call_later(
+                POLL_SECONDS, self._poll, group, node, slot, position, is_requested, left - 1
+            )
+            return
+        elif is_requested:
+            answer = f"-TIMEOUT Node {node} has not taken over group {group} in time, and still may"
+        else:
+            answer = f"-ERR node {node} cannot be reached"
+        self._pending -= 1
+        self._deliver(slot, position, answer)
+
+    def _deliver(self, slot: Completion, position: int, answer: str) -> None:
+        deliver((slot,), (position,), (answer,))
+        self._schedule()

@@ -1,0 +1,134 @@
+"""Detects silent shards of other nodes, for all groups at once: sleeping groups send no heartbeats.
+
+Every shard sends a keepalive, an empty frame, to each shard that shares a group with it. Keepalives
+leave as often as the heartbeats of an awake leader, and their number does not grow with the number
+of groups. If nothing arrives from a shard for almost an election timeout, the groups that it shares
+are told. Groups with a leader there then start an election as early as if they had been awake.
+
+Time is counted in ticks, as in raft: after this process was stopped for a while, it does not
+consider the other shards silent. Nodes of older versions send no keepalives and let none of their
+groups sleep, so they are not watched.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Protocol
+
+from rafterd.multiraft.placement import shard_of_group
+
+WATCH_VERSION = 4
+"""The first version of the peer protocol whose shards send keepalives as often as heartbeats."""
+
+OnSilence = Callable[[int, int, int], None]
+"""Called with (node, shard, ticks) when a shard has been silent for that many ticks."""
+
+OnReturn = Callable[[int, int], None]
+"""Called with (node, shard) when a silent shard responds again."""
+
+
+class KeepaliveExchanger(Protocol):
+    """The part of the exchanger that `PeerWatch` uses."""
+
+    def pulse(self, node: int, shard: int) -> None:
+        """Send a keepalive to a shard."""
+
+    def heard_seconds(self, node: int, shard: int) -> float:
+        """Return when the last frame of a shard arrived, 0.0 while it is not connected."""
+
+    def version_of(self, node: int) -> int:
+        """Return the highest protocol version of a node, 0 if the node has never connected."""
+
+
+class ShardCounts(Protocol):
+    """The part of the registry that `PeerWatch` uses."""
+
+    def shard_count(self, node: int) -> int | None:
+        """Return the number of shards of a node, None if the node has never connected."""
+
+
+class _Peer:
+    """A shard of another node: the time of its last frame, and the ticks since then."""
+
+    __slots__ = ("heard_seconds", "silent_ticks")
+
+    def __init__(self) -> None:
+        self.heard_seconds = 0.0
+        self.silent_ticks = 0
+
+
+class PeerWatch:
+    """Sends the keepalives of one shard, and watches the shards of other nodes. On its loop.
+
+    `groups` are, by node, the groups of this shard that also have a replica on that node.
+    """
+
+    def __init__(
+        self,
+        *,
+        groups: Mapping[int, Iterable[int]],
+        exchanger: KeepaliveExchanger,
+        shard_counts: ShardCounts,
+        heartbeat_ticks: int,
+        timeout_ticks: int,
+        on_silence: OnSilence,
+        on_return: OnReturn,
+    ) -> None:
+        self._groups = {node: set(common) for node, common in groups.items()}
+        self._exchanger = exchanger
+        self._shard_counts = shard_counts
+        self._heartbeat_ticks = heartbeat_ticks
+        self._timeout_ticks = timeout_ticks
+        self._on_silence = on_silence
+        self._on_return = on_return
+        self._ticks = 0
+        # By node: its number of shards, and those of its shards that are watched.
+        self._shards: dict[int, tuple[int, dict[int, _Peer]]] = {}
+
+    def add_group(self, group: int, nodes: Iterable[int]) -> None:
+        """Watch the shards of `nodes` for another group. `nodes` are its other members."""
+        for node in nodes:
+            self._groups.setdefault(node, set()).add(group)
+            if node in self._shards:
+                count, peers = self._shards[node]
+                peers.setdefault(shard_of_group(group, count), _Peer())
+
+    def tick(self) -> None:
+        """Send keepalives and check for silent shards. Call it before the tick of the groups."""
+        self._ticks = (self._ticks + 1) % self._heartbeat_ticks
+        exchanger = self._exchanger
+        for node in self._groups:
+            if exchanger.version_of(node) < WATCH_VERSION:
+                continue
+            for shard, peer in self._peers(node).items():
+                if not self._ticks:
+                    exchanger.pulse(node, shard)
+                self._check_shard(node, shard, peer)
+
+    def neighbours(self) -> list[tuple[int, int]]:
+        """Return the watched shards, as (node, shard)."""
+        return [(node, shard) for node in self._groups for shard in self._peers(node)]
+
+    def _peers(self, node: int) -> dict[int, _Peer]:
+        """Return the shards of a node that share groups with this shard."""
+        count = self._shard_counts.shard_count(node)
+        if count is None:
+            return {}
+        known = self._shards.get(node)
+        if known is None or known[0] != count:
+            shards = sorted({shard_of_group(group, count) for group in self._groups[node]})
+            known = self._shards[node] = count, {shard: _Peer() for shard in shards}
+        return known[1]
+
+    def _check_shard(self, node: int, shard: int, peer: _Peer) -> None:
+        heard_seconds = self._exchanger.heard_seconds(node, shard)
+        if heard_seconds > peer.heard_seconds:
+            peer.heard_seconds = heard_seconds
+            was_silent = peer.silent_ticks + 1 >= self._timeout_ticks
+            peer.silent_ticks = 0
+            if was_silent:
+                self._on_return(node, shard)
+            return
+        peer.silent_ticks += 1
+        if (peer.silent_ticks + 1) % self._timeout_ticks == 0:
+            # Repeat the call after each further timeout: a delayed message may have let a group
+            # fall asleep in the meantime.
+            self._on_silence(node, shard, peer.silent_ticks)

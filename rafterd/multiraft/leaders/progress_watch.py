@@ -1,0 +1,130 @@
+"""Judges whether a shard makes progress in storing and applying entries.
+
+Heartbeats need no disk, so Raft alone cannot tell that a node is alive but useless. Leadership,
+readiness, Sentinel, quorum guards and the status all use `condition_of`.
+
+Time is counted in checks, one a second, so a process that was paused does not blame its disk. A
+shard is slow only compared with its peers, which send ["delays", sync ms, apply ms] as ADMIN items.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Callable
+from statistics import median_low
+from typing import Any, Final, NamedTuple
+
+from rafter_core.log_event import LogEvent
+from rafterd.multiraft.condition import STALLED_SECONDS
+from rafterd.multiraft.counters import Condition, Counter
+from rafterd.multiraft.engine.engine import Engine
+from rafterd.multiraft.engine.raft_sender import ShardCounts
+from rafterd.multiraft.placement import shard_of_group
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+SLOW_FACTOR: Final = 5
+WINDOW_CHECKS: Final = 5
+"""A shard becomes slow, and recovers, after this many consecutive measurements."""
+IDLE_PROBE_CHECKS: Final = 30
+_REPORT_CHECKS: Final = 3
+"""How long the report of a peer is valid."""
+_APPLY_CHECKS_MAX: Final = 120
+_DELAYS: Final = "delays"
+
+
+class Delays(NamedTuple):
+    """How long a sync takes, and how long a committed entry waits to be applied."""
+
+    sync_ms: int
+    apply_ms: int
+
+
+SLOW: Final = Delays(100, 10_000)
+"""Below these a shard is never slow. It stays slow until it is under half of the thresholds."""
+
+
+class ProgressWatch:
+    """Keeps Counter.CONDITION of one shard current. `tell` sends an item to its peers."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        shard_counts: ShardCounts,
+        counters: memoryview,
+        tell: Callable[[list[Any]], None],
+    ) -> None:
+        self._engine = engine
+        self._shard_counts = shard_counts
+        self._counters = counters
+        self._tell = tell
+        self._checks = self._idle_checks = self._slow_until = 0
+        self._sync_ms = deque([0] * WINDOW_CHECKS, maxlen=WINDOW_CHECKS)
+        # By group: the applied index, and the commit indexes at past checks that are beyond it.
+        self._backlogs: dict[int, tuple[int, list[int]]] = {}
+        self._reports: dict[tuple[int, int], tuple[int, Delays]] = {}
+
+    def receive(self, node: int, shard: int, items: list[Any]) -> None:
+        """Handle the ADMIN items of this module, and ignore others."""
+        for item in items:
+            match item:
+                case [str(name), int(sync_ms), int(apply_ms), *_] if name == _DELAYS:
+                    self._reports[node, shard] = self._checks, Delays(sync_ms, apply_ms)
+
+    def check(self, is_replayed: bool) -> None:
+        """Take a measurement and update the condition. Call it once a second."""
+        self._checks += 1
+        self._idle_checks += 1
+        syncs, stuck_seconds = self._engine.take_sync_times()
+        if syncs or stuck_seconds:
+            self._sync_ms.append(int(1000 * (stuck_seconds or median_low(syncs))))
+            self._idle_checks = 0
+        own = Delays(min(self._sync_ms), 1000 * self._apply_seconds() if is_replayed else 0)
+        # The median rises before the minimum, so disks that slow down together accuse none.
+        self._tell([_DELAYS, median_low(self._sync_ms), own.apply_ms])
+        condition = Condition.SLOW if self._is_slow(own) else Condition.HEALTHY
+        if stuck_seconds >= STALLED_SECONDS:
+            condition = Condition.STALLED
+        if condition != self._counters[Counter.CONDITION]:
+            self._counters[Counter.CONDITION] = condition
+            logger.warning(
+                LogEvent("shard condition changed", to=condition.name.lower(), **own._asdict())
+            )
+        if self._idle_checks >= (0 if condition else IDLE_PROBE_CHECKS):
+            self._engine.probe_disk()
+
+    def _apply_seconds(self) -> int:
+        """Return the age of the oldest backlog. Time within one long command does not count."""
+        before, self._backlogs = self._backlogs, {}
+        for replica in self._engine.active:
+            applied, commit = replica.node.applied, replica.node.commit
+            if applied < commit and not replica.is_installing:
+                last_applied, commits = before.get(replica.group, (0, []))
+                if applied != last_applied or not replica.is_busy:
+                    commits = [each for each in (*commits, commit) if each > applied]
+                self._backlogs[replica.group] = applied, commits[-_APPLY_CHECKS_MAX:]
+        return max((len(commits) for _, commits in self._backlogs.values()), default=0)
+
+    def _is_slow(self, own: Delays) -> bool:
+        was_slow = self._checks <= self._slow_until
+        for at, least_ms in enumerate(SLOW):
+            delay_ms = own[at] * (2 if was_slow else 1)
+            if delay_ms >= least_ms and self._has_faster_quorums(at, delay_ms / SLOW_FACTOR):
+                self._slow_until = self._checks + WINDOW_CHECKS
+        return self._checks < self._slow_until
+
+    def _has_faster_quorums(self, at: int, delay_ms: float) -> bool:
+        """Return whether each group that can spare a replica has a majority within a delay."""
+        faster = {
+            peer
+            for peer, (check, delays) in self._reports.items()
+            if check + _REPORT_CHECKS >= self._checks and delays[at] <= delay_ms
+        }
+        verdicts = [
+            2 * sum(self._peer(node, group) in faster for node in voters) > len(voters)
+            for group, replica in self._engine.replicas.items()
+            if len(voters := replica.voters) > 2
+        ]
+        return bool(verdicts) and all(verdicts)
+
+    def _peer(self, node: int, group: int) -> tuple[int, int]:
+        return node, shard_of_group(group, self._shard_counts.shard_count(node) or 1)

@@ -1,0 +1,613 @@
+"""The service of one group on one node: turns request batches into entries and reads.
+
+Order. Requests of one route take effect in the order of their arrival. Every batch with a write
+becomes part of an entry; the state machine evaluates its reads between its writes. A batch of reads
+alone never enters the log:
+
+- if an entry is *forming*, the reads are evaluated right before that entry is applied here, or
+  right after it when the same router has a write in it. The entry was not sent when the reads
+  arrived, so its commit proves that this replica still led the group after that: no other round
+  is needed.
+- otherwise one ReadIndex round serves all reads that have gathered (Raft thesis, 6.4). It confirms
+  the present commit index; a read behind a write of its own router that is still in flight waits
+  for that entry, too. Reads that a follower has confirmed in advance get their index at once, if
+  leader and follower are a quorum (`rafter_core.reads`).
+
+An entry that was *already sent* when a read arrived proves nothing: its acknowledgements may have
+been in flight before a newer leader was elected, and acknowledged a write that this replica does
+not have. So reads never use entries that are in flight.
+
+At most ENTRIES_IN_FLIGHT_MAX entries of a group are unapplied; requests that arrive meanwhile
+become the next, larger entry. If raft drops a proposal while an entry is in flight, since too many
+bytes are uncommitted, its requests keep their place in the queue: if a large batch were refused,
+smaller batches would take its space again and again. A batch that is longer than an entry stays at
+the head of the queue while its chunks are proposed, one in each round.
+"""
+
+from collections import deque
+from collections.abc import Generator, Iterable
+from typing import Any, Final, NamedTuple
+
+from mypy_extensions import mypyc_attr
+
+from rafter_core import ReadDropped
+from rafter_core.entries import new_tuple
+from rafter_core.sessions.batch import Batch, pack_after_chunks, pack_payload
+from rafter_core.sessions.served_machine import ServedMachine
+from rafter_core.sessions.session import BatchStatus
+from rafter_transport.payload import pack_item
+from rafterd.multiraft.counters import Counter, GroupCounter
+from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler, never
+from rafterd.multiraft.engine.replica import Proposal, Replica, ReplicaListener
+from rafterd.multiraft.routing.clock import Clock
+from rafterd.multiraft.routing.entry_chunks import (
+    CHUNKS_IN_FLIGHT_MAX,
+    ENTRY_CHUNK_BYTES,
+    EntryChunks,
+)
+from rafterd.multiraft.routing.group_time import GroupTime
+from rafterd.multiraft.routing.requests import Reply, ReplyStatus, ReplyWriter, Request
+
+ENTRIES_IN_FLIGHT_MAX: Final = 2
+SHARED_COMMANDS_MIN: Final = 8
+"""An entry with this many commands indicates load: the next waits for it, unless it is large.
+
+Otherwise each router's batch would be an entry, and an entry costs as much as dozens of commands.
+"""
+LARGE_COMMANDS_MIN: Final = 128
+READ_ROUNDS_IN_FLIGHT_MAX: Final = 2
+ENTRY_BYTES_MAX = 1 << 20
+
+SLICES_PER_KEEPALIVE: Final = 256
+"""Slices of long work between two keepalives to its routers: a tenth of a second."""
+STATUS_OF_OUTCOME: Final = {
+    BatchStatus.RUN: ReplyStatus.DONE,
+    BatchStatus.DUPLICATE: ReplyStatus.DUPLICATE,
+    BatchStatus.GAP: ReplyStatus.GAP,
+    BatchStatus.EXPIRED: ReplyStatus.EXPIRED,
+    BatchStatus.REFUSED: ReplyStatus.REFUSED,
+}
+
+Origin = tuple[int, int] | None
+
+
+def _commands(requests: Iterable[Request]) -> int:
+    return sum(len(request.batch.commands) for request in requests)
+
+
+class ProposedEntry(Proposal):
+    """One entry of commands, and the requests that wait for it.
+
+    Reads `before` are evaluated right before the entry is applied, reads `after` after it.
+    """
+
+    __slots__ = (
+        "after",
+        "batches",
+        "before",
+        "expiry_ms",
+        "is_open",
+        "rounds",
+        "service",
+        "timestamp_ms",
+        "writers",
+        "writes",
+    )
+
+    def __init__(
+        self,
+        service: "GroupService",
+        rounds: tuple[int, ...],
+        before: list[Request],
+        writes: list[Request],
+        after: list[Request],
+        writers: set[Origin],
+    ) -> None:
+        self.service = service
+        self.rounds = rounds
+        self.before = before
+        self.writes = writes
+        self.after = after
+        self.writers = writers
+        self.is_open = True
+        self.timestamp_ms = 0
+        self.expiry_ms = 0
+        """The entry removes keys that expired by this time."""
+        self.batches: list[Batch] = [request.batch for request in writes]
+
+    @property
+    def context(self) -> object:
+        """The batches, so that the state machine need not unpack them."""
+        return self.batches
+
+    def before_apply(self) -> None:
+        """Answer the reads that the commit of this entry proves to be new enough."""
+        self.service.entry_committed(self.timestamp_ms)
+        for number in self.rounds:
+            self.service.finish_round(number)
+        before = self.before
+        if before:
+            # May be called again, after a read that took long.
+            self.before = []
+            self.service.read(before)
+
+    def accompany(self, work: Generator[int, None, Any]) -> Generator[int, None, Any]:
+        """Notify the routers that their writes are being executed."""
+        return self.service.with_keepalives(work, self.writes)
+
+    def applied(self, result: Any) -> None:  # noqa: ANN401 - the state machine's own type
+        """Answer the writes, and then the reads of routers that have a write in this entry."""
+        service = self.service
+        self._end()
+        service.answer_writes(self.writes, result)
+        if self.after:
+            service.read(self.after)
+        else:
+            service.count_keys()
+        service.entry_applied(self.writes)
+
+    def lost(self) -> None:
+        """Refuse the reads. The next leader decides whether the writes are executed."""
+        service = self.service
+        self._end()
+        for request in self.before:
+            service.answer(request, ReplyStatus.NOT_LEADER)
+        for request in self.writes:
+            service.answer(request, ReplyStatus.LOST)
+        for request in self.after:
+            service.answer(request, ReplyStatus.NOT_LEADER)
+
+    def _end(self) -> None:
+        self.is_open = False
+        self.service.in_flight.remove(self)
+
+
+class _ReadRound(NamedTuple):
+    """One ReadIndex round: its reads, and the entries that were in flight when it started."""
+
+    requests: list[Request]
+    entries: tuple[ProposedEntry, ...]
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class GroupService(ReplicaListener):
+    """Serves one group where its replica leads; elsewhere it refuses, and names the leader."""
+
+    def __init__(
+        self,
+        replica: Replica,
+        machine: ServedMachine,
+        clock: Clock,
+        counters: memoryview,
+        scheduler: RoundScheduler,
+        replies: ReplyWriter,
+        buggify: Buggify = never,
+    ) -> None:
+        self.replica = replica
+        self._machine = machine
+        self.time = GroupTime(clock)
+        self._counters = counters
+        self._replies = replies
+        self._buggify = buggify
+        self._is_settled = False
+        self._scheduler = scheduler
+        self._queue: deque[Request] = deque()
+        self._queued_writes = 0
+        # The chunks of the first queued write, while they are being proposed.
+        self._chunks: EntryChunks | None = None
+        self._read_rounds: dict[int, _ReadRound] = {}
+        self._round_number = 0
+        self.in_flight: deque[ProposedEntry] = deque()
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether this node leads, and has applied the entries of the leaders before."""
+        return self._is_settled and self.replica.is_leader
+
+    # Input ------------------------------------------------------------------------------------
+
+    def submit(self, request: Request) -> None:
+        """Accept one request. It gets exactly one reply, unless this process exits.
+
+        If an attempt of the same batch still waits here, one reply answers both, with the number of
+        the newer. So the queue is bounded: each router has only few batches of a group in flight.
+        """
+        if not self.replica.is_leader:
+            self.answer(request, ReplyStatus.NOT_LEADER)
+            return
+        self._count(request.batch)
+        earlier = self._queued_attempt(request) if request.attempt > 1 else None
+        if earlier is not None:
+            if request.attempt < earlier.attempt:  # delayed on a link that has broken since
+                return
+            self._withdraw(earlier)
+        if request.is_read or self._accept_write(request):
+            self._push(request)
+
+    def _push(self, request: Request) -> None:
+        self._queue.append(request)
+        self._queued_writes += not request.is_read
+        self._scheduler.mark(self.replica)
+
+    def _queued_attempt(self, request: Request) -> Request | None:
+        for waiting in self._queue:
+            is_same = waiting.ticket == request.ticket and waiting.origin == request.origin
+            if is_same and not waiting.timestamp_ms:
+                return waiting
+        return None
+
+    def _withdraw(self, request: Request) -> None:
+        self._queue.remove(request)
+        self._queued_writes -= not request.is_read
+
+    def _accept_write(self, request: Request) -> bool:
+        """Get a batch with writes ready for the queue, or answer it and return False."""
+        batch = request.batch
+        if self._scheduler.is_disk_full:
+            self.answer(request, ReplyStatus.DISK_FULL)
+            return False
+        if batch.sequence == 1 and self._machine.forgets(batch.session, self.now_ms()):
+            # An expired session: this repetition would run as the first batch of a new one.
+            self.answer(request, ReplyStatus.EXPIRED)
+            return False
+        return True
+
+    def _count(self, batch: Batch) -> None:
+        """Count the commands of the group, by which its load is known."""
+        words, count = self.replica.words, len(batch.commands)
+        words[GroupCounter.COMMANDS_TOTAL] += count
+        positions = batch.write_positions
+        words[GroupCounter.WRITES_TOTAL] += count if positions is None else len(positions)
+
+    # The replica's listener -------------------------------------------------------------------
+
+    def advance(self) -> None:
+        """Form entries and start read rounds from the waiting requests."""
+        if not self._queue:
+            return
+        replica = self.replica
+        if not replica.is_leader:
+            self.leadership_lost()
+            return
+        if not self._may_propose():
+            return
+        while self._queued_writes and replica.proposals_count < self._entries_max():
+            if not self._form_entry():
+                return
+        if self._queue and not self._queued_writes:
+            self._start_reads()
+
+    def term_applied(self) -> None:
+        """Begin to serve: the entries of earlier leaders are applied."""
+        self._is_settled = True
+        if self._queue:
+            self._scheduler.mark(self.replica)
+
+    def read_confirmed(self, context: bytes) -> None:
+        """Answer the reads of one ReadIndex round."""
+        self.finish_round(int.from_bytes(context, "little"))
+
+    def leadership_lost(self) -> None:
+        """Refuse all waiting requests; none of them was proposed."""
+        waiting = [request for round_ in self._read_rounds.values() for request in round_.requests]
+        waiting.extend(self._queue)
+        self._is_settled = False
+        self._read_rounds.clear()
+        self._queue.clear()
+        self._queued_writes = 0
+        self._chunks = None
+        for request in waiting:
+            self.answer(request, ReplyStatus.NOT_LEADER)
+
+    def entry_applied(self, writes: list[Request]) -> None:
+        """Schedule the requests that waited for an entry to be applied."""
+        self._writes_ended(writes)
+        if self._queue or not writes:
+            self._scheduler.mark(self.replica)
+
+    # Writes -----------------------------------------------------------------------------------
+
+    def _entries_max(self) -> int:
+        chunks = self._chunks
+        if chunks is not None and not chunks.are_proposed:
+            return CHUNKS_IN_FLIGHT_MAX
+        is_loaded = (
+            bool(self.in_flight) and _commands(self.in_flight[0].writes) >= SHARED_COMMANDS_MIN
+        )
+        if is_loaded and _commands(self._queue) < LARGE_COMMANDS_MIN:
+            return 1
+        return ENTRIES_IN_FLIGHT_MAX
+
+    def _form_entry(self) -> bool:
+        """Propose one entry from the head of the queue; return False if raft dropped it.
+
+        Then its requests are back in the queue if an entry is in flight, at whose end they are
+        tried again. Otherwise they are refused. Also returns False if the first write has to wait,
+        and after a chunk of it: the next follows in another round.
+        """
+        first = next(request for request in self._queue if not request.is_read)
+        if not self._begin_entry(first):
+            return False
+        now_ms = first.timestamp_ms or self.now_ms()
+        taken: list[Request] = []
+        before: list[Request] = []
+        writes: list[Request] = []
+        after: list[Request] = []
+        writers: set[Origin] = set()
+        readers_after: set[Origin] = set()
+        size_bytes = 0
+        queue = self._queue
+        while queue:
+            request = queue[0]
+            if request.is_read:
+                if request.origin in writers:
+                    after.append(request)
+                    readers_after.add(request.origin)
+                else:
+                    before.append(request)
+            else:
+                size_bytes += request.size_bytes
+                if writes and (size_bytes > ENTRY_BYTES_MAX or self._chunks is not None):
+                    break
+                if request.has_scripts or request.timestamp_ms != first.timestamp_ms:
+                    break
+                if not writes:
+                    chunks = self._chunks = self._chunks_of(request)
+                    if chunks is not None and not chunks.are_proposed:
+                        self._propose_chunk(chunks, taken, now_ms)
+                        return False
+                if request.origin in readers_after and not request.refusal:
+                    break  # that read must not see this write
+                if not self._may_enter(request, writes, now_ms):
+                    break
+                writes.append(request)
+                writers.add(request.origin)
+            taken.append(queue.popleft())
+        if not writes:
+            queue.extendleft(reversed(taken))
+            return False
+        if self._propose(before, writes, after, writers, now_ms):
+            self._queued_writes -= len(writes)
+            return True
+        self._dropped(taken)
+        return False
+
+    def _dropped(self, taken: list[Request]) -> None:
+        """Put the requests of an entry that raft has dropped back, or refuse them."""
+        if self.in_flight:
+            self._queue.extendleft(reversed(taken))
+            return
+        self._chunks = None
+        # Evaluated requests depend on the dropped ones.
+        while any(request.timestamp_ms for request in self._queue):
+            taken.append(self._queue.popleft())
+        self._counters[Counter.PROPOSALS_DROPPED_TOTAL] += 1
+        for request in taken:
+            self._queued_writes -= not request.is_read
+            self.answer(request, ReplyStatus.NOT_LEADER)
+        self._writes_ended(taken)
+
+    def _chunks_of(self, request: Request) -> EntryChunks | None:
+        """Return the chunks of the next batch to propose, or None if it fits one entry."""
+        chunks, batch = self._chunks, request.batch
+        if chunks is not None and chunks.asked is batch:
+            return chunks
+        size_bytes = len(batch.blob)
+        is_divided = size_bytes > ENTRY_BYTES_MAX or self._buggify("service.small_pieces")
+        if not (is_divided and self._machine.takes_chunks()):
+            return None
+        moved = self._in_group_time(request)
+        return EntryChunks(batch, moved, min(ENTRY_CHUNK_BYTES, 1 + size_bytes // 2))
+
+    def _propose_chunk(self, chunks: EntryChunks, reads: list[Request], now_ms: int) -> None:
+        """Propose a chunk of the batch at the head of the queue; the reads stood before that."""
+        entry = ProposedEntry(self, tuple(self._read_rounds), reads, [], [], set())
+        if self._append(chunks.payload(now_ms), entry, now_ms):
+            chunks.advance()
+            self.keep_alive(self._queue[0])
+        else:
+            self._dropped([*reads, self._queue.popleft()])
+
+    def _propose(
+        self,
+        before: list[Request],
+        writes: list[Request],
+        after: list[Request],
+        writers: set[Origin],
+        now_ms: int,
+    ) -> bool:
+        entry = ProposedEntry(self, tuple(self._read_rounds), before, writes, after, writers)
+        chunks = self._chunks
+        if chunks is not None and entry.batches == [chunks.asked]:
+            entry.batches = [chunks.batch]
+            payload = pack_after_chunks(now_ms, chunks.batch)
+        else:
+            if self.time.ahead_ms:
+                entry.batches = [self._in_group_time(request) for request in writes]
+            payload = pack_payload(now_ms, entry.batches, pack_item)
+        if not self._append(payload, entry, now_ms):
+            return False
+        self._chunks = None
+        return True
+
+    def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:
+        entry.timestamp_ms = now_ms
+        if not self.replica.propose(payload, entry):
+            return False
+        self._scheduler.mark(self.replica)
+        self._counters[Counter.PROPOSALS_TOTAL] += 1
+        self.in_flight.append(entry)
+        return True
+
+    # Reads ------------------------------------------------------------------------------------
+
+    def confirm(self, leader: int) -> tuple[int, int] | None:
+        """Return the id and the term of this replica, if it follows the node `leader` now."""
+        replica = self.replica
+        if replica.is_condemned or replica.leader != leader:
+            return None
+        return replica.node.node_id, replica.node.term
+
+    def _start_reads(self) -> None:
+        """Start the reads in the queue, which has no writes."""
+        node, rounds = self.replica.node, len(self._read_rounds)
+        if rounds > READ_ROUNDS_IN_FLIGHT_MAX:
+            return
+        confirmed: list[Request] = []
+        others: list[Request] = []
+        for request in self._queue:
+            by = request.confirmation
+            is_confirmed = by is not None and node.has_quorum_with(by[0], by[1])
+            (confirmed if is_confirmed else others).append(request)
+        self._queue.clear()
+        if confirmed:
+            node.read_at_once(self._add_round(confirmed))
+        if rounds == READ_ROUNDS_IN_FLIGHT_MAX:
+            self._queue.extend(others)
+        elif others:
+            self._start_read_round(others)
+
+    def _add_round(self, requests: list[Request]) -> bytes:
+        """Keep reads until `read_confirmed` is called with the result."""
+        self._round_number += 1
+        self._read_rounds[self._round_number] = _ReadRound(requests, tuple(self.in_flight))
+        return self._round_number.to_bytes(8, "little")
+
+    def _start_read_round(self, requests: list[Request]) -> None:
+        try:
+            self.replica.node.read_index(self._add_round(requests))
+        except ReadDropped:
+            del self._read_rounds[self._round_number]
+            for request in requests:
+                self.answer(request, ReplyStatus.NOT_LEADER)
+            return
+        self._counters[Counter.READ_INDEX_ROUNDS_TOTAL] += 1
+
+    def finish_round(self, number: int) -> None:
+        """Answer the reads of a round, unless an entry's commit has answered them before."""
+        round_ = self._read_rounds.pop(number, None)
+        if round_ is None:
+            return
+        self._scheduler.mark(self.replica)
+        requests = round_.requests
+        for entry in reversed(round_.entries):
+            if entry.is_open and entry.writers:
+                # This entry has a write that the router sent before these reads.
+                entry.after += [r for r in requests if r.origin in entry.writers]
+                requests = [r for r in requests if r.origin not in entry.writers]
+            if entry.is_open and entry.before:
+                # Nor may they overtake earlier reads of their router.
+                readers = {r.origin for r in entry.before}
+                entry.before += [r for r in requests if r.origin in readers]
+                requests = [r for r in requests if r.origin not in readers]
+        self.read(requests)
+
+    def read(self, requests: list[Request]) -> None:
+        """Evaluate reads in the current state; the caller has proved that it is new enough."""
+        for request in requests:
+            results = self._machine.lookup((request.batch.commands, self.now_ms()))
+            self.answer(request, ReplyStatus.DONE, results)
+
+    # Replies ----------------------------------------------------------------------------------
+
+    def answer_writes(self, requests: list[Request], outcomes: list[Any]) -> None:
+        """Answer the requests of an entry that was just applied."""
+        for request, outcome in zip(requests, outcomes, strict=True):
+            self.answer(request, STATUS_OF_OUTCOME[outcome.status], outcome.results)
+
+    def with_keepalives(
+        self, work: Generator[int, None, Any], requests: list[Request], start: int = 0
+    ) -> Generator[int, None, Any]:
+        """Run long work and return its result, sending its routers empty reply pages meanwhile.
+
+        That keeps them from timing out or resending the request.
+        """
+        slices = 0
+        while True:
+            try:
+                steps = next(work)
+            except StopIteration as end:
+                return end.value
+            slices += 1
+            if slices % SLICES_PER_KEEPALIVE == 0:
+                self._report_progress(requests, start)
+            yield steps
+
+    def _report_progress(self, requests: list[Request], start: int) -> None:
+        for request in requests:
+            self.answer(request, ReplyStatus.DONE, [], start, is_last=False)
+
+    def answer(
+        self,
+        request: Request,
+        status: ReplyStatus,
+        results: list[Any] | None = None,
+        start: int = 0,
+        is_last: bool = True,  # positional on the hot path
+    ) -> None:
+        """Send the reply of `request`, or a page of it, to the router that it came from."""
+        fields = (
+            request.ticket,
+            request.attempt,
+            status,
+            start,
+            self._in_wall_time(request, results, start) if results else [],
+            is_last,
+            self.replica.leader,
+            self.replica.node.term,
+            self._newer_table(request),
+        )
+        self._replies.write(request, new_tuple(Reply, fields))
+
+    def has_room_for_replies(self) -> bool:
+        """Return whether the node has memory for another large reply."""
+        return self._replies.has_room()
+
+    def keep_alive(self, request: Request) -> None:
+        """Tell a router that its request is in progress, so that it neither resends nor fails."""
+        self.answer(request, ReplyStatus.DONE, [], request.running, is_last=False)
+
+    def report_waiting(self, request: Request) -> None:
+        """Tell a router that its request waits for the long work of others."""
+        self.keep_alive(request)
+
+    def now_ms(self) -> int:
+        """Return the group's time."""
+        return self.time.now_ms(self._machine.timestamp_ms)
+
+    # Extension points -------------------------------------------------------------------------
+
+    def close(self) -> None:
+        """Free what outlives a leadership; the group is no longer served here."""
+
+    def entry_committed(self, timestamp_ms: int) -> None:
+        """Handle the commit of an entry, just before it is applied. May be called repeatedly."""
+
+    def count_keys(self) -> None:
+        """Publish the statistics of the commands that were just executed."""
+
+    def _may_propose(self) -> bool:
+        return self._is_settled
+
+    def _begin_entry(self, first: Request) -> bool:  # noqa: ARG002
+        """Return whether an entry may be formed now that begins with this write."""
+        return True
+
+    def _may_enter(self, _request: Request, _writes: list[Request], _now_ms: int, /) -> bool:
+        """Return whether a batch may follow these writes in an entry with this timestamp."""
+        return True
+
+    def _writes_ended(self, requests: list[Request]) -> None:
+        """Handle requests that were applied or dropped."""
+
+    def _in_group_time(self, request: Request) -> Batch:
+        """Return the batch with its wall-clock times converted to the group's time."""
+        return request.batch
+
+    def _in_wall_time(self, _request: Request, results: list[Any], _start: int, /) -> list[Any]:
+        """Convert back the times in the results of the commands from a position on."""
+        return results
+
+    def _newer_table(self, request: Request) -> bytes:  # noqa: ARG002
+        """Return the packed routing table if the request's is outdated."""
+        return b""

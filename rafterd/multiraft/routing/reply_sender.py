@@ -1,0 +1,136 @@
+"""Sends replies to the routers that made the requests.
+
+The first reply dials the link to a router's shard, so replies may wait for the connection or for
+buffer space. If one is lost, the router repeats its request.
+
+Posting copies an item, so a long reply posts only one item per round.
+"""
+
+from collections import deque
+from typing import Final, Protocol
+
+from rafter_core.sessions.session import kept_bytes
+from rafter_transport.payload import Channel
+from rafterd.multiraft.engine.interfaces import RoundScheduler
+from rafterd.multiraft.engine.raft_sender import PeerLinks
+from rafterd.multiraft.routing.requests import Reply, ReplyWriter, Request, encode_reply
+from rafterd.multiraft.routing.router import Router
+
+WAITING_MAX: Final = 8192
+"""Replies that may wait for one link; a router has few batches of each group in flight."""
+
+_BUSY_LINK_BYTES: Final = 1 << 20
+
+NO_SPACE: Final = "-ERR The reply is too large to be sent between shards"
+
+
+class ReplyLinks(PeerLinks, Protocol):
+    """The part of the exchanger that replies need."""
+
+    def is_up(self, node: int, shard: int) -> bool:
+        """Whether items can be posted to this shard."""
+
+    def has_pending(self, node: int, shard: int) -> bool:
+        """Whether items wait to leave for this shard: there will be more space than now."""
+
+    def pending_bytes(self, node: int, shard: int, /) -> int:
+        """Return the bytes that wait to leave for this shard."""
+
+
+class ReplySender(ReplyWriter):
+    """Delivers replies to local and remote routers. Use it only on the shard's loop."""
+
+    def __init__(self, links: ReplyLinks, router: Router, scheduler: RoundScheduler) -> None:
+        self._links = links
+        self._router = router
+        self._scheduler = scheduler
+        self._waiting: dict[tuple[int, int], deque[Reply]] = {}
+        # For the links that carry long replies: the size of those in `_waiting`.
+        self._waiting_bytes: dict[tuple[int, int], int] = {}
+        router.leaving_bytes = self._leaving_bytes
+
+    def has_room(self) -> bool:
+        return self._router.has_room_for_replies()
+
+    def _leaving_bytes(self) -> int:
+        total = 0
+        for place, waiting_bytes in [*self._waiting_bytes.items()]:
+            pending_bytes = self._links.pending_bytes(*place)
+            if place in self._waiting or pending_bytes > _BUSY_LINK_BYTES:
+                total += waiting_bytes + pending_bytes
+            else:
+                del self._waiting_bytes[place]
+        return total
+
+    def _count(self, place: tuple[int, int], added: Reply | None, removed: Reply | None) -> None:
+        size_bytes = self._waiting_bytes.get(place, 0)
+        size_bytes += 0 if added is None else kept_bytes(added.results)
+        size_bytes -= 0 if removed is None else kept_bytes(removed.results)
+        self._waiting_bytes[place] = size_bytes
+
+    def write(self, request: Request, reply: Reply) -> None:
+        """Hand a reply to this shard's router, or post it for the next round to flush."""
+        origin = request.origin
+        if origin is None:
+            self._router.receive_reply(reply)
+            return
+        self._send(origin[0], origin[1], reply)
+        self._scheduler.schedule_flush()
+
+    def _send(self, node: int, shard: int, reply: Reply) -> None:
+        """Post a reply, or keep it until the link to that shard is up and has space."""
+        waiting = self._waiting.get((node, shard))
+        if waiting is None:
+            rest = self._post(node, shard, reply)
+            if rest is not None:
+                self._waiting[node, shard] = deque([rest])
+            if rest is not None or not reply.is_last:
+                self._count((node, shard), rest, None)
+        elif len(waiting) < WAITING_MAX:
+            waiting.append(reply)
+            self._count((node, shard), reply, None)
+
+    def send_waiting(self) -> bool:
+        """Send replies that waited for space; return whether any were posted.
+
+        Called in each tick, and in each round of the engine.
+        """
+        if not self._waiting:
+            return False
+        has_sent = False
+        for place, waiting in list(self._waiting.items()):
+            if not self._links.is_up(*place):
+                continue
+            while waiting:
+                rest = self._post(*place, waiting[0])
+                if rest is not waiting[0]:
+                    has_sent = True
+                    self._count(place, rest, waiting[0])
+                if rest is not None:
+                    waiting[0] = rest
+                    break
+                waiting.popleft()
+            if not waiting:
+                del self._waiting[place]
+        return has_sent
+
+    def _post(self, node: int, shard: int, reply: Reply) -> Reply | None:
+        """Post the first item of a reply and return the rest, or the reply if it has to wait."""
+        links = self._links
+        item, rest = encode_reply(reply)
+        if links.post(node, shard, Channel.REPLY, item):
+            return rest
+        if not links.is_up(node, shard) or links.has_pending(node, shard):
+            return reply
+        # Over a limit: say so in its place, the other pages may still go.
+        item[4] = [NO_SPACE] * len(item[4])
+        links.post(node, shard, Channel.REPLY, item)
+        return rest
+
+    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        """Send the queued replies when a link comes up, and drop them when it breaks."""
+        if is_up:
+            self.send_waiting()
+        else:
+            self._waiting.pop((node, shard), None)
+            self._waiting_bytes.pop((node, shard), None)

@@ -1,0 +1,757 @@
+"""The router: brings commands of this shard's connections to the leaders of their groups.
+
+For each group it gathers the commands of one iteration of the loop into a batch and sends it to the
+shard that leads the group: in this process, over a link to another shard of this node, or to
+another node. At most `batches_outstanding_max` batches of a group are in flight; commands that
+arrive meanwhile become the next, larger batch. Transactions cannot share a batch: so more are in
+flight while there are any, and the leader joins them.
+
+Batches with writes carry (session, sequence, acknowledged-below). After a lost leader or a broken
+link every outstanding batch is sent again, in order, to the present leader: the state machine
+executes each sequence once and in order, so the client sees latency, not an error. A batch whose
+deadline passes is answered `-CLUSTERDOWN` if no attempt can have been executed, `-TIMEOUT`
+otherwise, and the router starts a new session for the group, since the old session may have a gap
+for ever.
+
+Order. All batches of a group go to the same leader, in order: a later batch never leaves before an
+earlier one. When an earlier batch was refused, all are taken back and sent again. Answers to the
+attempts before then count only where sessions keep the order: for batches without reads.
+
+Replies are handled at once, but resending waits for the next round, or for the next tick while no
+leader is known. So refusals are exchanged no faster than the ticks.
+
+The parts of this module decide about the same few fields of `Route` and `OutboundBatch`, and the
+order of those decisions is the point. Which commands go together is decided in `batch_forming.py`,
+and where their leader is in `leader_lookup.py`.
+"""
+
+import logging
+import secrets
+from collections.abc import Callable, Mapping
+from itertools import takewhile
+from typing import Any, Final
+
+from rafter_core.features import CONFIRMATION_LEVEL
+from rafter_core.log_event import LogEvent
+from rafter_core.sessions.batch import Batch
+from rafter_core.sessions.completion import Completion, deliver
+from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.slices import look_through_new_objects
+from rafter_transport.payload import Channel
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler, never
+from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
+from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.routing.batch_forming import (
+    BATCH_COMMANDS_MAX,
+    Boundary,
+    form_batch,
+    pack_unit,
+)
+from rafterd.multiraft.routing.group_service import GroupService
+from rafterd.multiraft.routing.leader_lookup import LeaderLookup
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
+from rafterd.multiraft.routing.requests import Reply, ReplyStatus, Request, encode_request
+from rafterd.multiraft.shared import SharedState
+
+logger: Final = logging.getLogger(f"rafter.{__name__}")
+
+BATCHES_OUTSTANDING_MAX: Final = 2
+UNITS_OUTSTANDING_MAX: Final = 32
+"""A group's in-flight limit while transactions, which cannot share a batch, are queued."""
+ATTEMPTS_BY_TIME: Final = 4
+"""How often an unanswered request is sent within its timeout."""
+LONG_REPLY_SHARE: Final = 0.1
+"""A reply that streams for this fraction of the timeout is long: it delays other commands."""
+
+NO_LEADER: Final = Outcome(
+    Status.UNAVAILABLE, "-CLUSTERDOWN No Raft leader for this key's group; nothing was executed"
+)
+DAMAGED: Final = Outcome(
+    Status.UNSERVED,
+    "-CLUSTERDOWN This key's group is not served: its log on this node is damaged, see the "
+    "server's own log; nothing was executed",
+)
+REMOVED: Final = Outcome(
+    Status.UNSERVED,
+    "-CLUSTERDOWN This node was removed from the cluster: connect to another; nothing was executed",
+)
+UNKNOWN_OUTCOME: Final = Outcome(
+    Status.UNKNOWN,
+    "-TIMEOUT The outcome is unknown: the command may have been executed, or may be later",
+)
+READ_LOST: Final = Outcome(
+    Status.UNKNOWN,
+    "-TIMEOUT The leader changed while a later write of this connection was in flight; "
+    "the read was not answered",
+)
+DISK_FULL: Final = Outcome(
+    Status.REFUSED, "-MISCONF The disk of the group's leader is full; nothing was executed"
+)
+TOO_MANY_SESSIONS: Final = Outcome(
+    Status.REFUSED, "-BUSY The group has too many client sessions; nothing was executed"
+)
+
+_REFUSALS: Final = {ReplyStatus.REFUSED: TOO_MANY_SESSIONS, ReplyStatus.DISK_FULL: DISK_FULL}
+_ENDS_SESSION: Final = (*_REFUSALS, ReplyStatus.EXPIRED, ReplyStatus.LATE)
+
+
+class Router:
+    """Routes the commands of one shard. All methods run on the shard's loop."""
+
+    def __init__(
+        self,
+        *,
+        node: int,
+        shard: int,
+        routes: dict[int, tuple[int, ...]],
+        services: Mapping[int, GroupService],
+        links: PeerLinks,
+        shard_counts: ShardCounts,
+        shared: SharedState,
+        request_timeout_seconds: float,
+        now_seconds: Callable[[], float],
+        scheduler: RoundScheduler,
+        batches_outstanding_max: int = BATCHES_OUTSTANDING_MAX,
+        random_bits: Callable[[int], int] = secrets.randbits,
+        buggify: Buggify = never,
+    ) -> None:
+        self._buggify = buggify
+        self._random_bits = random_bits
+        self._batches_outstanding_max = batches_outstanding_max
+        self._node = node
+        self._shard = shard
+        self._services = services
+        self._links = links
+        self._shard_counts = shard_counts
+        self._shared = shared
+        self._counters = shared.counter_words(shard)
+        self._request_timeout_seconds = request_timeout_seconds
+        self._now_seconds = now_seconds
+        self.scheduler = scheduler
+        self._leaders = LeaderLookup(node, shared)
+        self._routes: dict[int, Route] = {}
+        for group, members in routes.items():
+            self.add_group(group, members)
+        self._boundary: Boundary = _anywhere
+        self.leaving_bytes: Callable[[], int] = int
+        """Set by the `ReplySender`: returns the size of the replies that wait for a link."""
+        self._dirty: list[Route] = []
+        # Groups with commands that wait or are in flight, and some that had them lately.
+        self._busy: list[Route] = []
+        self._tickets: dict[int, OutboundBatch] = {}
+        # Since the last tick, by node and shard: the oldest ticket whose long reply progressed.
+        self._arriving: dict[tuple[int, int], int] = {}
+        # Random, since replies to the process before a restart may still arrive.
+        self.newest_ticket = self.newest_answered = self.newest_awaited = random_bits(62)
+
+    def add_group(self, group: int, members: tuple[int, ...]) -> None:
+        """Start accepting commands for a group. `members` are asked for its leader."""
+        if group not in self._routes:
+            route = self._routes[group] = Route(group, members, self._node, self._new_session())
+            route.main = route
+
+    def set_members(self, group: int, members: tuple[int, ...]) -> None:
+        """Record that a group has other members now."""
+        self._routes[group].set_members(members, self._node)
+
+    @property
+    def feature_level(self) -> int:
+        """The feature level of the cluster."""
+        return self._shared.feature_level
+
+    def has_group(self, group: int) -> bool:
+        """Return whether commands may be submitted to a group."""
+        return group in self._routes
+
+    # From connections -------------------------------------------------------------------------
+
+    def submit(
+        self,
+        group: int,
+        command: list[bytes],
+        is_write: bool,
+        slot: Completion,
+        position: int,
+    ) -> None:
+        """Submit one command; its result goes to `slot.replies[position]` later."""
+        route = self._routes[group]
+        if route.diverted:
+            route = route.diverted.get(slot.source, route)
+        if not route.commands:
+            route.waiting_since_seconds = self._now_seconds()
+        route.commands.append(command)
+        route.slots.append(slot)
+        route.positions.append(position)
+        route.writes.append(is_write)
+        if not route.is_dirty:
+            self._mark(route)
+
+    def submit_together(
+        self, group: int, commands: list[list[bytes]], is_write: bool, slot: Completion, first: int
+    ) -> None:
+        """Submit commands to execute atomically. Their results are stored from `first` on.
+
+        They form one batch, which may take the leader several loop iterations.
+        """
+        route = self._routes[group]
+        self._take_unit(route.diverted.get(slot.source, route), commands, is_write, slot, first)
+
+    def _take_unit(
+        self,
+        route: Route,
+        commands: list[list[bytes]],
+        is_write: bool,
+        slot: Completion,
+        first: int,
+    ) -> None:
+        count = len(commands)
+        if not route.commands:
+            route.waiting_since_seconds = self._now_seconds()
+        route.units.append((len(route.commands), count))
+        route.commands += commands
+        route.slots += [slot] * count
+        route.positions += range(first, first + count)
+        route.writes += [is_write] * count
+        if not route.is_dirty:
+            self._mark(route)
+
+    def keep_deadline(self, group: int, source: object, deadline_seconds: float) -> None:
+        """Give the commands just submitted an earlier deadline, and all that wait with them."""
+        route = self._routes[group]
+        route = route.diverted.get(source, route)
+        since_seconds = deadline_seconds - self._request_timeout_seconds
+        if route.commands:
+            route.restart_wait(min(since_seconds, route.waiting_since_seconds))
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no command waits for its result."""
+        return not self._tickets and not any(route.commands for route in self._busy)
+
+    # The round --------------------------------------------------------------------------------
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `form_batches` would look at any group."""
+        return bool(self._dirty)
+
+    def form_batches(self) -> None:
+        """Form and send the batches of this round, before the engine looks at its groups."""
+        dirty = self._dirty
+        self._dirty = []
+        for route in dirty:
+            route.is_dirty = False
+            if route.outstanding:
+                self._revisit(route)
+            while (
+                route.commands
+                and not route.is_being_recalled()
+                and not route.is_reading_locally()
+                and (
+                    len(route.outstanding) < self._batches_outstanding_max
+                    or (route.units and len(route.outstanding) < UNITS_OUTSTANDING_MAX)
+                )
+                and self._leaders.find(route)
+            ):
+                if route.units and not pack_unit(route):
+                    if not route.is_dirty:
+                        self._mark(route)
+                    break
+                self._form(route)
+                self._send_waiting(route)
+
+    def _mark(self, route: Route) -> None:
+        """Form batches of a group in the coming round; it must not be marked already."""
+        route.is_dirty = True
+        self._dirty.append(route)
+        self._watch(route)
+        self.scheduler.schedule()
+
+    def _watch(self, route: Route) -> None:
+        """Check a route on each tick until it is idle."""
+        if not route.is_busy:
+            route.is_busy = True
+            self._busy.append(route)
+
+    def _form(self, route: Route) -> None:
+        """Form one batch of the oldest commands, which waits to be sent then."""
+        count_max = 1 if self._buggify("router.small_batch") else BATCH_COMMANDS_MAX
+        recalled_count = route.recalled_count
+        count_max = min(count_max, recalled_count or count_max)
+        self.newest_ticket += 1
+        outbound = form_batch(
+            route, self.newest_ticket, count_max, self._request_timeout_seconds, self._boundary
+        )
+        self._tickets[outbound.ticket] = outbound
+        route.outstanding.append(outbound)
+        if self._is_awaited(outbound):
+            self.newest_awaited = outbound.ticket
+        if recalled_count:
+            return  # they were counted before
+        count = len(outbound.slots)
+        write_positions = outbound.batch.write_positions
+        write_count = count if write_positions is None else len(write_positions)
+        counters = self._counters
+        counters[Counter.WRITES_TOTAL] += write_count
+        counters[Counter.READS_TOTAL] += count - write_count
+
+    def _follow_leader(self, route: Route) -> None:
+        """Send the waiting batches. If the leader has changed, resend those in flight first."""
+        leader = self._leaders.find(route)
+        target = route.outstanding[0].target
+        if leader and target is not None and target[0] != leader:
+            self._take_back(route)
+        self._send_waiting(route)
+
+    def _is_overdue(self, outbound: OutboundBatch, now_seconds: float) -> bool:
+        """Return whether a remote reply is overdue.
+
+        Replies use a separate link, which the leader dials, so they can be lost while the request's
+        link stays up.
+        """
+        return (
+            outbound.target not in (None, (self._node, self._shard))
+            and outbound.sent_seconds + self._request_timeout_seconds / ATTEMPTS_BY_TIME
+            < now_seconds
+        )
+
+    def _take_back(self, route: Route) -> None:
+        """Let every outstanding batch of a group wait to be sent again."""
+        for outbound in route.outstanding:
+            outbound.target = None
+            outbound.first_attempt = outbound.attempt + 1
+
+    def _repeat(self, route: Route) -> None:
+        """Send all batches again to the same shard; the answer to any attempt counts."""
+        poison_reads(route.outstanding)
+        for outbound in list(route.outstanding):
+            if outbound.target is not None:
+                self._send(outbound)
+
+    def _send_waiting(self, route: Route) -> None:
+        """Send the batches that wait to be sent, in order, up to the first that cannot go."""
+        if route.is_held:
+            return
+        first = route.outstanding[0] if route.outstanding else None
+        if first is not None and first.target is None and first.attempt:
+            poison_reads(route.outstanding)
+        for outbound in list(route.outstanding):
+            if outbound.target is None:
+                self._send(outbound)
+                if not outbound.has_target():
+                    return
+
+    def _send(self, outbound: OutboundBatch) -> None:
+        """Send one attempt. Without a leader or a link, the batch keeps waiting."""
+        outbound.results = []
+        outbound.first_page_seconds = 0.0
+        route = outbound.route
+        node = self._leaders.find(route)
+        if not node:
+            return
+        shards = self._shared.shards if node == self._node else self._shard_counts.shard_count(node)
+        if shards is None:
+            self._leaders.pass_over(route, node)
+            return
+        target = (node, shard_of_group(route.group, shards))
+        asks_index = outbound.is_local and not outbound.attempt
+        batch = self._request_in_place(outbound) if asks_index else outbound.batch
+        request = Request(batch, outbound.ticket, outbound.attempt + 1, None)
+        request.epoch, request.detour = outbound.epoch, self._detour_of(outbound)
+        request.left_ms = self._left_ms(outbound)
+        if outbound.is_read and node != self._node:
+            request.confirmation = self._confirmation(outbound, node)
+        if target == (self._node, self._shard):
+            service = self._services.get(route.group)
+            if service is None:  # the leader that others name ended with the process before
+                route.deny(node, route.term)
+                return
+            self._count_attempt(outbound, target)
+            service.submit(request)
+        elif self._links.post(*target, Channel.REQUEST, item := encode_request(request)):
+            self._count_attempt(outbound, target)
+            outbound.note_posted(item, self._now_seconds())
+            if not asks_index:
+                self._counters[Counter.FORWARDED_TOTAL] += len(outbound.slots)
+        else:
+            self._leaders.pass_over(route, node)
+
+    def _confirmation(self, outbound: OutboundBatch, leader: int) -> tuple[int, int] | None:
+        """Return a confirmation that saves reads a round, unless they would overtake a batch."""
+        route = outbound.route
+        if self._shared.feature_level < CONFIRMATION_LEVEL or route.outstanding[0] is not outbound:
+            return None
+        service = self._services.get(route.group)
+        return None if service is None else service.confirm(leader)
+
+    def _count_attempt(self, outbound: OutboundBatch, target: tuple[int, int]) -> None:
+        outbound.attempt += 1
+        outbound.unresolved += 1
+        outbound.target = target
+        outbound.term = outbound.route.term
+
+    # Replies ----------------------------------------------------------------------------------
+
+    def receive_reply(self, reply: Reply) -> None:
+        """Handle a reply, or one page of it. Called by `ReplySender`."""
+        outbound = self._tickets.get(reply.ticket)
+        if outbound is None or not reply.attempt:  # attempt 0 is a RECALL that found no group
+            return
+        route = outbound.route
+        status = reply.status
+        is_current = reply.attempt >= outbound.first_attempt
+        if status is ReplyStatus.DONE or status is ReplyStatus.DUPLICATE:
+            if is_current or (
+                # An earlier attempt. Sessions keep the order of writes, but not of reads.
+                outbound.batch.write_positions is None and not reply.start and reply.is_last
+            ):
+                self._take_results(outbound, reply)
+            return
+        route.learn(reply.leader, reply.term)
+        if status is not ReplyStatus.LOST and status is not ReplyStatus.BLOCKED:
+            outbound.unresolved -= 1
+        target = outbound.target
+        if not is_current or target is None:
+            return  # an attempt that was taken back; it will be sent again, or was
+        if status is ReplyStatus.BLOCKED or status is ReplyStatus.RECALLED:
+            self._take_lock_report(outbound, reply)
+        elif status in _ENDS_SESSION:
+            self._replace_session(outbound, status)
+        elif status is ReplyStatus.GAP:
+            if any(not o.is_read for o in _before(route, outbound)):
+                self._take_back(route)
+            else:
+                self._replace_session(outbound, status)
+        else:
+            self._wait_for_leader(outbound, target[0], reply)
+        if route.outstanding and not route.is_dirty:
+            self._mark(route)
+
+    def _wait_for_leader(self, outbound: OutboundBatch, node: int, reply: Reply) -> None:
+        """Wait for another leader, or until the present leader accepts proposals again."""
+        route = outbound.route
+        self._take_back(route)
+        if reply.leader != node:
+            if reply.attempt == outbound.attempt:  # an earlier one may precede its election
+                route.deny(node, outbound.term)
+            route.next_member += 1
+            if route.leader_or_zero():
+                return
+        route.is_held = True
+
+    def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
+        results = reply.results
+        if reply.start or not reply.is_last:
+            is_page = self._take_page(outbound, reply)
+            if not reply.is_last and outbound.target != (self._node, self._shard):
+                look_through_new_objects()  # as the slices do in the shard that makes the reply
+            if is_page or not (results or reply.is_last):
+                self._page_arrived(outbound, reply)
+                return
+            if not reply.start:
+                outbound.results = []
+            elif reply.start != len(outbound.results):
+                return  # a page of an incomplete reply; that of another attempt starts at 0
+            outbound.results.extend(results)
+            if not reply.is_last:
+                self._page_arrived(outbound, reply)
+                return
+            results = self._joined_results(outbound)
+        if len(results) != len(outbound.slots):
+            logger.error(
+                LogEvent(
+                    "wrong number of results",
+                    group=outbound.route.group, commands=len(outbound.slots), results=len(results),
+                )
+            )  # fmt: skip
+            self._fail(outbound, UNKNOWN_OUTCOME)
+            return
+        if outbound.poisoned and outbound.is_too_late(
+            reply.attempt, is_duplicate=reply.status is ReplyStatus.DUPLICATE
+        ):
+            results = [
+                READ_LOST if index in outbound.poisoned else result
+                for index, result in enumerate(results)
+            ]
+            self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.poisoned)
+        if reply.table:
+            self._note_moved(outbound, results, reply.table)
+        route, batch = outbound.route, outbound.batch
+        route.doubt_seconds = 0.0
+        if batch.sequence:
+            route.done_session, route.done_sequence = batch.session, batch.sequence
+        self._finish(outbound, results)
+
+    def _page_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
+        """Wait again for a reply that is on its way. The other groups do not wait for its end."""
+        ticket, target = outbound.ticket, outbound.target
+        self.newest_answered = max(self.newest_answered, ticket)
+        now_seconds, timeout_seconds = self._now_seconds(), self._request_timeout_seconds
+        outbound.prolong(now_seconds, timeout_seconds)
+        outbound.first_page_seconds = outbound.first_page_seconds or now_seconds
+        if now_seconds - outbound.first_page_seconds < timeout_seconds * LONG_REPLY_SHARE:
+            return
+        self._wait_behind(outbound, now_seconds)
+        if reply.results and target is not None:
+            self._arriving[target] = min(ticket, self._arriving.get(target, ticket))
+
+    def _prolong_behind_pages(self, now_seconds: float) -> None:
+        """Extend the timeouts of replies that may be queued behind a long reply on its link.
+
+        A lost reply must be asked for in the end. So a batch waits only for the long replies to
+        batches that were formed when it first had to.
+        """
+        for outbound in self._tickets.values():
+            ticket = None if outbound.target is None else self._arriving.get(outbound.target)
+            if ticket is not None:
+                outbound.newest_ahead = outbound.newest_ahead or self.newest_ticket
+                if ticket <= outbound.newest_ahead:
+                    self._wait_behind(outbound, now_seconds)
+        self._arriving.clear()
+
+    def _finish(self, outbound: OutboundBatch, results: list[Any]) -> None:
+        """Hand the results to the slots and make space for the route's next batch."""
+        ticket = outbound.ticket
+        del self._tickets[ticket]
+        if ticket > self.newest_answered:
+            self.newest_answered = ticket
+        route = outbound.route
+        if route.outstanding[0] is outbound:
+            route.outstanding.popleft()
+        else:
+            poison_overtaken(route.outstanding, outbound)
+            route.outstanding.remove(outbound)
+        self._deliver(outbound, results)
+        if (route.commands or route.is_being_recalled()) and not route.is_dirty:
+            self._mark(route)
+
+    def _fail(self, outbound: OutboundBatch, error: str) -> None:
+        if error == UNKNOWN_OUTCOME:
+            self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.slots)
+        self._finish(outbound, [error] * len(outbound.slots))
+
+    def _replace_session(self, outbound: OutboundBatch, status: ReplyStatus) -> None:
+        """Begin a new session: under the present session `outbound` will never be executed.
+
+        The group has forgotten the session, as it was idle for too long, or cannot accept it.
+        Batches that were certainly not executed move to the new session. That includes all after a
+        batch that was never executed.
+        """
+        route = outbound.route
+        is_certain = not outbound.unresolved
+        self._start_session(route)
+        is_behind = False
+        for waiting in list(route.outstanding):
+            is_behind = is_behind or waiting is outbound
+            if waiting.is_read:
+                continue
+            if waiting.unresolved and not (is_certain and is_behind):
+                self._fail(waiting, UNKNOWN_OUTCOME)
+            elif waiting is outbound and status in _REFUSALS:
+                self._fail(waiting, _REFUSALS[status])
+            elif waiting is outbound and status is ReplyStatus.LATE:
+                self._fail(waiting, self._unanswered(route))
+            else:
+                route.sequence += 1
+                waiting.batch = _renumbered(waiting.batch, route.session, route.sequence)
+        self._take_back(route)
+
+    def _start_session(self, route: Route) -> None:
+        route.session = self._new_session()
+        route.sequence = 0
+
+    def _new_session(self) -> int:
+        """Return a session id that no router has used."""
+        return self._random_bits(63)
+
+    # Repetition -------------------------------------------------------------------------------
+
+    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        """Send again the batches that a broken link may have lost, or that waited for this link."""
+        target = (node, shard)
+        for route in list(self._busy):
+            if not route.outstanding:
+                continue
+            if is_up:
+                if route.outstanding[-1].target is None:
+                    route.is_held = False
+                    self._send_waiting(route)
+            elif any(o.target == target for o in route.outstanding):
+                self._link_lost(route, target)
+
+    def leader_changed(self, group: int) -> None:
+        """Schedule the batches that were waiting for the group's new leader.
+
+        Without this call it would wait for the next tick, as it does where no replica runs.
+        """
+        route = self._routes.get(group)
+        if route is None or route.is_dirty:
+            return
+        if route.outstanding or route.commands:
+            self._mark(route)
+
+    def tick(self) -> None:
+        """Try again to reach leaders, and answer commands that have waited too long."""
+        now_seconds = self._now_seconds()
+        if self._arriving:
+            self._prolong_behind_pages(now_seconds)
+        is_removed = self._shared.is_removed
+        # The others do not speak to a node that has left.
+        timeout_seconds = 0.0 if is_removed else self._request_timeout_seconds
+        busy = self._busy
+        self._busy = []
+        for route in busy:
+            route.is_held = False
+            if not (route.outstanding or route.commands or route.is_dirty or route.connections):
+                route.is_busy = False
+                continue
+            self._busy.append(route)
+            if route.outstanding:
+                if is_removed or self._is_late(route, now_seconds):
+                    self._time_out(route)
+                else:
+                    self._follow_leader(route)
+                    if any(self._is_overdue(o, now_seconds) for o in route.outstanding):
+                        self._repeat(route)
+            if route.commands:
+                late_count = route.count_older(now_seconds - timeout_seconds)
+                if late_count:
+                    self._fail_waiting(route, self._unanswered(route), late_count)
+                elif self._leaders.is_beyond_repair(route):
+                    self._fail_waiting(route, DAMAGED, len(route.commands))
+                if route.commands:
+                    route.note_arrivals(now_seconds)
+                    if not route.is_dirty:
+                        self._mark(route)
+
+    def refuse_unsent(self, group: int) -> None:
+        """Fail now the commands of a group that no leader can have received."""
+        route = self._routes.get(group)
+        if route is None:
+            return
+        self._fail_waiting(route, NO_LEADER, len(route.commands))
+        has_unsent = any(not each.unresolved for each in route.outstanding)
+        if has_unsent and not route.has_patient_caller(self._now_seconds()):
+            self._time_out(route)
+
+    def forget_leader(self, group: int) -> None:
+        """Forget a group's leader and term."""
+        self._shared.set_route(group, 0, 0)
+        route = self._routes.get(group)
+        if route is not None:
+            route.leader = route.term = route.avoid_node = route.avoid_term = 0
+
+    def abandon(self, group: int) -> None:
+        """Fail all commands of a group and forget its leader: another group may get its number."""
+        route = self._routes[group]
+        self._fail_waiting(route, NO_LEADER, len(route.commands))
+        self._time_out(route)
+        route.done_session = route.done_sequence = 0
+        self.forget_leader(group)
+
+    def last_write(self, group: int) -> tuple[int, int]:
+        """Return the session and sequence of the last write that a group has answered, or zeros."""
+        route = self._routes[group]
+        return route.done_session, route.done_sequence
+
+    def set_epoch(self, group: int, epoch: int) -> None:
+        """Set `Request.epoch` for the next batches of a group."""
+        self._routes[group].epoch = epoch
+
+    def _is_late(self, route: Route, now_seconds: float) -> bool:
+        """Return whether a deadline has passed. Extend the deadlines if a caller still waits."""
+        if all(each.deadline_seconds > now_seconds for each in route.outstanding):
+            return False
+        if not route.has_patient_caller(now_seconds):
+            return True
+        for outbound in route.outstanding:
+            outbound.deadline_seconds = now_seconds + self._request_timeout_seconds
+        self._leaders.pass_over(route, route.leader)
+        return False
+
+    def _time_out(self, route: Route) -> None:
+        """Answer all outstanding batches of a group, and abandon its session."""
+        for outbound in list(route.outstanding):
+            is_unknown = outbound.unresolved and not outbound.is_read
+            self._fail(outbound, UNKNOWN_OUTCOME if is_unknown else self._unanswered(route))
+        self._start_session(route)
+        # The node that was asked does not answer.
+        self._leaders.pass_over(route, route.leader)
+
+    def _fail_waiting(self, route: Route, error: str, count: int) -> None:
+        """Answer the oldest commands of a group that were never sent."""
+        _, slots, positions, _ = route.take(count)
+        deliver(slots, positions, [error] * len(slots))
+
+    # Extension points -------------------------------------------------------------------------
+
+    def has_room_for_replies(self) -> bool:
+        """Return whether the node has memory for another large reply."""
+        return True
+
+    def _revisit(self, route: Route) -> None:
+        """Handle the batches in flight before forming new ones."""
+        self._follow_leader(route)
+
+    def _request_in_place(self, outbound: OutboundBatch) -> Batch:
+        """Return the first attempt of a batch that `is_local`."""
+        return outbound.batch
+
+    def _is_awaited(self, outbound: OutboundBatch) -> bool:
+        """Return whether the next wave should wait for the reply."""
+        return not outbound.route.detour
+
+    def _detour_of(self, outbound: OutboundBatch) -> int:
+        """Return the number under which the leader keeps this batch in order with others."""
+        return outbound.route.detour
+
+    def _left_ms(self, outbound: OutboundBatch) -> int:  # noqa: ARG002
+        """Return `Request.left_ms` for an attempt that is sent now."""
+        return 0
+
+    def _wait_behind(self, outbound: OutboundBatch, now_seconds: float) -> None:
+        """Give a batch and the commands after it more time, since its leader is working."""
+        outbound.prolong(now_seconds, self._request_timeout_seconds)
+        outbound.route.restart_wait(now_seconds)
+
+    def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
+        """Handle BLOCKED or RECALLED."""
+
+    def _take_page(self, outbound: OutboundBatch, reply: Reply) -> bool:  # noqa: ARG002
+        """Consume a partial reply if it is a page of one result; return whether it was."""
+        return False
+
+    def _joined_results(self, outbound: OutboundBatch) -> list[Any]:
+        """Return the results once all partial replies have arrived."""
+        return outbound.results
+
+    def _note_moved(self, outbound: OutboundBatch, results: list[Any], table: bytes) -> None:
+        """Handle the routing table of a reply to an outdated request."""
+
+    def _deliver(self, outbound: OutboundBatch, results: list[Any]) -> None:
+        deliver(outbound.slots, outbound.positions, results)
+
+    def _link_lost(self, route: Route, target: tuple[int, int]) -> None:  # noqa: ARG002
+        self._take_back(route)
+        self._send_waiting(route)
+
+    def _unanswered(self, route: Route) -> str:  # noqa: ARG002
+        """Return the error for commands that timed out and were not executed."""
+        return REMOVED if self._shared.is_removed else NO_LEADER
+
+
+def _anywhere(_commands: list[list[bytes]], count: int) -> int:
+    return count
+
+
+def _before(route: Route, outbound: OutboundBatch) -> list[OutboundBatch]:
+    """Return the outstanding batches before `outbound`."""
+    return list(takewhile(lambda earlier: earlier is not outbound, route.outstanding))
+
+
+def _renumbered(batch: Batch, session: int, sequence: int) -> Batch:
+    """Return a copy of `batch` with a new session. An entry may still use the original."""
+    return Batch(
+        batch.group, session, sequence, 1, batch.commands, batch.write_positions, batch.blob
+    )

@@ -1,0 +1,374 @@
+"""Snapshots of this shard's own groups: when a snapshot is due, how it is taken, what it replaces.
+
+Every replica takes its own snapshots, leader or not. The next is due once the entries applied since
+the last have `snapshot.log_bytes`, or the size of the last snapshot, if that is more: so snapshots
+never write more than the log does. They are taken one after the other, by another thread that works
+half of the time at most, since it shares the interpreter with the event loop.
+
+The order is: the snapshot is durable -> the log's metadata names it and the log is compacted,
+durably -> older snapshots are removed. The store retains some of them. The log is kept back to the
+oldest of these, and to those that are being sent: their receivers continue from there. The
+owner may delay compaction further.
+"""
+
+import asyncio
+import logging
+import threading
+import time
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import closing
+from typing import Final, NamedTuple, Protocol
+
+from rafter_core.log_event import LogEvent
+from rafter_storage.errors import SnapshotFailed, SnapshotRefused, StorageError
+from rafter_storage.group_state import GroupChange
+from rafter_storage.snapshot_reader import SnapshotInfo
+from rafter_storage.snapshot_store import SnapshotStore
+from rafter_storage.snapshot_writer import SnapshotWriter
+from rafter_transport.express.snapshot_io import Run
+from rafter_transport.worker import Worker
+from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.engine import Engine
+from rafterd.multiraft.engine.interfaces import Buggify, never
+from rafterd.multiraft.engine.replica import LogPosition, Replica
+
+logger: Final = logging.getLogger(f"rafter.{__name__}")
+
+IMAGE_NAME = "image"
+"""The only file of a snapshot, with the output of `save_snapshot`."""
+
+RETRY_SECONDS = 10.0
+"""How long a group whose snapshot failed waits before the next try: a full disk stays full."""
+
+LARGE_BYTES = 16 << 20
+INTERVAL_SECONDS = 3.0
+"""The least time between the starts of large snapshots, which compete with the log for the disk."""
+
+WORK_SECONDS = 0.0005
+PAUSE_SECONDS_MAX = 0.05
+
+
+class _Thread(threading.local):
+    busy_since = 0.0
+    """When this thread last rested."""
+
+
+_thread: Final = _Thread()
+
+
+class SnapshotLimits(Protocol):
+    """Retention limits for a group, from the [snapshot] section of the configuration."""
+
+    @property
+    def log_bytes(self) -> int:
+        """How much log may be applied before the next snapshot is due."""
+
+    @property
+    def log_entries(self) -> int:
+        """The same, as a number of entries."""
+
+    @property
+    def retained(self) -> int:
+        """How many snapshots of a group stay on disk."""
+
+    @property
+    def chunk_bytes(self) -> int:
+        """The size of the parts that have a checksum each, and travel one by one."""
+
+
+class SnapshotAbandoned(Exception):
+    """The shard ends, or the state is being replaced: this snapshot is not needed any more."""
+
+
+class _StartedSnapshot(NamedTuple):
+    """A snapshot whose state is frozen, and the payload bytes that the log had at that time."""
+
+    position: LogPosition
+    covered_bytes: int
+    writer: SnapshotWriter
+    image: Generator[bytes, None, None]
+
+
+class SnapshotTaker:
+    """Takes the snapshots of one shard's groups. All but the writing runs on its loop."""
+
+    def __init__(
+        self,
+        *,
+        engine: Engine,
+        store: SnapshotStore,
+        limits: SnapshotLimits,
+        groups_max: int,
+        run: Run,
+        now_seconds: Callable[[], float],
+        counters: memoryview,
+        buggify: Buggify = never,
+    ) -> None:
+        """Begin with nothing to do, for up to `groups_max` groups."""
+        self._engine = engine
+        self._store = store
+        self._limits = limits
+        self._run = run
+        self._now_seconds = now_seconds
+        self._counters = counters
+        self._buggify = buggify
+        self.is_delayed: Callable[[int, int], bool] = lambda _group, _index: False
+        """Whether the owner takes over the compaction of a group's log up to an index."""
+        self._requested: set[int] = set()
+        self._retry_at_seconds: dict[int, float] = {}
+        self._next_full_check_seconds = 0.0
+        self._is_closed = False
+        # Groups whose last snapshot failed on a full disk.
+        self._disk_full_groups: set[int] = set()
+        # Groups that another component snapshots, and those whose snapshot was aborted for it.
+        self._lent: set[int] = set()
+        self._disturbed: set[int] = set()
+        self._worker: Worker[int] = Worker(self._take_each, capacity=max(1, groups_max))
+
+    async def work(self) -> None:
+        """Take the requested snapshots until `close`. The owner runs this as a task."""
+        await self._worker.run()
+
+    def poll(self) -> None:
+        """Request a snapshot of each group that needs one. Called several times a second.
+
+        Sleeping groups are checked less often: they need a snapshot only if the last has failed, or
+        has proved damaged.
+        """
+        now_seconds = self._now_seconds()
+        replicas: Iterable[Replica] = self._engine.active
+        if now_seconds >= self._next_full_check_seconds:
+            self._next_full_check_seconds = now_seconds + RETRY_SECONDS
+            replicas = self._engine.replicas.values()
+        for replica in replicas:
+            group = replica.group
+            if now_seconds >= self._retry_at_seconds.get(group, 0.0) and self._is_due(replica):
+                self.request(group)
+
+    def request(self, group: int) -> bool:
+        """Queue a snapshot of a group; return False if one is already queued."""
+        if self._is_closed or group in self._requested or not self._worker.push(group):
+            return False
+        self._requested.add(group)
+        return True
+
+    def lend(self, group: int) -> None:
+        """Suspend snapshots of a group until `take_back`, and abort the one in progress.
+
+        State machines make one snapshot at a time.
+        """
+        self._lent.add(group)
+        self._disturbed.add(group)
+
+    def take_back(self, group: int) -> None:
+        """Resume snapshots of a group."""
+        self._lent.discard(group)
+
+    def compactable_index(self, group: int) -> int:
+        """Return up to where neither a retained snapshot nor a transfer needs a group's log."""
+        index = self._store.compactable_index(group)
+        read_index = self._store.oldest_read_index(group)
+        return index if read_index is None or self._engine.is_disk_full else min(index, read_index)
+
+    def close(self) -> None:
+        """Stop taking snapshots, and abort the one in progress; `work` returns soon."""
+        self._is_closed = True
+        self._worker.close()
+
+    def _is_due(self, replica: Replica) -> bool:
+        if replica.is_installing or replica.group in self._lent:
+            return False
+        newest = self._store.newest(replica.group)
+        newest_index = 0 if newest is None else newest.index
+        if newest_index < replica.snapshot_index:
+            # The snapshot at that index has proved damaged. A follower that lags needs another
+            # one, and the log of an idle group does not grow until the next would be due.
+            return True
+        limits = self._limits
+        log_bytes = limits.log_bytes
+        if newest is not None:
+            log_bytes = max(log_bytes, newest.manifest.size_bytes)
+        entries = replica.node.applied - newest_index
+        return entries > 0 and (
+            entries >= limits.log_entries
+            or replica.logged_bytes >= log_bytes
+            or self._buggify("taker.early_snapshot")
+        )
+
+    async def _take_each(self, groups: list[int]) -> None:
+        for group in groups:
+            replica = self._engine.replicas.get(group)
+            if replica is not None and not self._is_closed:
+                await self._take(replica)
+            self._requested.discard(group)
+
+    def _begin(self, replica: Replica) -> _StartedSnapshot | None:
+        """Freeze the state, unless a snapshot of the leader is about to replace it."""
+        group, position = replica.group, replica.applied
+        if replica.is_installing or position.index < replica.snapshot_index or group in self._lent:
+            return None
+        try:
+            writer = self._store.begin(
+                group,
+                position.index,
+                position.term,
+                replica.node.membership,
+                position.membership_index,
+            )
+        except SnapshotRefused as error:
+            self._retry_at_seconds[group] = self._now_seconds() + RETRY_SECONDS
+            logger.info(
+                LogEvent("snapshot put off", group=group, index=position.index, reason=error)
+            )
+            return None
+        self._disturbed.discard(group)
+        image = replica.machine.save_snapshot(replica.machine.prepare_snapshot())
+        return _StartedSnapshot(position, replica.logged_bytes, writer, image)
+
+    async def _take(self, replica: Replica) -> None:
+        """Take one snapshot, of a state between two entries."""
+        settled: asyncio.Future[_StartedSnapshot | None] = (
+            asyncio.get_running_loop().create_future()
+        )
+
+        def begin() -> None:
+            if not settled.done():
+                settled.set_result(None if replica.is_condemned else self._begin(replica))
+
+        replica.call_between_entries(begin)
+        begun = await settled
+        if begun is None:
+            return
+        group = replica.group
+        position, covered_bytes, writer, image = begun
+
+        def is_useless() -> bool:
+            # An installed snapshot has replaced the state, perhaps in part of the snapshot already.
+            return (
+                self._is_closed
+                or replica.is_condemned
+                or replica.is_installing
+                or replica.snapshot_index > position.index
+            )
+
+        def is_given_up() -> bool:
+            return is_useless() or group in self._disturbed
+
+        started_seconds = self._now_seconds()
+        try:
+            info = await self._run(lambda: _write(writer, image, is_given_up))
+        except Exception as error:  # noqa: BLE001 - it costs a snapshot, and not the shard
+            await self._run(writer.abort)
+            self._failed(group, position.index, SnapshotAbandoned() if is_given_up() else error)
+            return
+        self._store.admit(writer)
+        self._counters[Counter.SNAPSHOTS_TAKEN_TOTAL] += 1
+        self._disk_full_groups.discard(group)
+        if info.manifest.size_bytes >= LARGE_BYTES:
+            self._retry_at_seconds[group] = started_seconds + INTERVAL_SECONDS
+        seconds = round(self._now_seconds() - started_seconds, 1)
+        logger.info(
+            LogEvent(
+                "snapshot taken",
+                group=group, index=position.index, bytes=info.manifest.size_bytes, seconds=seconds,
+            )
+        )  # fmt: skip
+        if not is_useless():
+            replica.snapshot_taken(position.index, covered_bytes)
+            await record_snapshot(
+                self._cut(info), engine=self._engine, store=self._store, run=self._run
+            )
+
+    def _failed(self, group: int, index: int, error: Exception) -> None:
+        if isinstance(error, SnapshotAbandoned):
+            logger.info(LogEvent("snapshot given up", group=group, index=index))
+            return
+        self._retry_at_seconds[group] = self._now_seconds() + RETRY_SECONDS
+        self._counters[Counter.SNAPSHOTS_FAILED_TOTAL] += 1
+        if isinstance(error, SnapshotFailed) and error.is_disk_full:
+            # Snapshots are tried again all the time, since they free the log; log this once.
+            if group in self._disk_full_groups:
+                return
+            self._disk_full_groups.add(group)
+        # An error of the state machine itself is a bug: log where it comes from.
+        trace = None if isinstance(error, StorageError) else error
+        failure = LogEvent("snapshot failed", group=group, index=index, error=error)
+        logger.error(failure, exc_info=trace)
+
+    def _cut(self, info: SnapshotInfo) -> GroupChange:
+        """Return the change that records a new snapshot in the log, and compacts the log."""
+        group = info.group
+        compact_to = min(self.compactable_index(group), info.index)
+        return GroupChange(
+            group,
+            membership=(info.membership_index, info.membership),
+            snapshot=(info.index, info.term),
+            compact_to=0 if self.is_delayed(group, compact_to) else compact_to,
+        )
+
+
+async def record_snapshot(
+    change: GroupChange, *, engine: Engine, store: SnapshotStore, run: Run
+) -> None:
+    """Let the log name a snapshot, durably, and then remove the snapshots that it replaces.
+
+    Does not return if the engine stops. Raises nothing.
+    """
+    assert change.snapshot is not None
+    group = change.group
+    recorded: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+    engine.change(change, recorded.set_result)
+    if not await recorded:
+        return
+    newest = store.newest(group)
+    if newest is None or newest.index != change.snapshot[0]:
+        # A newer snapshot has arrived. Nothing is removed before the log names that one.
+        return
+    try:
+        removal = store.retire(group)
+        if removal.paths:
+            await run(removal.run)
+    except StorageError as error:
+        # They only take space; the next start removes them.
+        logger.error(LogEvent("old snapshots not removed", group=group, error=error))
+
+
+def _write(
+    writer: SnapshotWriter, image: Generator[bytes, None, None], is_given_up: Callable[[], bool]
+) -> SnapshotInfo:
+    """Write and publish a snapshot, on a background thread."""
+    # The state machine keeps its state frozen until the snapshot is closed.
+    with closing(image):
+        for chunk in paced(image):
+            # Check after producing the chunk: the state may have been replaced meanwhile.
+            if is_given_up():
+                raise SnapshotAbandoned
+            writer.write(IMAGE_NAME, chunk)
+    # An empty snapshot has a file, too.
+    writer.write(IMAGE_NAME, b"")
+    return writer.finish()
+
+
+def paced(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield chunks, and after WORK_SECONDS sleep as long as it took to make and use them.
+
+    For background threads. While one is busy, the loop waits a switch interval for the GIL after
+    each system call, which happens about a dozen times per iteration.
+    """
+    _thread.busy_since = time.perf_counter()
+    for chunk in chunks:
+        yield chunk
+        _rest(PAUSE_SECONDS_MAX)
+
+
+def rest_beside_loop() -> None:
+    """Like `paced`, for long work that yields no chunks. The main thread never sleeps."""
+    if threading.current_thread() is not threading.main_thread():
+        _rest(WORK_SECONDS)
+
+
+def _rest(seconds_max: float) -> None:
+    busy_seconds = time.perf_counter() - _thread.busy_since
+    if busy_seconds >= WORK_SECONDS:
+        time.sleep(min(busy_seconds, seconds_max))
+        _thread.busy_since = time.perf_counter()

@@ -1,0 +1,105 @@
+import time
+
+from rafter_storage.portable import elapsed_seconds
+from rafterd.multiraft.routing.clock import BELIEVED_MILLISECONDS, Clock
+
+HOUR = 3_600_000
+NOON = 1_700_000_000_000
+
+
+class Hands:
+    """The clocks of a machine, in milliseconds."""
+
+    def __init__(self) -> None:
+        self.elapsed = 5000
+        self.ahead = 0
+        self.clock = Clock(
+            lambda: (NOON + self.elapsed + self.ahead) / 1000, lambda: self.elapsed / 1000
+        )
+
+    def poll(self, milliseconds: int) -> list[bool]:
+        """Let time pass, and look ten times a second."""
+        looks = []
+        for _ in range(0, milliseconds, 100):
+            self.elapsed += 100
+            looks.append(self.clock.poll())
+        return looks
+
+    @property
+    def error(self) -> int:
+        """The estimated error of the wall clock."""
+        return self.clock.epoch_ms - NOON
+
+
+def test_wall_clock_time_is_that_of_the_machine() -> None:
+    clock = Clock(time.time, elapsed_seconds)
+    assert abs(clock.epoch_ms + clock.elapsed_ms() - time.time() * 1000) < 60_000
+
+
+def test_a_leap_counts_only_when_it_has_lasted() -> None:
+    hands = Hands()
+    hands.ahead = HOUR
+    assert not any(hands.poll(BELIEVED_MILLISECONDS))
+    assert hands.error == 0
+    assert any(hands.poll(1000))
+    assert hands.error == HOUR
+
+
+def test_a_clock_that_is_wrong_for_a_moment_changes_nothing() -> None:
+    hands = Hands()
+    for ahead in (HOUR, 0, -HOUR, 0, 2 * HOUR, HOUR, 0):
+        hands.ahead = ahead
+        assert not any(hands.poll(BELIEVED_MILLISECONDS * 3 // 4))
+        assert hands.error == 0
+
+
+def test_small_corrections_apply_at_once_and_are_not_jumps() -> None:
+    hands = Hands()
+    hands.ahead = -300
+    assert hands.poll(100) == [False]
+    assert hands.error == -300
+
+
+def test_one_wrong_clock_of_three_does_not_count_whichever_it_is() -> None:
+    for wrong in range(3):
+        hands = Hands()
+        errors = [HOUR if node == wrong else 0 for node in range(3)]
+        hands.ahead = errors[0]
+        hands.poll(2 * BELIEVED_MILLISECONDS)
+        for _ in range(4):
+            for node in (1, 2):
+                hands.clock.hear(node, NOON + hands.elapsed + errors[node])
+            assert hands.error == 0
+            assert not any(hands.poll(BELIEVED_MILLISECONDS))
+
+
+def test_a_new_node_adopts_peer_time_at_once_and_later_changes_after_a_delay() -> None:
+    hands = Hands()
+    hands.ahead = HOUR
+    hands.poll(2 * BELIEVED_MILLISECONDS)
+    assert hands.clock.hear(2, NOON + hands.elapsed)
+    assert hands.error == 0
+    assert not hands.clock.hear(2, NOON + hands.elapsed - HOUR)
+    assert not any(hands.poll(1000))
+    assert hands.error == 0
+
+
+def test_the_time_of_a_silent_node_expires() -> None:
+    hands = Hands()
+    hands.clock.hear(2, NOON + hands.elapsed)
+    hands.ahead = HOUR
+    hands.poll(BELIEVED_MILLISECONDS)
+    assert hands.error == 0
+    hands.poll(BELIEVED_MILLISECONDS + 1000)
+    assert hands.error == HOUR
+    assert hands.clock.hear(2, NOON + hands.elapsed), "it is as new"
+
+
+def test_clocks_that_are_behind_an_observed_time_are_ignored() -> None:
+    hands = Hands()
+    hands.clock.hear(2, NOON + hands.elapsed - HOUR)
+    assert hands.error == -HOUR
+    now = NOON + hands.elapsed
+    assert hands.clock.epoch_after(now - 2 * HOUR) == NOON - HOUR
+    assert hands.clock.epoch_after(now - 5000) == NOON
+    assert hands.clock.epoch_after(now + HOUR) == NOON - HOUR, "then none of them helps"

@@ -1,0 +1,68 @@
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from rafter_transport.payload import Channel, PayloadError
+from rafterd.multiraft.routing.time_exchange import TimeExchange
+from tests.daemon.multiraft.routing.test_clock import HOUR, NOON, Hands
+
+
+class Node:
+    """One shard of a node; what it posts is kept."""
+
+    def __init__(self, number: int) -> None:
+        self.hands = Hands()
+        self.news = 0
+        self.sent: list[tuple[int, int, Any]] = []
+        self.exchange = TimeExchange(number, self.hands.clock, self, self._on_news)
+
+    def _on_news(self) -> None:
+        self.news += 1
+
+    def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:
+        assert channel is Channel.ADMIN
+        self.sent.append((node, shard, item))
+        return True
+
+    def flush(self) -> None:
+        return
+
+    def taken(self) -> list[tuple[int, int, Any]]:
+        sent, self.sent = self.sent, []
+        return sent
+
+
+def test_the_time_is_sent_on_connect_and_periodically() -> None:
+    node = Node(1)
+    node.exchange.link_changed(2, 0, is_up=True)
+    node.exchange.link_changed(1, 1, is_up=True)
+    expected = [(2, 0, ["time", NOON + node.hands.elapsed])]
+    assert node.taken() == expected
+    node.exchange.send_time()
+    assert node.taken() == expected
+    node.exchange.link_changed(2, 0, is_up=False)
+    node.exchange.send_time()
+    assert node.taken() == []
+
+
+def test_a_node_with_a_wrong_clock_learns_so_from_its_first_peer() -> None:
+    node = Node(1)
+    node.hands.ahead = HOUR
+    node.hands.poll(100_000)
+    assert node.hands.error == HOUR
+    item = ["time", NOON + node.hands.elapsed]
+    assert node.exchange.receive(2, [["status", 7], item, ["status-of", 8]]) == [
+        ["status", 7],
+        ["status-of", 8],
+    ]
+    assert (node.hands.error, node.news) == (0, 1)
+    node.exchange.receive(2, [item])
+    assert node.news == 1
+
+
+@pytest.mark.parametrize("item", [["time"], ["time", "noon"], ["time", True], ["time", 1.5]])
+def test_an_invalid_time_is_a_peer_error(item: list[Any]) -> None:
+    with pytest.raises(PayloadError):
+        Node(1).exchange.receive(2, [item])

@@ -1,0 +1,102 @@
+"""Batches of all groups leave together, and no group waits for long."""
+
+from __future__ import annotations
+
+from rafterd.multiraft.routing.waves import WAIT_SECONDS_MAX, Waves
+from tests.daemon.fakes import FakeScheduler
+
+
+class FakeRouter:
+    """Forms one batch for each group that waits; the test answers them."""
+
+    def __init__(self) -> None:
+        self.waiting: list[str] = []
+        self.sent: list[list[str]] = []
+        self.newest_ticket = self.newest_answered = self.newest_awaited = 100
+
+    @property
+    def has_work(self) -> bool:
+        return bool(self.waiting)
+
+    def form_batches(self) -> None:
+        self.sent.append(self.waiting)
+        for group in self.waiting:
+            self.newest_ticket += 1
+            if group != "finish":
+                self.newest_awaited = self.newest_ticket
+        self.waiting = []
+
+
+class Bench:
+    def __init__(self) -> None:
+        self.router = FakeRouter()
+        self.now_seconds = 0.0
+        self.scheduler = FakeScheduler()
+        self.waves = Waves(self.router, self.scheduler, lambda: self.now_seconds)
+
+    def round(self, *groups: str) -> list[list[str]]:
+        """Run a round for which commands of these groups came; return what was sent so far."""
+        self.router.waiting += groups
+        self.waves.begin_round()
+        self.waves.end_round()
+        return self.router.sent
+
+
+def test_commands_of_all_groups_that_come_while_a_wave_is_in_flight_leave_together() -> None:
+    bench = Bench()
+    assert bench.round("a") == [["a"]]
+    assert bench.round("b") == [["a"]]
+    assert bench.round("c") == [["a"]]
+    bench.router.newest_answered = 101
+    # The clients get their replies first.
+    assert bench.round() == [["a"]]
+    assert bench.scheduler.rounds_asked == 1
+    assert bench.round("a") == [["a"], ["b", "c", "a"]]
+
+
+def test_commands_triggered_by_a_reply_leave_in_the_next_round() -> None:
+    bench = Bench()
+    bench.round("hold")
+    bench.router.newest_answered = 101
+    assert bench.round("decide") == [["hold"]]
+    assert (bench.scheduler.rounds_asked, bench.scheduler.timers) == (1, [])
+    assert bench.round() == [["hold"], ["decide"]]
+
+
+def test_an_answer_to_an_earlier_wave_does_not_begin_the_next() -> None:
+    bench = Bench()
+    bench.round("slow", "quick")
+    bench.router.newest_answered = 102
+    bench.round()
+    assert bench.round("quick") == [["slow", "quick"], ["quick"]]
+    bench.router.newest_answered = 102  # the slow group's, whose ticket is 101
+    bench.round("other")
+    assert bench.round() == [["slow", "quick"], ["quick"]]
+
+
+def test_a_silent_group_delays_the_others_only_up_to_the_limit() -> None:
+    bench = Bench()
+    bench.round("stuck")
+    bench.now_seconds += WAIT_SECONDS_MAX / 2
+    assert bench.round("a") == [["stuck"]]
+    assert bench.round("b") == [["stuck"]]
+    ((seconds, patience_ended),) = bench.scheduler.timers
+    assert seconds == WAIT_SECONDS_MAX / 2
+    bench.now_seconds += seconds
+    patience_ended()
+    assert bench.scheduler.rounds_asked == 1
+    assert bench.round() == [["stuck"], ["a", "b"]]
+
+
+def test_nobody_waits_for_batches_that_finish_transactions() -> None:
+    bench = Bench()
+    bench.round("finish")
+    assert bench.round("a", "finish") == [["finish"], ["a", "finish"]]
+    assert bench.round("b") == [["finish"], ["a", "finish"]]
+
+
+def test_a_round_that_forms_no_batch_begins_no_wave() -> None:
+    bench = Bench()
+    bench.round()
+    assert bench.round("a") == [["a"]]
+    assert not bench.scheduler.timers

@@ -1,3 +1,0 @@
-from tests.kv.cli.conftest import cluster
-
-__all__ = ["cluster"]

@@ -1,0 +1,34 @@
+"""LCS, beside a real redis-server."""
+
+from hypothesis import HealthCheck, given, settings
+
+from rafter_kv.data.commands.lcs import lcs
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.results import is_error
+from tests.differential.subsequences import OPTIONS, TEXT
+from tests.kv.differential import Pair
+
+
+@settings(max_examples=250, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@given(TEXT, TEXT, OPTIONS)
+def test_it_finds_what_redis_finds(
+    pair: Pair, first: bytes, second: bytes, options: list[bytes]
+) -> None:
+    pair.run([[b"SET", b"a", first], [b"SET", b"b", second], [b"HSET", b"hash", b"f", b"v"]])
+    pair.run([[b"LCS", b"a", b"b"], [b"LCS", b"a", b"b", b"LEN"], [b"LCS", b"a", b"b", b"IDX"]])
+    pair.run([[b"LCS", b"a", b"b", b"IDX", b"MINMATCHLEN", b"2", b"WITHMATCHLEN"]])
+    pair.run([[b"LCS", b"a", other, *options] for other in (b"b", b"none", b"hash")])
+
+
+def test_long_strings_are_compared_and_longer_ones_refused(pair: Pair) -> None:
+    first = b"".join(b"%d" % (number * number) for number in range(600))
+    second = b"".join(b"%d" % (number * 7919) for number in range(900))
+    pair.run([[b"SET", b"a", first], [b"SET", b"b", second], [b"LCS", b"a", b"b", b"IDX"]])
+    keyspace = KeySpace()
+    keyspace.put(b"a", b"x" * 20_000)
+    assert is_error(lcs(keyspace, [b"LCS", b"a", b"a"], 0))
+
+
+def test_an_empty_stream_is_no_string(pair: Pair) -> None:
+    pair.clear()
+    pair.run([[b"XGROUP", b"CREATE", b"s", b"g", b"0", b"MKSTREAM"], [b"LCS", b"s", b"s"]])

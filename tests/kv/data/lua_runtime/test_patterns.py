@@ -1,0 +1,101 @@
+"""The pattern matcher in Lua agrees with the one in C, and long input with short input."""
+
+import random
+from importlib.resources import files
+
+import pytest
+
+from rafter_kv.data.lua_runtime.lua_state import new_state
+from tests.kv.data.lua_runtime.runtime_kit import run
+
+PIECES = [
+    "a",
+    "b",
+    ".",
+    "%a",
+    "%d",
+    "[ab]",
+    "[^a]",
+    "[]a-c]",
+    "[%]]",
+    "*",
+    "+",
+    "-",
+    "?",
+    "(",
+    ")",
+    "()",
+    "(a*)",
+    "(.-)",
+    "^",
+    "$",
+    "%1",
+    "%2",
+    "%0",
+    "%b()",
+    "%f[a]",
+    "%f[%z]",
+    "%",
+    "[",
+    "%f",
+    "%b",
+    "\0",
+    "%(",
+]
+COMPARE = b"""
+    local common, patterns = ...
+    common = loadstring(common)({}, function(message) error(message, 0) end)
+    patterns = loadstring(patterns)(common)
+    local function all(library, text, pattern, number, replacement)
+        local lines, each = {}, library.gmatch(text, pattern)
+        local function add(...)
+            for at = 1, select('#', ...) do lines[#lines + 1] = tostring((select(at, ...))) end
+            return ...
+        end
+        add(pcall(library.find, text, pattern, number))
+        add(pcall(library.find, text, pattern, number, true))
+        add(pcall(library.match, text, pattern, number))
+        for _, with in ipairs({replacement, {a = 1, b = {}}, add}) do
+            add(pcall(library.gsub, text, pattern, with, number))
+        end
+        for _ = 1, 4 do if not add(pcall(each)) then break end end
+        return table.concat(lines, '|')
+    end
+    return function(...) return all(patterns, ...), all(string, ...) end
+"""
+
+
+def test_random_patterns_match_as_in_c() -> None:
+    sources = [
+        files("rafter_kv.data.lua_runtime").joinpath(f"lua/{name}.lua").read_bytes()
+        for name in ("common", "patterns")
+    ]
+    compare, generator = new_state(0).execute(COMPARE, *sources), random.Random(1)
+    for _ in range(10_000):
+        text = bytes(generator.choices(b"aaabb1()]^\0", k=generator.randrange(9)))
+        pattern = "".join(generator.choices(PIECES, k=generator.randrange(6))).encode()
+        number = generator.choice([None, None, -20, -2, 0, 1, 3, 20])
+        replacement = generator.choice([b"", b"<%0%1>", b"%2", b"%%x%"])
+        ours, theirs = compare(text, pattern, number, replacement)
+        assert ours == theirs, (text, pattern, number, replacement)
+
+
+def test_a_deep_pattern_is_an_error_and_no_crash() -> None:
+    assert "stack overflow" in str(run("return ('a'):rep(1e5):find(('a?'):rep(1e5))"))
+
+
+@pytest.mark.parametrize(
+    "claim",
+    [
+        "s:upper() == ('ABC'):rep(5e5)",
+        "s:reverse() == ('cba'):rep(5e5)",
+        "(s .. 'd'):find('cd', 1, true) == #s",
+        "s:gsub('b', '', 3000) == ('ac'):rep(3000) .. s:sub(9001)",
+        "table.concat(t, ',', 2, 9001) == ('x,'):rep(8999) .. 'x'",
+        "table.remove(t, 1) == 'first' and #t == 3e5 - 1",
+        "not table.insert(t, 1, 'new') and t[2] == 'first' and #t == 3e5 + 1",
+    ],
+)
+def test_functions_that_divide_long_input_give_the_usual_results(claim: str) -> None:
+    setup = "local s, t = ('abc'):rep(5e5), {'first'} for i = 2, 3e5 do t[i] = 'x' end"
+    assert run(f"{setup} return {claim}") == 1

@@ -1,0 +1,32 @@
+import pytest
+
+from rafter_kv.server.commands.permissions import why_forbidden
+from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.commands.user_rules import RulesError, list_text, parse_user, parse_users
+
+SAVED_BY_REDIS = (
+    b"user app on sanitize-payload "
+    b"#30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4 %R~r:* %W~w:* ~a:* "
+    b"resetchannels +@all -debug -module|load -select +select|0 "
+    b"(~o:* resetchannels &c -@all +get)\n"
+    b"user default on nopass sanitize-payload ~* &* +@all\n"
+)
+ALLOWED = "GET r:,SET w: GET,STRLEN w:,COPY r: w:,SUNIONSTORE w: r: a:,INCR a:,GET o:,SELECT 0"
+REFUSED = "GET w:,SET r: 1,SET w: 1 get,COPY w: a:,RENAME r: a:,LPOP w:,DEL o:,TYPE x,SELECT 1"
+
+
+@pytest.mark.parametrize("text", f"{ALLOWED},{REFUSED}".split(","))
+def test_a_file_of_redis_keeps_its_meaning_when_replicated_or_sent_with_a_script(text: str) -> None:
+    users = parse_users(SAVED_BY_REDIS, COMMANDS)
+    name, *rules = users[b"app"].packed_rules.split(b" ")
+    copies = parse_users(list_text(users), COMMANDS)[name], parse_user(name, rules, COMMANDS)
+    command = text.encode().split()
+    for user in (users[name], *copies):
+        is_allowed = why_forbidden(user, COMMANDS[command[0]], command) is None
+        assert is_allowed == (text in ALLOWED.split(","))
+
+
+@pytest.mark.parametrize("rule", [b"-flushal", b"(+get", b"(>pw)", b"(~a) +get)", b"%X~a", b"%~a"])
+def test_a_mistyped_rule_is_refused(rule: bytes) -> None:
+    with pytest.raises(RulesError):
+        parse_user(b"app", [rule], COMMANDS)

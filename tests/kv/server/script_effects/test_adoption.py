@@ -1,0 +1,184 @@
+"""A leader that adopts its overlay ends in the same state as a follower that executes the entry."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from rafter_core.features import FEATURE_LEVEL
+from rafter_core.sessions.batch import Batch, pack_payload, with_trailer
+from rafter_core.state_machine import Update
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
+from rafter_kv.data.script_requests import RUN
+from rafter_kv.data.state.databases import with_database
+from rafter_kv.data.state.event_sink import EventSink
+from rafter_kv.data.state.key_usage import UsageRules
+from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
+from rafter_kv.results import OK, Arguments, LongResult
+from rafter_kv.server.script_effects.adoption import Adoption
+from tests.differential import large
+from tests.kv.data.lua_runtime.runtime_kit import evaluator_above
+from tests.kv.fibers import run_in
+from tests.kv.random_commands import random_lists
+from tests.kv.server.script_effects.kit import NOW_MS, State
+from tests.kv.server.script_effects.test_overlay import CHANGES, steps_of
+from tests.support.scale import scaled
+
+CALL = b"return redis.pcall(unpack(ARGV))"
+
+
+def script(*command: bytes) -> list[bytes]:
+    return [RUN, b"", b"EVAL", CALL, b"0", *command]
+
+
+def scripts(text: str) -> list[list[bytes]]:
+    return [script(*line.encode().split()) for line in text.split(",")]
+
+
+class Replicas:
+    """A leader and a follower."""
+
+    def __init__(self, *lines: bytes) -> None:
+        self.leader, self.follower = State(*lines), State(*lines)
+        self.now_ms = NOW_MS
+        self.was_adopted = False
+        self._index = 0
+
+    def commit(self, commands: Sequence[Arguments], writes: list[int] | None = None) -> list[Any]:
+        """Evaluate a batch and apply it on both; return the leader's results."""
+        self._index += 1
+        machine, index = self.leader.machine, self._index
+        evaluator = evaluator_above(machine.databases, self.now_ms)
+        overlay = evaluator.overlay
+        overlay.adoption = Adoption()
+        entry = EvaluatedEntry(machine.databases, self.now_ms, STRING_BYTES_DEFAULT)
+        logged = run_in(overlay.fiber, lambda: evaluator.rewrite(commands, writes))
+        batch = Batch(1, 1, index, index, logged, writes)
+        entry.batches, entry.results = [batch], [evaluator.results]
+        machine.evaluated = entry if overlay.hand_over(entry) else None
+        overlay.close()
+        payload = with_trailer(pack_payload(self.now_ms, [batch]), [self.now_ms, [], FEATURE_LEVEL])
+        outcomes: Any = machine.update([Update(index, payload, [batch])])
+        self.follower.machine.update([Update(index, payload, None)])
+        self.was_adopted = self._kept(self.leader) is evaluator.results
+        assert self._whole(self.leader) == self._whole(self.follower), commands
+        assert self.leader.digests() == self.follower.digests(), commands
+        results: list[Any] = outcomes[0][0].results
+        return results
+
+    def _kept(self, state: State) -> Any:
+        return dict(state.machine.sessions.items())[1].results[self._index]
+
+    def _whole(self, state: State) -> str:
+        return repr([x.whole() if isinstance(x, LongResult) else x for x in self._kept(state)])
+
+
+def test_random_entries_leave_leader_and_follower_equal() -> None:
+    chance, adopted, total = random.Random(1), 0, 0
+    for commands in random_lists(2, scaled(15, 300)):
+        replicas, steps = Replicas(), steps_of(commands)
+        while steps:
+            count, batch = chance.randint(1, 8), []
+            for database, command in steps[:count]:
+                is_plain = DATA_COMMANDS[command[0]].is_write and chance.random() < 0.3
+                words = [command[0].split(b"|")[0], *command[1:]]
+                batch.append(with_database(database, [*command] if is_plain else script(*words)))
+            del steps[:count]
+            replicas.commit(batch)
+            adopted, total = adopted + replicas.was_adopted, total + 1
+            replicas.now_ms += chance.choice([0, 1, 1, 200, 60_000])
+            if chance.random() < 0.3:
+                replicas.leader.machine.rest(0)
+    assert adopted > total / 2
+
+
+@pytest.mark.parametrize("kind", CHANGES)
+def test_an_adopted_clone_shares_no_change_with_a_snapshot(kind: str) -> None:
+    filling = [*large.FILLING, *large.STREAM, (b"SETRANGE", b"text", b"3000000", b"x")]
+    replicas = Replicas()
+    for state in (replicas.leader, replicas.follower):
+        for _, command in steps_of([each for each in filling if kind.encode() in each[:3]]):
+            state.run(command)
+    machine = replicas.leader.machine
+    before = b"".join(machine.save_snapshot(machine.prepare_snapshot()))
+    prepared = machine.prepare_snapshot()
+    replicas.commit(scripts(CHANGES[kind]))
+    assert replicas.was_adopted
+    for state in (replicas.leader, replicas.follower):
+        for line in CHANGES[kind].replace("7", "8").split(","):
+            state.run(line.encode().split())
+    replicas.commit(scripts(CHANGES[kind]))
+    assert b"".join(machine.save_snapshot(prepared)) == before
+
+
+def test_only_keys_that_have_changed_lose_their_watchers() -> None:
+    replicas = Replicas(b"SET same 1", b"SADD set a", b"SET changed 1", b"SET gone 1")
+    watched = replicas.leader.machine.databases.first.watched
+    watched.update(dict.fromkeys(b"same set changed gone brief absent".split(), 1))
+    replicas.commit(
+        scripts(
+            "SETNX same 2,SADD set a,INCR changed,DEL gone,SET brief 1,DEL brief,PERSIST absent"
+        )
+    )
+    assert replicas.was_adopted
+    assert [*watched] == [b"same", b"set", b"absent"]
+
+
+def test_messages_deferred_writes_and_the_script_cache_take_effect() -> None:
+    replicas = Replicas(b"SADD s a")
+    machine, published = replicas.leader.machine, list[Arguments]()
+    machine.publish = published.append
+    machine.await_key(0, b"queue")
+    replicas.commit(scripts("SADD s b,PUBLISH channel text,RPUSH queue job"))
+    assert replicas.was_adopted
+    assert published == [[b"PUBLISH", b"channel", b"text"]]
+    assert machine.take_touched() == [(0, b"queue")]
+    assert machine.hash() == replicas.follower.machine.hash()
+
+
+@pytest.mark.parametrize(("key", "found"), [(b"k", b"1"), (b"other", b"x")])
+def test_a_read_between_two_scripts_sees_only_the_first(key: bytes, found: bytes) -> None:
+    replicas, count = Replicas(b"SET other x"), script(b"INCR", b"k")
+    assert replicas.commit([count, [b"GET", key], count], [0, 2]) == [1, found, 2]
+    assert replicas.was_adopted == (key == b"other")
+
+
+def test_each_write_counts_for_the_eviction_policy() -> None:
+    replicas, rules = Replicas(), UsageRules()
+    rules.configure("allkeys-lfu", log_factor=0)
+    for state in (replicas.leader, replicas.follower):
+        state.machine.databases.track_usage(rules)
+    replicas.commit([script(b"INCR", b"k")] * 20)
+    assert replicas.was_adopted
+    query = [b"OBJECT|FREQ", b"FREQ", b"k"]
+    assert replicas.leader.run(query) == replicas.follower.run(query) > 20
+
+
+EXPIRING = [b"SET %d v PX %d" % (number, 1 + number) for number in range(100)]
+
+
+@pytest.mark.parametrize(
+    ("lines", "text"),
+    [
+        (EXPIRING, "PERSIST 99,INCR 98,EXPIRE 97 1"),
+        ([b"HSET h a 1 b 2", b"HPEXPIRE h 5 FIELDS 1 a"], "HINCRBY h b x"),
+        ([], "SET k v PXAT 1,LPOP k"),
+    ],
+    ids=["keys", "fields", "own"],
+)
+def test_expired_data_is_removed_alike(lines: list[bytes], text: str) -> None:
+    replicas = Replicas(*lines)
+    replicas.now_ms += 1000
+    replicas.commit(scripts(text))
+
+
+def test_an_entry_with_keyspace_events_is_executed() -> None:
+    replicas, events = Replicas(), list[bytes]()
+    sink = EventSink(lambda _, name, _key: events.append(name), NOW_MS)
+    replicas.leader.machine.databases.first.events = sink
+    assert replicas.commit(scripts("SET k 1,INCR k")) == [OK, 2]
+    assert events == [b"new", b"set", b"incrby"]

@@ -1,0 +1,3 @@
+from tests.kv.tools.cli.conftest import cluster
+
+__all__ = ["cluster"]

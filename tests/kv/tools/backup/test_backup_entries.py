@@ -1,0 +1,149 @@
+"""What is in images: for an import, and counted."""
+
+from __future__ import annotations
+
+import pytest
+
+from rafter_core.sessions.session import Sessions
+from rafter_kv.data.commands.plain_values import plain_value
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.rdb.file_reader import Entry
+from rafter_kv.data.rdb.values import (
+    HashData,
+    ListData,
+    SetData,
+    SortedSetData,
+    StreamData,
+    Value,
+)
+from rafter_kv.data.state.databases import Databases
+from rafter_kv.data.state.snapshots import PreparedSnapshot, write_image
+from rafter_kv.tools.backup.backup_entries import SnapshotCounts, snapshot_content
+from rafter_kv.tools.backup.blocks import BackupError
+from tests.kv.data.commands.test_keys import run
+from tests.kv.data.state.kit import stored_values
+
+LONG = b"x" * 100
+COUNT = 6000
+
+
+def filled() -> Databases:
+    """Return small values of all types in database 0, and large ones in database 3."""
+    databases = Databases()
+    for keyspace, count in ((databases.first, 3), (databases.open(3), COUNT)):
+        numbers = range(count)
+        run(keyspace, b"SET string %b" % (LONG * count))
+        run(keyspace, b"RPUSH list " + b" ".join(b"%d%b" % (at, LONG) for at in numbers))
+        run(keyspace, b"SADD set " + b" ".join(b"%d%b" % (at, LONG) for at in numbers))
+        run(keyspace, b"HSET hash " + b" ".join(b"%d %b" % (at, LONG) for at in numbers))
+        run(keyspace, b"ZADD sorted " + b" ".join(b"%d %d%b" % (at, at, LONG) for at in numbers))
+        for number in numbers:
+            run(keyspace, b"XADD stream 5-%d field %b" % (number + 1, LONG))
+        run(keyspace, b"XGROUP|CREATE CREATE stream group 0")
+        run(keyspace, b"XREADGROUP GROUP group me COUNT 2 STREAMS stream >")
+        keyspace.set_deadline(b"hash", 5000)
+    databases.scripts.use(b"name", b"return 1")
+    databases.scripts.set_libraries({b"lib": b"#!lua name=lib"})
+    return databases
+
+
+def image(databases: Databases) -> list[bytes]:
+    prepared = PreparedSnapshot(databases, Sessions(), 99)
+    try:
+        return list(write_image(prepared))
+    finally:
+        prepared.close()
+
+
+def joined(parts: list[Value]) -> Value:
+    """Return what the parts of a value add up to."""
+    first, *others = parts
+    for part in others:
+        match first, part:
+            case ListData(all_), ListData(more):
+                all_ += more
+            case SetData(all_), SetData(more):
+                all_ += more
+            case HashData(fields), HashData(more_fields):
+                fields.update(more_fields)
+            case SortedSetData(scores), SortedSetData(more_scores):
+                scores.update(more_scores)
+            case StreamData(), StreamData():
+                part.entries = first.entries + part.entries
+                first = part
+            case _:
+                raise AssertionError("parts of different types")
+    return first
+
+
+def test_keys_have_chunked_values_and_wall_clock_deadlines() -> None:
+    databases = filled()
+    expected = {
+        (number, key): plain_value(value)
+        for number, keyspace in databases.numbered()
+        for key, value in stored_values(keyspace).items()
+    }
+    found: dict[tuple[int, bytes], Value] = {}
+    counts: list[int] = []
+    for entry in snapshot_content(image(databases), ahead_ms=1000):
+        if not isinstance(entry, Entry):
+            continue
+        parts = [entry.value, *entry.more]
+        counts.append(len(parts))
+        found[entry.database, entry.key] = joined(parts)
+        assert entry.expires_ms == (4000 if entry.key == b"hash" else None)
+    assert found == expected
+    assert max(counts) > 1, "large ones have several parts"
+
+
+def test_unread_chunks_are_skipped() -> None:
+    entries = [entry for entry in snapshot_content(image(filled()), 0) if isinstance(entry, Entry)]
+    assert len(entries) == 12
+
+
+def test_scripts_and_functions_come_as_the_commands_that_load_them() -> None:
+    commands = [each for each in snapshot_content(image(filled()), 0) if isinstance(each, list)]
+    assert commands == [
+        [(b"SCRIPT", b"LOAD", b"return 1")],
+        [(b"FUNCTION", b"LOAD", b"REPLACE", b"#!lua name=lib")],
+    ]
+
+
+def test_images_are_counted_by_database_and_type() -> None:
+    counts = SnapshotCounts()
+    counts.take(image(filled()))
+    counts.take(image(filled()))
+    assert counts.keys == 24
+    assert counts.by_database == {0: 12, 3: 12}
+    assert counts.by_type == dict.fromkeys(("string", "list", "set", "hash", "zset", "stream"), 4)
+    assert (counts.scripts, counts.libraries) == ({b"return 1"}, {b"lib"})
+
+
+def test_an_image_that_is_not_whole_is_refused() -> None:
+    machine = KeyValueMachine()
+    chunks = b"".join(machine.save_snapshot(machine.prepare_image()))
+    with pytest.raises(BackupError, match="the snapshot data of a group cannot be read"):
+        SnapshotCounts().take([chunks[:-1]])
+    with pytest.raises(BackupError, match="the snapshot data of a group cannot be read"):
+        list(snapshot_content([chunks[:-1]], 0))
+
+
+def test_packed_data_yields_the_same_entries_and_counts() -> None:
+    databases = filled()
+    run(databases.first, b"HSET medium field " + LONG * 50)
+    run(databases.first, b"HSET expiring field value")
+    run(databases.first, b"HEXPIRE expiring 100 FIELDS 1 field")
+    while databases.first.rest():
+        pass
+    packed = PreparedSnapshot(databases, Sessions(), 99, is_backup=True, is_packed=True)
+    found = []
+    for chunks in ([*write_image(packed)], image(databases)):
+        counts = SnapshotCounts()
+        counts.take(chunks)
+        entries = {
+            (entry.database, entry.key): (entry.expires_ms, joined([entry.value, *entry.more]))
+            for entry in snapshot_content(chunks, 1000)
+            if isinstance(entry, Entry)
+        }
+        found.append((entries, counts.by_type, counts.by_database))
+    assert found[0] == found[1]

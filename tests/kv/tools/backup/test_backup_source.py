@@ -1,0 +1,192 @@
+"""Images are read from whichever node keeps them, whatever the cluster does meanwhile."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+import pytest
+
+from rafter_kv.client.client import Client
+from rafter_kv.client.connection import ServerError, Unavailable
+from rafter_kv.tools.backup import backup_source
+from rafter_kv.tools.backup.backup_source import BackupSource
+from tests.kv.resp_server import RespServer, encode
+
+PART_BYTES = 10
+
+
+class ClusterServer(RespServer):
+    """A cluster of nodes 1 to 3 that keeps `images`, by group, at the node that leads the group."""
+
+    def __init__(self, images: dict[int, bytes]) -> None:
+        super().__init__()
+        self.images = images
+        self.leaders = dict.fromkeys(images, 2)
+        self.places = self.leaders
+        """Where the images are."""
+        self.refusals: list[bytes] = []
+        """What the next transactions are answered."""
+        self.stale: list[list[int]] = []
+        """The groups with slots in the next replies to RAFTER.STATUS."""
+        self.answered = 0
+        self.kept: dict[int, bytes] = {}
+        self.asked: Counter[int] = Counter()
+        self.handlers |= {
+            b"RAFTER.STATUS": self._status,
+            b"ACL": lambda _: b"*0\r\n",
+            b"MULTI": lambda _: b"+OK\r\n",
+            b"TIME": lambda _: b"+QUEUED\r\n",
+            b"RAFTER.IMAGE": self._keep,
+            b"EXEC": self._execute,
+            b"RAFTER.IMAGEPART": self._read,
+        }
+
+    def _status(self, _: list[bytes]) -> bytes:
+        owners = self.stale.pop(0) if self.stale else [*self.images]
+        groups = [
+            {"group": group, "leader": leader, "members": [1, 2, 3], "replicas": []}
+            | {"slots": "0-1" if group in owners else ""}
+            for group, leader in self.leaders.items()
+        ]
+        status = {"nodes": [{"incarnation": "aa"}], "shards": [], "groups": groups}
+        return encode({**status, "resharding": int(owners != [*self.images])}, resp3=True)
+
+    def _keep(self, arguments: list[bytes]) -> bytes:
+        self.kept = dict.fromkeys(self.images, arguments[0]) | self.kept
+        return b"+QUEUED\r\n"
+
+    def _execute(self, _: list[bytes]) -> bytes:
+        if self.refusals:
+            return self.refusals.pop(0)
+        self.answered = self.answered or len(self.images)
+        return encode([[b"1700000000", b"123456"], self.answered], resp3=True)
+
+    def _read(self, arguments: list[bytes]) -> bytes:
+        name, (group, node, offset) = arguments[0], map(int, arguments[1:])
+        self.asked[group] += 1
+        if node != self.places[group] or group not in self.kept:
+            return b"-NOIMAGE This node has none\r\n"
+        if self.kept[group] != name:
+            return b"-BUSY Another backup\r\n"
+        if offset == -1:
+            del self.kept[group]
+            return encode([b"", 0, 1, 0], resp3=True)
+        image = self.images[group]
+        # At first it is not complete.
+        is_complete = self.asked[group] > 3
+        data = image[offset : offset + PART_BYTES] if offset >= 0 else b""
+        return encode([data, len(image), int(is_complete), 7], resp3=True)
+
+
+@pytest.fixture
+def server() -> Iterator[ClusterServer]:
+    with ClusterServer({1: b"one" * 10, 2: b"", 3: b"three"}) as running:
+        yield running
+
+
+@pytest.fixture
+def source(server: ClusterServer) -> Iterator[BackupSource]:
+    with Client([server.endpoint]) as client, BackupSource(client) as made:
+        yield made
+
+
+@pytest.fixture(autouse=True)
+def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backup_source, "_PAUSE_SECONDS", 0.001)
+    monkeypatch.setattr(backup_source, "RETRY_SECONDS", 0.001)
+    monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 0.2)
+
+
+def test_snapshots_are_read_completely_and_released(
+    server: ClusterServer, source: BackupSource
+) -> None:
+    assert source.prepare() == 1_700_000_000_123
+    assert source.ahead_ms(1) == 7
+    found = {group: b"".join(source.chunks(group)) for group in source.groups}
+    assert found == server.images
+    assert server.kept == {}
+    assert source.groups == []
+
+
+def test_a_snapshot_is_found_at_the_former_leader(
+    server: ClusterServer, source: BackupSource
+) -> None:
+    server.places = {1: 3, 2: 1, 3: 2}
+    source.prepare()
+    assert b"".join(source.chunks(1)) == server.images[1]
+
+
+def test_a_transaction_that_does_not_succeed_is_tried_again(
+    server: ClusterServer, source: BackupSource
+) -> None:
+    server.refusals = [b"-BUSY Other transactions\r\n", b"-CLUSTERDOWN no leader\r\n"]
+    source.prepare()
+    server.refusals = [b"-TIMEOUT unknown\r\n"] * 10_000
+    with pytest.raises(Unavailable):
+        source.prepare()
+    server.refusals = [b"-EXECABORT no\r\n"]
+    with pytest.raises(ServerError, match="EXECABORT"):
+        source.prepare()
+
+
+def test_a_concurrent_backup_is_reported_and_left_alone(
+    server: ClusterServer, source: BackupSource
+) -> None:
+    with Client([server.endpoint]) as client, BackupSource(client) as other:
+        server.handlers[b"RAFTER.IMAGE"] = lambda _: b"+QUEUED\r\n"
+        server.kept = dict.fromkeys(server.images, b"first")
+        with pytest.raises(ServerError, match="BUSY Another backup"):
+            other.prepare()
+    assert server.kept == dict.fromkeys(server.images, b"first")
+
+
+def test_a_backup_through_a_shard_port_is_refused(
+    server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 30)
+    server.answered = 2
+    with pytest.raises(ServerError, match="only 2 of 3 groups"):
+        source.prepare()
+
+
+def test_a_merge_that_the_status_shows_late_is_not_blamed_on_the_port(
+    server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 30)
+    server.images = {1: b"merged"}
+    server.stale = [[1, 2, 3]] * 14
+    source.prepare()
+    assert source.groups == [1]
+
+
+def test_a_lost_image_ends_the_backup(server: ClusterServer, source: BackupSource) -> None:
+    source.prepare()
+    chunks = source.chunks(1)
+    assert next(chunks)
+    del server.kept[1]
+    with pytest.raises(Unavailable, match="node 2 has lost its snapshot of group 1"):
+        list(chunks)
+
+
+def test_waiting_snapshots_are_kept_alive_meanwhile(
+    server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source.prepare()
+    before = server.asked[3]
+    monkeypatch.setattr(backup_source, "KEEP_SECONDS", 0.0)
+    list(source.chunks(1))
+    assert server.asked[3] > before
+
+
+@pytest.mark.parametrize("stale", [[1], [1, 2], [1, 2, 3]])
+def test_slots_that_move_after_the_status_are_backed_up_where_they_are(
+    server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch, stale: list[int]
+) -> None:
+    monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 30)
+    del server.images[2]
+    server.leaders[4] = 0  # neither slots nor a leader
+    server.stale = [stale]
+    source.prepare()
+    assert {group: b"".join(source.chunks(group)) for group in source.groups} == server.images
+    assert server.kept == {}

@@ -1,0 +1,28 @@
+import pytest
+
+from rafter_kv.tools.backup.propagated import spec_of, translated
+
+
+@pytest.mark.parametrize(
+    ("written", "sent"),
+    [
+        (b"set k v", b"SET k v"),
+        (b"publish __sentinel__:hello x", b""),
+        (
+            b"xadd s KEEPREF IDMP p 1 MAXLEN = 5 LIMIT 9 1-1 limit 3",
+            b"XADD s MAXLEN = 5 1-1 limit 3;XIDMPRECORD s p 1 1-1",
+        ),
+        (b"XTRIM s DELREF MINID = 5 LIMIT 0", b"XTRIM s DELREF MINID = 5"),
+        (b"XTRIM s MINID 5 ACKED", b"XTRIM s MINID 5 ACKED"),
+        (b"MSETEX 2 a 1 b 2 NX PXAT 7", b"SET a 1 PXAT 7;SET b 2 PXAT 7"),
+        (b"MSETEX 1 a 1 EX 5 PXAT 7", b"SET a 1 PXAT 7"),
+    ],
+)
+def test_commands_keep_their_effect(written: bytes, sent: bytes) -> None:
+    assert b";".join(map(b" ".join, translated(written.split()))) == sent
+
+
+def test_only_executable_commands_have_a_declaration() -> None:
+    assert spec_of(b"XGROUP create s g 0".split()) is not None
+    assert spec_of([b"SET", b"k"]) is None
+    assert spec_of([b"JSON.SET", b"k"]) is None

@@ -1,0 +1,12 @@
+from collections.abc import Iterator
+
+import pytest
+
+from tests.kv.tools.cli.logged_cluster import LoggedCluster
+
+
+@pytest.fixture
+def cluster() -> Iterator[LoggedCluster]:
+    """A cluster of two groups whose logs can be archived."""
+    with LoggedCluster() as running:
+        yield running

@@ -1,0 +1,129 @@
+"""rafter-cli node and replicas, against a server of the test."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from tests.kv.resp_server import RespServer, encode
+from tests.kv.tools.cli.test_commands import STATUS, run, server
+
+__all__ = ["server"]
+
+
+def node_row(number: int, **more: Any) -> dict[str, Any]:
+    row = {"id": number, "state": "up", "stage": "serving", "zone": "", "replicas": 2}
+    return {**row, "address": f"h:{number}", "version": "1", "incarnation": "ab", **more}
+
+
+def group_row(number: int, *members: int, **more: Any) -> dict[str, Any]:
+    replicas = [{"node": member, "keys": 100 * number} for member in members]
+    row = {"group": number, "members": list(members), "preferred": members[0]}
+    return {**row, "leader": members[0], "moving": 0, "replicas": replicas, **more}
+
+
+def answer_status(server: RespServer, *replies: dict[str, Any]) -> None:
+    """Answer with each reply once, and with the last one from then on."""
+    left = list(replies)
+
+    def status(_: object) -> bytes:
+        reply = left.pop(0) if len(left) > 1 else left[0]
+        return encode({**STATUS, "replication": 2, **reply}, resp3=True)
+
+    server.handlers[b"RAFTER.STATUS"] = status
+
+
+def asked(server: RespServer) -> list[list[bytes]]:
+    seen: list[list[bytes]] = []
+
+    def change(command: list[bytes]) -> bytes:
+        seen.append(command)
+        return b"+OK\r\n"
+
+    server.handlers[b"RAFTER.NODE"] = change
+    return seen
+
+
+def test_nodes_are_listed_with_their_zones_and_replicas(server: RespServer) -> None:
+    answer_status(server, {"nodes": [node_row(1), node_row(2, zone="b", stage="draining")]})
+    assert run(server, "node", "list", "-o", "plain").stdout == (
+        b"1\tup\tserving\t\t2\th:1\t1\n2\tup\tdraining\tb\t2\th:2\t1\n"
+    )
+    assert json.loads(run(server, "node", "list", "-o", "json").stdout)[1]["zone"] == "b"
+
+
+def test_a_node_that_is_added_gets_the_lines_for_its_configuration(server: RespServer) -> None:
+    server.handlers[b"RAFTER.NODE"] = lambda command: (
+        encode([4, b"t0ken", [b"1@h:1", b"2@h:2"]], resp3=True)
+        if command == [b"ADD", b"h:4"]
+        else b""
+    )
+    assert run(server, "node", "add", "h:4").stdout.decode() == (
+        '# node 4\n[cluster]\njoin = ["1@h:1", "2@h:2"]\ntoken = "t0ken"\n'
+    )
+    assert json.loads(run(server, "node", "add", "h:4", "-o", "json").stdout) == {
+        "node": 4, "token": "t0ken", "join": ["1@h:1", "2@h:2"],
+    }  # fmt: skip
+
+
+def test_draining_waits_until_the_last_replica_has_left(server: RespServer) -> None:
+    seen = asked(server)
+    nodes = [node_row(1), node_row(2), node_row(3)]
+    answer_status(
+        server,
+        {"nodes": nodes, "groups": [group_row(1, 2, 3), group_row(2, 1, 2)]},
+        {"nodes": nodes, "groups": [group_row(1, 3, 1), group_row(2, 1, 3, moving=1)]},
+        {"nodes": nodes, "groups": [group_row(1, 3, 1), group_row(2, 1, 3)]},
+    )
+    done = run(server, "node", "drain", "2", "--force", "-o", "plain")
+    assert (done.returncode, done.stdout) == (0, b"OK\n")
+    assert done.stderr == b"2 groups left on node 2\n"
+    assert run(server, "node", "drain", "2", "--undo").returncode == 0
+    assert seen == [[b"DRAIN", b"2"], [b"SERVE", b"2"]]
+
+
+def test_removing_waits_until_the_node_is_gone(server: RespServer) -> None:
+    asked(server)
+    answer_status(server, {"nodes": [node_row(1), node_row(2)]}, {"nodes": [node_row(1)]})
+    done = run(server, "node", "remove", "2", "--force", "-o", "plain")
+    assert (done.returncode, done.stdout, done.stderr) == (0, b"OK\n", b"0 groups left on node 2\n")
+
+
+def test_raising_the_replica_count_waits_for_the_new_replicas(server: RespServer) -> None:
+    asked(server)
+    answer_status(
+        server,
+        {"groups": [group_row(1, 1), group_row(2, 1, 2, moving=1)]},
+        {"groups": [group_row(1, 1, 2), group_row(2, 1, 2)]},
+    )
+    done = run(server, "replicas", "2", "--force", "-o", "plain")
+    assert (done.returncode, done.stderr) == (0, b"2 groups left\n")
+    assert run(server, "replicas", "0").returncode == 2
+
+
+def test_replace_succeeds_or_reports_the_cause(server: RespServer) -> None:
+    seen: list[list[bytes]] = []
+
+    def replace(command: list[bytes]) -> bytes:
+        seen.append(command)
+        return b"+OK\r\n" if len(seen) == 1 else b"-ERR node 2 is up\r\n"
+
+    answer_status(server, {"nodes": [node_row(1), node_row(2), node_row(3)], "groups": []})
+    server.handlers[b"RAFTER.REPLACE"] = replace
+    done = run(server, "node", "replace", "2", "-o", "plain")
+    assert (done.returncode, done.stdout) == (0, b"OK\n")
+    refused = run(server, "node", "replace", "2")
+    assert (refused.returncode, refused.stderr) == (1, b"Error: ERR node 2 is up\n")
+    run(server, "node", "replace", "2", "--incarnation", "00000000000000ab")
+    assert seen == [[b"2"], [b"2"], [b"2", b"00000000000000ab"]]
+
+
+def test_only_force_overrides_the_refusal_to_risk_a_quorum(server: RespServer) -> None:
+    server.handlers[b"RAFTER.REPLACE"] = server.handlers[b"RAFTER.NODE"] = lambda command: (
+        b"+OK\r\n" if command[-1] == b"FORCE" else b"-NOQUORUM the reason\r\n"
+    )
+    refused = run(server, "node", "replace", "2")
+    assert (refused.returncode, refused.stderr) == (1, b"Error: NOQUORUM the reason\n")
+    assert run(server, "node", "replace", "2", "--force").returncode == 0
+    for command in ("node drain", "node remove", "replicas"):
+        assert run(server, *command.split(), "2", "--force", "--no-wait").returncode == 0
