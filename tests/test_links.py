@@ -5,7 +5,7 @@ from pathlib import Path
 
 from rafterd.prometheus import PREFIX
 from tests.daemon.supervisor import metrics_page
-from tests.test_tidy import MARKDOWN_LINK, ROOMS, ROOT, text_files
+from tests.support.repository import MARKDOWN_LINK, ROOMS, ROOT, text_files
 
 DOCS = ROOT / "docs"
 FENCED = re.compile(r"^```.*?^```$", re.DOTALL | re.MULTILINE)

@@ -15,8 +15,13 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[1]
-ROOMS = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv", "rafterd")
+from tests.support.repository import (
+    MARKDOWN_LINK,
+    ROOMS,
+    ROOT,
+    text_files,
+)
+
 MODULE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 70
 LINE_COLUMNS_MAX = 100
@@ -38,9 +43,6 @@ HOME_PATH = re.compile(r"(?<![\w.])/(?:home|Users|root)/\w")
 NAMED_TEST = re.compile(r"(tests/[\w/]+\.py)::(\w+)")
 NAMED_CODE = re.compile(r"`([\w/]+\.py)` · `([\w.]+)`")
 """How documents name a function or a class: `file.py` · `Class.method`."""
-MARKDOWN_LINK = re.compile(r"\]\(([^)\s]+)\)")
-TEXT_SUFFIXES = {".py", ".md", ".toml", ".service", ".yml", ".sh", ".cfg", ".txt", ""}
-IGNORED_DIRECTORIES = {"build", "data", "dist", "results", "__pycache__"}
 
 
 def modules() -> list[Path]:
@@ -48,18 +50,6 @@ def modules() -> list[Path]:
     found = [path for room in ROOMS for path in (ROOT / room).rglob("*.py")]
     assert found, "the packages are not where this test looks for them"
     return sorted(path.relative_to(ROOT) for path in found)
-
-
-def text_files() -> Iterator[Path]:
-    """Yield every text file of the repository: hidden and generated directories are left out."""
-    pending = [ROOT]
-    while pending:
-        for path in sorted(pending.pop().iterdir()):
-            if path.is_dir():
-                if not path.name.startswith(".") and path.name not in IGNORED_DIRECTORIES:
-                    pending.append(path)
-            elif path.suffix in TEXT_SUFFIXES and not path.name.startswith("."):
-                yield path
 
 
 @functools.lru_cache(maxsize=1)

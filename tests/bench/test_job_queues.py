@@ -6,7 +6,7 @@ import pytest
 
 from bench.job_queues import LIBRARIES, JobQueue, parse_options, summarize
 from tests.cluster.kit import running_cluster
-from tests.programs.test_programs import node_with
+from tests.programs.environment import node_with
 
 
 def test_ratios_compare_the_same_round() -> None:

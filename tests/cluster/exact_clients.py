@@ -17,7 +17,7 @@ from redis.retry import Retry
 
 from rafterd.multiraft.routing.router import READ_LOST
 from tests.cluster.kit import HOST
-from tests.cluster.test_client_caches import CachingClient
+from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for
 
 Steps = Iterator[None]
@@ -233,3 +233,38 @@ PLAIN_WORKLOADS: list[Callable[[Clients], Steps]] = [
     pipelines, transactions, optimistic_counter, scripts, many_keys, blocked_workers, scans,
     hot_list, client_cache,
 ]  # fmt: skip
+
+
+class CachingClient:
+    """GET with a cache, over RESP3."""
+
+    def __init__(self, port: int) -> None:
+        self.connection = RawClient(port)
+        self.connection.command(b"HELLO", b"3")
+        assert self.connection.command(b"CLIENT", b"TRACKING", b"ON") == b"+OK\r\n"
+        self.cache: dict[bytes, bytes] = {}
+        self.hits = 0
+
+    def get(self, key: bytes) -> bytes:
+        """Return the encoded value, from the cache if it is there."""
+        if key in self.cache:
+            self.hits += 1
+        else:
+            value = self._ask(request(b"GET", key))
+            self.cache[key] = value
+        return self.cache[key]
+
+    def listen(self) -> None:
+        """Take all invalidations that have come."""
+        self._ask(request(b"PING"))
+
+    def _ask(self, command: bytes) -> bytes:
+        self.connection.send(command)
+        while (reply := self.connection.reply()).startswith(b">"):
+            fields = reply.split(b"\r\n")
+            assert fields[2] == b"invalidate"
+            if fields[3] == b"_":
+                self.cache.clear()
+            else:
+                self.cache.pop(fields[5], None)
+        return reply

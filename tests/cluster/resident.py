@@ -1,14 +1,25 @@
-"""The resident memory of a node's shards."""
+"""The resident memory of a node's shards, and the refusal at its limit."""
 
 import re
 from pathlib import Path
 
+import redis
+
 from tests.cluster.kit import Node
 
 MIB = 1 << 20
+REFUSAL = "command not allowed when used memory > 'maxmemory'."
 
 
 def resident_bytes(node: Node, field: str = "VmRSS") -> int:
     """Return the present size, or with VmHWM the largest since the start."""
     text = "".join(Path(f"/proc/{pid}/status").read_text() for pid in node.shard_pids())
     return 1024 * sum(map(int, re.findall(rf"{field}:\s+(\d+)", text)))
+
+
+def is_refused(client: redis.Redis, command: str) -> bool:
+    """Tell whether a command gets the error of Redis for want of memory."""
+    pipeline = client.pipeline(transaction=False)
+    pipeline.execute_command(*command.split())
+    (reply,) = pipeline.execute(raise_on_error=False)
+    return str(reply) == REFUSAL

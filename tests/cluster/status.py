@@ -1,9 +1,10 @@
-"""Reads the cluster status from a running node."""
+"""Reads the cluster status from running nodes."""
 
 from __future__ import annotations
 
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.workload import connect
+from tests.support import warm
 from tests.support.waiting import wait_for
 
 
@@ -29,3 +30,14 @@ def is_in_its_place(node: Node, other: Node) -> bool:
     """Whether a node knows the other one as a full member, and no replacement of it."""
     row = status(node).get(other.node, {})
     return (row.get(b"replacing"), row.get(b"state")) == (b"", b"up")
+
+
+def cli_passes(cluster: Cluster, *words: str) -> bool:
+    return warm.run("rafter_kv.cli", "--endpoints", cluster.endpoints, *words).returncode == 0
+
+
+def terms(cluster: Cluster) -> list[int]:
+    with connect(cluster[1].client_port) as client:
+        status = client.execute_command("RAFTER.STATUS")
+    groups = dict(zip(status[::2], status[1::2], strict=True))[b"groups"]
+    return [dict(zip(group[::2], group[1::2], strict=True))[b"term"] for group in groups]

@@ -2,76 +2,24 @@
 
 from __future__ import annotations
 
-import json
-import os
-import shlex
-import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.cluster.kit import Cluster, running_cluster
-from tests.cluster.manual import example
-from tests.cluster.test_backup import ACCOUNTS, START, cli, content, fill, money_moves
+from tests.cluster.backups import (
+    ACCOUNTS,
+    START,
+    Archive,
+    cli,
+    content,
+    fill,
+    money_moves,
+    words,
+)
+from tests.cluster.kit import running_cluster
 from tests.cluster.workload import connect
-from tests.kv.tools.cli.logged_cluster import opened
-from tests.support import warm
-from tests.support.waiting import wait_for
-
-RECIPE = example("backup", "mkdir").splitlines()
-TIME = "2026-12-20T14:30:00"
-
-
-def words(command: str, *more: str) -> list[str]:
-    """Return the arguments of rafter-cli in the line of the recipe that has a command."""
-    (line,) = (line for line in RECIPE if line.startswith(f"rafter-cli {command} "))
-    return [*shlex.split(line, comments=True)[1:], *more]
-
-
-class Archive:
-    """The archive of the recipe, in a directory of the test."""
-
-    def __init__(self, cluster: Cluster, directory: Path) -> None:
-        self.cluster = cluster
-        self.directory = directory
-        self.path = directory / RECIPE[0].split()[1]
-        self.path.mkdir()
-
-    @contextmanager
-    def service(self) -> Iterator[None]:
-        """Run the service, and kill it."""
-        surroundings = {**os.environ, "RAFTERCLI_ENDPOINTS": self.cluster.endpoints}
-        errors = self.directory / "errors"
-        with errors.open("ab") as file:
-            process = warm.start(
-                "rafter_kv.cli", *words("archive", "--every", "0.2"),
-                stderr=file, environment=surroundings, directory=self.directory,
-            )  # fmt: skip
-        try:
-            yield
-            assert process.poll() is None, errors.read_text()
-        finally:
-            process.kill()
-            process.wait()
-
-    def moment(self, client: Any) -> str:
-        """Wait until all writes are archived, and return a later time."""
-        now_ms = time.time() * 1000
-        client.set("last", now_ms)  # nothing is archived while nothing changes
-        wait_for(lambda: opened(self.path).newest_chunk_ms >= now_ms, "it is archived")
-        return str(time.time())
-
-    def restore(self, cluster: Cluster, to: str) -> int:
-        """Restore the archive at a time, and return the number of keys."""
-        recipe = [to if word == TIME else word for word in words("restore", "-o", "json")]
-        assert to in recipe
-        done = cli(cluster, *recipe, directory=self.directory)
-        assert done.returncode == 0, done.stderr
-        restored: int = json.loads(done.stdout)["restored"]
-        return restored
 
 
 @pytest.mark.timeout(300)

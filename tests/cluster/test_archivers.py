@@ -2,50 +2,25 @@
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.cluster.backups import active_pid, archiver, cli
 from tests.cluster.kit import Cluster, running_cluster
-from tests.cluster.test_backup import cli
-from tests.cluster.test_upgrade import packages_of
+from tests.cluster.releases import packages_of
 from tests.cluster.workload import connect
 from tests.kv.tools.cli.logged_cluster import opened
-from tests.support import warm
 from tests.support.waiting import wait_for
 
 VERSION_0_3_0 = "b84c94de"
-
-
-@contextmanager
-def archiver(cluster: Cluster, folder: Path, *options: str) -> Iterator[warm.WarmProcess]:
-    """Run an archiver, and kill it. Its messages are in `archivers.log` beside the folder."""
-    folder.mkdir(exist_ok=True)
-    surroundings = {**os.environ, "RAFTERCLI_ENDPOINTS": cluster.endpoints}
-    with (folder.parent / "archivers.log").open("ab") as log:
-        process = warm.start(
-            "rafter_kv.cli", "archive", str(folder), *options, stderr=log, environment=surroundings
-        )
-    try:
-        yield process
-    finally:
-        process.kill()
-        process.wait()
-
-
-def active_pid(cluster: Cluster) -> int:
-    """Return the process that has the lease, or 0."""
-    rows = json.loads(cli(cluster, "status", "-o", "json").stdout or "{}").get("archives")
-    return int(rows[0]["archiver"].rpartition(":")[2] or 0) if rows else 0
 
 
 def wait_until_archived(client: Any, folder: Path) -> None:

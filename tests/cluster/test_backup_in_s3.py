@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from tests.cluster.backups import cli
 from tests.cluster.kit import running_cluster
 from tests.cluster.manual import ROOT, example, run_shell
-from tests.cluster.test_backup import cli
 from tests.cluster.workload import connect
 from tests.support.s3_server import OWNER, needs_s3, s3_environment, s3_server
 

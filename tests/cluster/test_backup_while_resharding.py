@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
 from contextlib import closing
@@ -14,35 +13,20 @@ import pytest
 from rafter_kv.slots import slot_of
 from rafter_kv.tools.backup.archive_check import open_restore_point
 from rafter_kv.tools.backup.backup_entries import snapshot_content
-from tests.cluster.kit import Cluster, running_cluster
-from tests.cluster.test_archive import Archive
-from tests.cluster.test_backup import cli
-from tests.cluster.test_recovery import fill_all, join_again, recover
-from tests.cluster.test_snapshots import OPTIONS
+from tests.cluster.backups import Archive
+from tests.cluster.filling import SNAPSHOT_OPTIONS, fill_all
+from tests.cluster.kit import running_cluster
+from tests.cluster.recovering import join_again, recover
+from tests.cluster.resharding import cli_json, reshard_state, wait_for_level_2
 from tests.cluster.workload import connect, missing_writes
 from tests.kv.tools.cli.logged_cluster import opened
 from tests.support import warm
 from tests.support.waiting import wait_for
 
 
-def state(client: Any) -> dict[bytes, Any]:
-    reply = client.execute_command("RAFTER.RESHARD", "STATE")
-    return reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))
-
-
 def wait_for_the_end(client: Any) -> None:
-    wait_for(lambda: not state(client)[b"running"], "the resharding ends", 60)
-    assert not state(client)[b"error"]
-
-
-def run(cluster: Cluster, *words: str | Path) -> Any:
-    done = cli(cluster, *map(str, words), "-o", "json")
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
-
-
-def wait_for_level_2(cluster: Cluster) -> None:
-    wait_for(lambda: run(cluster, "status")["feature_level"] >= 2, "slots may move")
+    wait_for(lambda: not reshard_state(client)[b"running"], "the resharding ends", 60)
+    assert not reshard_state(client)[b"error"]
 
 
 def test_backups_and_restore_points_have_every_key_once(tmp_path: Path) -> None:
@@ -51,13 +35,13 @@ def test_backups_and_restore_points_have_every_key_once(tmp_path: Path) -> None:
         written, archive = fill_all(cluster), Archive(cluster, tmp_path)
         client: Any = connect(cluster[1].client_port)
         with closing(client):
-            run(cluster, "archive", "--once", archive.path)
+            cli_json(cluster, "archive", "--once", archive.path)
             with archive.service():
                 for goal in ([4], ["MOVE", 3, "0-16383"], [2]):
                     client.execute_command("RAFTER.RESHARD", *goal)
-                    assert run(cluster, "backup", tmp_path / "backup")["keys"] == len(written)
+                    assert cli_json(cluster, "backup", tmp_path / "backup")["keys"] == len(written)
                     wait_for_the_end(client)
-            run(cluster, "archive", "--once", archive.path)
+            cli_json(cluster, "archive", "--once", archive.path)
             folder = opened(archive.path)
             for point_ms in folder.chunks:
                 with open_restore_point(folder, point_ms) as point:
@@ -67,22 +51,22 @@ def test_backups_and_restore_points_have_every_key_once(tmp_path: Path) -> None:
                 keys = [each.key.decode() for each in found if not isinstance(each, list)]
                 assert sorted(keys) == sorted(written)
             client.flushall()
-            run(cluster, "archive", "--once", archive.path)
-        (flush,) = run(cluster, "backup", "verify", archive.path)["flushes"]
-        run(cluster, "restore", archive.path, "--to", str(flush["before_ms"]))
+            cli_json(cluster, "archive", "--once", archive.path)
+        (flush,) = cli_json(cluster, "backup", "verify", archive.path)["flushes"]
+        cli_json(cluster, "restore", archive.path, "--to", str(flush["before_ms"]))
         assert missing_writes(cluster[1].client_port, written) == []
 
 
 @pytest.mark.long
 def test_a_node_that_is_recovered_during_a_migration_reshards_again(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 3, groups=1, extra=OPTIONS) as cluster:
+    with running_cluster(tmp_path, 3, groups=1, extra=SNAPSHOT_OPTIONS) as cluster:
         wait_for_level_2(cluster)
         written = fill_all(cluster)
         last, lost = cluster[1], [cluster[2], cluster[3]]
         client: Any = connect(last.client_port)
         with closing(client):
             client.execute_command("RAFTER.RESHARD", 4)
-            wait_for(lambda: state(client)[b"completed"], "some slots have moved", 60)
+            wait_for(lambda: reshard_state(client)[b"completed"], "some slots have moved", 60)
         for node in lost:
             node.kill()
             shutil.rmtree(node.data_directory)
@@ -105,7 +89,7 @@ def test_a_node_that_is_recovered_during_a_migration_reshards_again(tmp_path: Pa
         join_again(last, lost)
         client = connect(lost[0].client_port)
         with closing(client):
-            assert not state(client)[b"running"]
+            assert not reshard_state(client)[b"running"]
             keys = client.keys()
             client.execute_command("RAFTER.RESHARD", 1)
             wait_for_the_end(client)

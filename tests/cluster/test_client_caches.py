@@ -9,49 +9,14 @@ from functools import partial
 import redis
 from redis.cache import CacheConfig
 
+from tests.cluster.exact_clients import CachingClient
 from tests.cluster.kit import HOST, Cluster
 from tests.cluster.workload import connect
-from tests.support.raw_client import RawClient, request
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
 KEYS = [b"cached %d" % number for number in range(20)]
 WRITES = scaled(100, 300)
-
-
-class CachingClient:
-    """GET with a cache, over RESP3."""
-
-    def __init__(self, port: int) -> None:
-        self.connection = RawClient(port)
-        self.connection.command(b"HELLO", b"3")
-        assert self.connection.command(b"CLIENT", b"TRACKING", b"ON") == b"+OK\r\n"
-        self.cache: dict[bytes, bytes] = {}
-        self.hits = 0
-
-    def get(self, key: bytes) -> bytes:
-        """Return the encoded value, from the cache if it is there."""
-        if key in self.cache:
-            self.hits += 1
-        else:
-            value = self._ask(request(b"GET", key))
-            self.cache[key] = value
-        return self.cache[key]
-
-    def listen(self) -> None:
-        """Take all invalidations that have come."""
-        self._ask(request(b"PING"))
-
-    def _ask(self, command: bytes) -> bytes:
-        self.connection.send(command)
-        while (reply := self.connection.reply()).startswith(b">"):
-            fields = reply.split(b"\r\n")
-            assert fields[2] == b"invalidate"
-            if fields[3] == b"_":
-                self.cache.clear()
-            else:
-                self.cache.pop(fields[5], None)
-        return reply
 
 
 def test_redis_py_reads_from_its_cache_until_another_node_writes(three_nodes: Cluster) -> None:

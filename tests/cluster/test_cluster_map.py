@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import redis
 
+from tests.cluster.filling import SNAPSHOT_OPTIONS, fill
 from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.cluster.status import is_in_its_place, status
-from tests.cluster.test_snapshots import OPTIONS, fill
 from tests.cluster.workload import connect, missing_writes
 from tests.support import warm
 from tests.support.waiting import wait_for
@@ -89,7 +89,7 @@ def replace(node: Node, other: Node) -> subprocess.CompletedProcess[bytes]:
 
 @pytest.mark.long
 def test_an_emptied_node_is_refused_by_all_until_it_was_replaced(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 3, shards=1, groups=2, extra=OPTIONS) as cluster:
+    with running_cluster(tmp_path, 3, shards=1, groups=2, extra=SNAPSHOT_OPTIONS) as cluster:
         first, emptied, third = cluster[1], cluster[2], cluster[3]
         before = status(first)[2][b"incarnation"]
         # As soon as all nodes are in the map.

@@ -14,12 +14,11 @@ import pytest
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.tools.backup.backup_file import BackupWriter, Header, Totals
 from rafter_kv.tools.backup.retention import dated_name
+from tests.cluster.backups import cli, fill
 from tests.cluster.kit import running_cluster
-from tests.cluster.test_backup import cli, fill
 from tests.cluster.workload import connect
-from tests.kv.data.commands.test_keys import run
-from tests.kv.tools.backup.test_backup_entries import image
-from tests.kv.tools.backup.test_fingerprints import LINES
+from tests.kv.data.state.kit import run
+from tests.kv.tools.backup.backups import LINES, image
 from tests.support import warm
 
 

@@ -10,8 +10,8 @@ import pytest
 import redis
 
 from tests.cluster.kit import Cluster, running_cluster
-from tests.cluster.test_integrity import cli_passes
-from tests.cluster.test_maxmemory import resident_bytes
+from tests.cluster.resident import resident_bytes
+from tests.cluster.status import cli_passes
 from tests.cluster.workload import connect
 from tests.support.tools import need
 from tests.support.waiting import wait_for
@@ -68,12 +68,12 @@ def test_fields_expire_in_scripts_and_transactions_and_across_groups(client: Any
 def test_ten_times_maxmemory_is_written_without_an_error(cluster: Cluster, client: Any) -> None:
     client.config_set("maxmemory-policy", "allkeys-lru")
     client.set("hot", VALUE)
-    before, count, grown = resident_bytes(cluster, 3), 10 * MAX_BYTES // len(VALUE) // 50 * 50, 0
+    before, count, grown = resident_bytes(cluster[3]), 10 * MAX_BYTES // len(VALUE) // 50 * 50, 0
     for first in range(0, count, 50):
         write(client, first)
         time.sleep(0.03)  # the overshoot depends on the rate of writes, and the limit is tiny
         assert client.strlen("hot")
-        grown = max(grown, resident_bytes(cluster, 3) - before)
+        grown = max(grown, resident_bytes(cluster[3]) - before)
     assert grown < 4 * MAX_BYTES
     wait_for(lambda: client.dbsize() * len(VALUE) < MAX_BYTES, "the data fits")
 

@@ -12,7 +12,7 @@ import redis
 
 from tests.cluster.growing import cli
 from tests.cluster.kit import HOST, running_cluster
-from tests.cluster.test_resharding_under_load import reshard
+from tests.cluster.resharding import reshard
 from tests.cluster.workload import connect
 from tests.nemesis.feed_mirror import FeedMirror
 from tests.support.waiting import wait_for

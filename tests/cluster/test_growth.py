@@ -10,6 +10,7 @@ import pytest
 import redis
 
 from tests.cluster.counting import Counting
+from tests.cluster.filling import SNAPSHOT_OPTIONS, fill
 from tests.cluster.growing import (
     SECONDS,
     cli,
@@ -22,7 +23,6 @@ from tests.cluster.growing import (
 )
 from tests.cluster.kit import PORTS_PER_NODE, Cluster, Node, running_cluster
 from tests.cluster.states import stop_and_compare
-from tests.cluster.test_snapshots import OPTIONS, fill
 from tests.cluster.workload import missing_writes
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_for
@@ -107,7 +107,7 @@ def kill_until_settled(cluster: Cluster, victims: tuple[int, ...], *nodes: int) 
 def test_one_node_grows_to_three_and_five_and_shrinks_with_kills_at_every_step(
     tmp_path: Path,
 ) -> None:
-    with running_cluster(tmp_path, 1, groups=4, extra=OPTIONS) as cluster:
+    with running_cluster(tmp_path, 1, groups=4, extra=SNAPSHOT_OPTIONS) as cluster:
         written = fill(cluster[1].client_port, 600, 4000)
         members = [1]
         counting = Counting(lambda: [cluster[node] for node in members])

@@ -9,8 +9,8 @@ from rafter_kv.data.rdb.values import HashData, ListData, SetData, SortedSetData
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.workload import connect
 from tests.kv.data.rdb import redis_values
+from tests.kv.data.rdb.kit import rdb_file
 from tests.kv.data.rdb.old_forms import string
-from tests.kv.data.rdb.test_file_reader import rdb_file
 from tests.support import warm
 from tests.support.redis_server import running_redis
 from tests.support.waiting import wait_for

@@ -4,14 +4,10 @@ from pathlib import Path
 
 from rafterd.config.loading import load_config
 from rafterd.recovery.skipping import skip_entry
-from tests.cluster.kit import Cluster, running_cluster
+from tests.cluster.kit import running_cluster
+from tests.cluster.status import cli_passes
 from tests.cluster.workload import connect
-from tests.support import warm
 from tests.support.waiting import wait_for
-
-
-def cli_passes(cluster: Cluster, *words: str) -> bool:
-    return warm.run("rafter_kv.cli", "--endpoints", cluster.endpoints, *words).returncode == 0
 
 
 def test_a_replica_that_lacks_a_write_is_found_and_rebuilt(tmp_path: Path) -> None:

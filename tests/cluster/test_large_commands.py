@@ -6,22 +6,16 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.kit import Cluster, running_cluster
+from tests.cluster.backups import Archive
+from tests.cluster.kit import running_cluster
 from tests.cluster.states import stop_and_compare
-from tests.cluster.test_archive import Archive
+from tests.cluster.status import terms
 from tests.cluster.workload import connect
 from tests.support.scale import scaled
 
 COUNT = 20_000
 KEYS = [f"key:{number}" for number in range(COUNT)]
 TAGGED = {f"{{tag}}{number}": str(number) for number in range(COUNT)}
-
-
-def terms(cluster: Cluster) -> list[int]:
-    with connect(cluster[1].client_port) as client:
-        status = client.execute_command("RAFTER.STATUS")
-    groups = dict(zip(status[::2], status[1::2], strict=True))[b"groups"]
-    return [dict(zip(group[::2], group[1::2], strict=True))[b"term"] for group in groups]
 
 
 def test_many_key_commands_are_correct_on_every_node_and_cause_no_election(tmp_path: Path) -> None:

@@ -7,11 +7,10 @@ from typing import Any
 
 import pytest
 
+from tests.cluster.backups import Archive, cli
 from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.states import stop_and_compare
-from tests.cluster.test_archive import Archive
-from tests.cluster.test_backup import cli
-from tests.cluster.test_large_commands import terms
+from tests.cluster.status import terms
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 

@@ -13,8 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.library_node import NODES, PROXY_HOST
-from tests.cluster.test_upgrade import ROOT, packages_of
-from tests.cluster.test_upgrade_keyspace import RELEASES
+from tests.cluster.releases import RELEASES, ROOT, packages_of
 from tests.faults.proxy import CUT, Proxy
 from tests.support.ports import free_ports
 

@@ -6,21 +6,13 @@ from typing import Any
 import pytest
 import redis
 
-from tests.cluster.kit import Cluster, running_cluster
+from tests.cluster.kit import running_cluster
+from tests.cluster.resident import REFUSAL, is_refused, resident_bytes
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 
-REFUSAL = "command not allowed when used memory > 'maxmemory'."
 MAX_BYTES = 200 << 20
 GROWING = ("SET new x", "INCR number", "APPEND fill:1 x", "SETEX new 10 x", "MSET new x")
-
-
-def resident_bytes(cluster: Cluster, node: int) -> int:
-    """Return what the shard processes of a node hold in memory."""
-    total = 0
-    for pid in cluster[node].shard_pids():
-        total += int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * 4096
-    return total
 
 
 def fill(client: redis.Redis, value_bytes: int) -> None:
@@ -35,20 +27,12 @@ def fill(client: redis.Redis, value_bytes: int) -> None:
     assert refusals == {REFUSAL}
 
 
-def is_refused(client: redis.Redis, command: str) -> bool:
-    """Tell whether a command gets the error of Redis for want of memory."""
-    pipeline = client.pipeline(transaction=False)
-    pipeline.execute_command(*command.split())
-    (reply,) = pipeline.execute(raise_on_error=False)
-    return str(reply) == REFUSAL
-
-
 @pytest.mark.long
 def test_a_node_grows_by_maxmemory_and_no_more(tmp_path: Path) -> None:
     extra = {"node": 'maxmemory = "200mb"'}
     with running_cluster(tmp_path, 1, shards=2, groups=4, extra=extra) as cluster:
         client = connect(cluster[1].client_port)
-        before = resident_bytes(cluster, 1)
+        before = resident_bytes(cluster[1])
 
         def is_full() -> bool:
             # What a snapshot took is free again when it is done: then a little more fits.
@@ -62,9 +46,9 @@ def test_a_node_grows_by_maxmemory_and_no_more(tmp_path: Path) -> None:
             """Return the growth and INFO, if the node's last look saw the same processes."""
             if not is_full():
                 return None
-            sizes = [resident_bytes(cluster, 1), int(cluster[1].metric("rafter_memory_bytes"))]
+            sizes = [resident_bytes(cluster[1]), int(cluster[1].metric("rafter_memory_bytes"))]
             info = client.info("memory")
-            sizes += [int(cluster[1].metric("rafter_memory_bytes")), resident_bytes(cluster, 1)]
+            sizes += [int(cluster[1].metric("rafter_memory_bytes")), resident_bytes(cluster[1])]
             is_steady = max(sizes) - min(sizes) < 1 << 20 and is_refused(client, GROWING[0])
             return (sizes[0] - before, info) if is_steady else None
 
@@ -87,7 +71,7 @@ def test_followers_with_less_memory_than_their_leaders_count_too(tmp_path: Path)
     commands = [f"SET {key} x" for key in "abcdefgh"]  # all groups, which all have a replica there
     with running_cluster(tmp_path, 3, groups=3, extra_of_node=small) as cluster:
         client = connect(cluster[1].client_port)
-        before = resident_bytes(cluster, 2)
+        before = resident_bytes(cluster[2])
 
         def is_full() -> bool:
             try:
@@ -97,7 +81,7 @@ def test_followers_with_less_memory_than_their_leaders_count_too(tmp_path: Path)
             return False
 
         wait_for(is_full, "all groups refuse", 60)
-        assert resident_bytes(cluster, 2) - before <= 100 << 20
+        assert resident_bytes(cluster[2]) - before <= 100 << 20
         wait_for(lambda: len({node.metric("rafter_keys") for node in cluster}) == 1, "equal", 10)
         client.flushall()
         wait_for(lambda: not any(is_refused(client, c) for c in commands), "all accept", 10)

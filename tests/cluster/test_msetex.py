@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.kit import running_cluster
-from tests.cluster.test_backup_while_resharding import state, wait_for_level_2
+from tests.cluster.resharding import reshard_state, wait_for_level_2
 from tests.cluster.workload import connect
 
 KEYS = "abcdefgh"
@@ -37,7 +37,7 @@ def test_all_keys_get_one_value_and_one_deadline_while_slots_move(tmp_path: Path
             numbers = count(1)
             for groups in (4, 2):
                 client.execute_command("RAFTER.RESHARD", groups)
-                while state(client)[b"running"]:
+                while reshard_state(client)[b"running"]:
                     write_and_check(next(numbers))
-                assert not state(client)[b"error"]
+                assert not reshard_state(client)[b"error"]
             assert next(numbers) > 2

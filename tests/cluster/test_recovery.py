@@ -6,7 +6,6 @@ import random
 import re
 import shutil
 import signal
-import subprocess
 import threading
 import time
 from pathlib import Path
@@ -16,10 +15,10 @@ import redis
 
 from tests.cluster import growing
 from tests.cluster.counting import Counting
+from tests.cluster.filling import SNAPSHOT_OPTIONS, fill, fill_all
 from tests.cluster.kit import Cluster, Node, running_cluster
+from tests.cluster.recovering import join_again, recover
 from tests.cluster.states import stop_and_compare
-from tests.cluster.status import is_in_its_place
-from tests.cluster.test_snapshots import OPTIONS, fill
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.support import warm
 from tests.support.waiting import wait_for
@@ -27,31 +26,10 @@ from tests.support.waiting import wait_for
 KEYS = [f"key{number}" for number in range(40)]
 
 
-def recover(node: Node, *options: str) -> subprocess.CompletedProcess[bytes]:
-    return warm.run("rafterd.main", "recover", "--config", str(node.config_path), *options)
-
-
 def keys_in_log(node: Node) -> set[str]:
     """Return the keys of a `Workload` that are anywhere in the log of a stopped node."""
     logs = [path.read_bytes() for path in node.data_directory.glob("shards-*/*/wal/*.log")]
     return {key.decode() for data in logs for key in re.findall(rb"w\d+:\d+", data)}
-
-
-def join_again(survivor: Node, others: list[Node]) -> None:
-    """Start the lost nodes, empty, and wait until each has its place again."""
-    for node in others:
-        node.start()
-    for node in others:
-        wait_for(lambda node=node: is_in_its_place(survivor, node), f"{node.node} joins", 60)  # type: ignore[misc]
-        node.wait_ready()
-
-
-def fill_all(cluster: Cluster) -> dict[str, str]:
-    """Write some keys, and wait until every node has them: a majority is enough for the answer."""
-    written = fill(cluster[1].client_port, 200, 1000)
-    name = "rafter_raft_applied_index"
-    wait_for(lambda: len({node.metric(name) for node in cluster}) == 1, "all nodes have all")
-    return written
 
 
 def has_three_replicas(cluster: Cluster) -> bool:
@@ -68,7 +46,7 @@ def shut_out(node: Node) -> bool:
 
 
 def test_the_last_of_three_nodes_recovers_and_two_empty_nodes_join_it(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 3, shards=2, groups=4, extra=OPTIONS) as cluster:
+    with running_cluster(tmp_path, 3, shards=2, groups=4, extra=SNAPSHOT_OPTIONS) as cluster:
         last, lost = cluster[1], [cluster[2], cluster[3]]
         with Workload([node.client_port for node in cluster], writers=6, pipeline=4) as workload:
             wait_for(lambda: workload.acknowledged_count > 500, "writes are acknowledged")
@@ -102,7 +80,7 @@ def test_the_last_of_three_nodes_recovers_and_two_empty_nodes_join_it(tmp_path: 
 
 @pytest.mark.long
 def test_one_of_two_survivors_recovers_and_the_other_rejoins_empty(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 5, groups=5, replication=3, extra=OPTIONS) as cluster:
+    with running_cluster(tmp_path, 5, groups=5, replication=3, extra=SNAPSHOT_OPTIONS) as cluster:
         first, other = cluster[1], cluster[5]
         fill(first.client_port, 200, 10)
         for node in (cluster[2], cluster[3], cluster[4]):
@@ -144,7 +122,7 @@ def test_one_of_two_survivors_recovers_and_the_other_rejoins_empty(tmp_path: Pat
 def test_lost_nodes_that_return_with_their_data_do_not_form_a_cluster(
     tmp_path: Path,
 ) -> None:
-    with running_cluster(tmp_path, 3, groups=2, extra=OPTIONS) as cluster:
+    with running_cluster(tmp_path, 3, groups=2, extra=SNAPSHOT_OPTIONS) as cluster:
         last, lost = cluster[1], [cluster[2], cluster[3]]
         written = fill_all(cluster)
         for node in cluster:
@@ -186,7 +164,7 @@ class Transactions(threading.Thread):
 def test_recovery_resolves_partial_transactions_and_unlocks_their_keys(
     tmp_path: Path,
 ) -> None:
-    with running_cluster(tmp_path, 3, shards=2, groups=6, extra=OPTIONS) as cluster:
+    with running_cluster(tmp_path, 3, shards=2, groups=6, extra=SNAPSHOT_OPTIONS) as cluster:
         last, other = cluster[1], cluster[2]
         clients = [Transactions(other.client_port, number) for number in range(8)]
         for client in clients:
@@ -212,7 +190,7 @@ def test_recovery_resolves_partial_transactions_and_unlocks_their_keys(
 
 @pytest.mark.long
 def test_a_recovery_that_is_killed_again_and_again_can_be_repeated(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 3, shards=2, groups=8, extra=OPTIONS) as cluster:
+    with running_cluster(tmp_path, 3, shards=2, groups=8, extra=SNAPSHOT_OPTIONS) as cluster:
         last = cluster[2]
         written = fill_all(cluster)
         for node in cluster:

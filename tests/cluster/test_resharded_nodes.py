@@ -9,9 +9,8 @@ import pytest
 
 from tests.cluster.growing import cli, join, settled, status
 from tests.cluster.kit import Cluster, Node, running_cluster
+from tests.cluster.releases import LEVEL_1_COMMIT, packages_of
 from tests.cluster.status import is_in_its_place
-from tests.cluster.test_upgrade import packages_of
-from tests.cluster.test_upgrade_scripts import LEVEL_1_COMMIT
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.support.waiting import wait_for
 

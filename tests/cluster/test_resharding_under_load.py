@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import redis
 
 from tests.cluster.exact_clients import (
     PLAIN_WORKLOADS,
@@ -24,11 +23,11 @@ from tests.cluster.exact_clients import (
     names,
     read_still,
 )
-from tests.cluster.kit import Cluster, Node, running_cluster
+from tests.cluster.kit import Node, running_cluster
+from tests.cluster.resharding import reshard
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
-RESHARD_SECONDS = 180.0
 THINK_SECONDS = 0.03
 
 
@@ -82,38 +81,6 @@ def idle_clients(clients: Clients) -> Iterator[None]:
 
 def has_blocked(client: Any, count: int) -> bool:
     return bool(client.info("clients")["blocked_clients"] == count)
-
-
-def reshard(
-    cluster: Cluster, admin: Any, groups: int, victims: list[Node], check: Callable[[], None]
-) -> None:
-    """Reshard, and once kill a victim that leads the source or the target of a migration."""
-    spared = {node.node for node in victims}
-
-    def final_state() -> dict[bytes, Any] | None:
-        check()
-        try:
-            reply = admin.execute_command("RAFTER.RESHARD", "STATE")
-        except redis.ResponseError:
-            assert victims, "only a lost leader of group 0 excuses an error"
-            return None
-        state = dict(zip(reply[::2], reply[1::2], strict=True))
-        for role in (b"source", b"target"):
-            if (
-                spared
-                and state[b"migration"]
-                and (node := cluster.leader_of(state[role])) in spared
-            ):
-                spared.clear()
-                cluster[node].kill()
-                cluster[node].start()
-                cluster[node].wait_ready()
-        return None if state[b"running"] else state
-
-    admin.execute_command("RAFTER.RESHARD", groups)
-    state = wait_for(final_state, f"there are {groups} groups", RESHARD_SECONDS)
-    assert (state[b"active_groups"], state[b"error"]) == (groups, b"")
-    assert not spared, "no node was killed"
 
 
 @pytest.mark.timeout(300)

@@ -5,7 +5,7 @@ from pathlib import Path
 from rafter_kv.client.cluster_status import ClusterStatus
 from rafter_kv.tools.cli.quorum import groups_that_need
 from tests.cluster.kit import HOST, running_cluster
-from tests.kv.tools.cli.test_commands import environment, run
+from tests.kv.tools.cli.kit import environment, run
 from tests.support import warm
 from tests.support.waiting import wait_for
 

@@ -12,10 +12,10 @@ import pytest
 import redis
 
 from rafter_kv.slots import group_by_slot, slot_of
+from tests.cluster.backups import Archive
 from tests.cluster.kit import HOST, Cluster, running_cluster
+from tests.cluster.resident import is_refused
 from tests.cluster.states import stop_and_compare
-from tests.cluster.test_archive import Archive
-from tests.cluster.test_maxmemory import is_refused
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.kit import running_cluster
-from tests.cluster.test_integrity import cli_passes
+from tests.cluster.status import cli_passes
 from tests.cluster.workload import connect
 from tests.nemesis.cluster import failing_syncs, why_no_failing_syncs
 from tests.support import warm

@@ -10,21 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.filling import LOG_BYTES, SNAPSHOT_OPTIONS, TICKS, fill
 from tests.cluster.kit import Cluster, Node, running_cluster
-from tests.cluster.workload import Workload, connect, missing_writes
+from tests.cluster.workload import Workload, missing_writes
 from tests.support.waiting import wait_for
 
-LOG_BYTES = 64 << 10
 AWAY = 3
 """The node that is away while the others cut their logs."""
-TICKS = "tick_milliseconds = 20"
-OPTIONS = {
-    "snapshot": f"log_bytes = {LOG_BYTES}",
-    "storage": "segment_bytes = 1048576",
-    "client": "value_bytes_max = 65536\nquery_buffer_bytes_max = 1048576",
-    "raft": TICKS,
-    "peer": "reconnect_seconds_max = 0.3",
-}
 
 
 def metric(node: Node, name: str) -> float:
@@ -33,21 +25,8 @@ def metric(node: Node, name: str) -> float:
     return sum(float(value) for value in lines)
 
 
-def fill(port: int, keys: int, value_bytes: int, tag: str = "k") -> dict[str, str]:
-    """Write keys with values of their own; return them."""
-    client = connect(port)
-    written = {f"{tag}{number}": f"{number}-".ljust(value_bytes, "v") for number in range(keys)}
-    pipeline = client.pipeline(transaction=False)
-    for number, (key, value) in enumerate(written.items(), 1):
-        pipeline.set(key, value)
-        if number % 64 == 0 or number == keys:
-            pipeline.execute()
-    client.close()
-    return written
-
-
 def test_a_node_compacts_its_log_and_starts_from_its_snapshots(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 1, shards=2, groups=4, extra=OPTIONS) as cluster:
+    with running_cluster(tmp_path, 1, shards=2, groups=4, extra=SNAPSHOT_OPTIONS) as cluster:
         node = cluster[1]
         written: dict[str, str] = {}
         for _ in range(3):
@@ -79,7 +58,7 @@ def lagging_follower(
     directory: Path, *, groups: int, keys: int, value_bytes: int, snapshot: str = ""
 ) -> Iterator[tuple[Cluster, dict[str, str]]]:
     """Yield three nodes and the written data. One is down, and the others have compacted."""
-    options = OPTIONS | {"snapshot": f"{OPTIONS['snapshot']}\n{snapshot}"}
+    options = SNAPSHOT_OPTIONS | {"snapshot": f"{SNAPSHOT_OPTIONS['snapshot']}\n{snapshot}"}
     with running_cluster(directory, 3, shards=1, groups=groups, extra=options) as cluster:
         cluster[AWAY].kill()
         others = [cluster[1], cluster[2]]

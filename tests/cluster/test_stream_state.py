@@ -6,9 +6,8 @@ from typing import Any
 import pytest
 
 from rafter_kv.tools.backup.backup_file import FORMAT, BackupReader
+from tests.cluster.backups import Archive, cli
 from tests.cluster.kit import running_cluster
-from tests.cluster.test_archive import Archive
-from tests.cluster.test_backup import cli
 from tests.cluster.workload import connect
 
 LENGTHS = {"{a}small": 10, "{b}large": 1500}

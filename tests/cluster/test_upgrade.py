@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import io
 import os
 import re
 import shutil
 import subprocess
 import sys
-import tarfile
 from pathlib import Path
 
 import pytest
@@ -16,37 +14,26 @@ import redis
 
 from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.commands.declare import LEVEL_0_COMMANDS
+from tests.cluster.filling import SNAPSHOT_OPTIONS, fill
 from tests.cluster.growing import join, settled
 from tests.cluster.kit import Cluster, Node
-from tests.cluster.test_snapshots import OPTIONS, fill
+from tests.cluster.releases import (
+    INSTALLED,
+    level_of,
+    packages_of,
+    with_data_of,
+)
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.support.waiting import wait_for
 
-ROOT = Path(__file__).parents[2]
 OLD_COMMIT = "84dbba363fe15a994b15d067695dd5eb7dfb5cbf"
 """Its nodes know feature level 0."""
 GROUPS = 3
-INSTALLED = "rafter_snapshots_installed_total"
-OLD_PACKAGES = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv", "rafterd")
 
 
 @pytest.fixture(scope="module")
 def old_version(module_path: Path) -> Path:
     return packages_of(OLD_COMMIT, module_path)
-
-
-def packages_of(commit: str, directory: Path) -> Path:
-    """Extract the packages of a commit from the history of git, and return their directory."""
-    command = ["git", "archive", "--format=tar", commit, *OLD_PACKAGES]
-    try:
-        archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(
-            "old versions are not installed: in a shallow clone, run `git fetch --unshallow`"
-        )
-    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extractall(directory, filter="data")
-    return directory
 
 
 def test_the_old_version_applies_the_commands_of_level_0_and_no_others(old_version: Path) -> None:
@@ -70,12 +57,6 @@ def hash_set(node: Node) -> object:
         client.close()
 
 
-def level_of(node: Node) -> float:
-    """Return the feature level of the cluster, as a node of the present version knows it."""
-    assert "rafter_feature_level" in node.http("/metrics")[1]
-    return node.metric("rafter_feature_level")
-
-
 def are_logs_cut(*nodes: Node) -> bool:
     """Write the same keys again, and tell whether these nodes have cut the logs of all groups."""
     fill(nodes[0].client_port, 150, 1000)
@@ -86,7 +67,7 @@ def are_logs_cut(*nodes: Node) -> bool:
 def test_the_level_is_raised_when_the_last_of_three_old_nodes_is_upgraded_under_load(
     tmp_path: Path, old_version: Path
 ) -> None:
-    cluster = Cluster(tmp_path, 3, shards=2, groups=GROUPS, extra=OPTIONS)
+    cluster = Cluster(tmp_path, 3, shards=2, groups=GROUPS, extra=SNAPSHOT_OPTIONS)
     before_upgrade = tmp_path / "before-upgrade"
     try:
         for node in cluster:
@@ -189,15 +170,6 @@ def test_an_old_node_gets_long_values_whole_from_a_new_one(
             assert client.get("k") == value + b"x"
     finally:
         cluster.stop()
-
-
-def with_data_of(commit: str, directory: Path) -> Cluster:
-    """Return a cluster of one node, not started, with the data that a commit has stored."""
-    limits = {"storage": "segment_bytes = 4194304", "client": "value_bytes_max = 2097152"}
-    cluster = Cluster(directory, 1, groups=2, extra=limits)
-    with tarfile.open(Path(__file__).with_name(f"data-{commit}.tar.xz")) as archive:
-        archive.extractall(cluster[1].data_directory, filter="data")
-    return cluster
 
 
 def test_old_data_with_a_long_batch_in_one_entry_opens(tmp_path: Path) -> None:

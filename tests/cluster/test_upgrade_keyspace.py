@@ -18,8 +18,8 @@ from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.slot_table import initial_table
 from tests.cluster import log_replay
 from tests.cluster.kit import Cluster, Node
-from tests.cluster.test_integrity import cli_passes
-from tests.cluster.test_upgrade import INSTALLED, packages_of
+from tests.cluster.releases import INSTALLED, RELEASES, packages_of
+from tests.cluster.status import cli_passes
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.kv.command_templates import GENERIC, RELOCATING, TEMPLATES, Command, expand, filling
 from tests.kv.data.state.kit import keys_in_first_buckets
@@ -27,10 +27,6 @@ from tests.support import warm
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
-RELEASES = {
-    2: "412615cdb4a45ab5442959fb543d0c548552ea88",
-    3: "b84c94de57ed9eca68a04cf99545ff3d53d3ec30",
-}
 NOW_MS = 1_000_000
 OMITTED = (b"FLUSH", b"SWAPDB", b"MEMORY", b"RAFTER.", b"BL", b"BR", b"BZ")
 

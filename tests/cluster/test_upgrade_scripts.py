@@ -14,13 +14,12 @@ import pytest
 
 from tests.cluster.counting import Counting, Increment
 from tests.cluster.kit import Cluster
+from tests.cluster.releases import LEVEL_1_COMMIT, level_of, packages_of, with_data_of
 from tests.cluster.states import stop_and_compare
-from tests.cluster.test_integrity import cli_passes
-from tests.cluster.test_upgrade import level_of, packages_of, with_data_of
+from tests.cluster.status import cli_passes
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 
-LEVEL_1_COMMIT = "ffa101df99a5dacbb3e68891607336600dae2ff9"
 ONE_KEY = "return redis.call('INCRBY', KEYS[1], 1)"
 MIRRORED = """
 local count = redis.call('INCR', KEYS[1])

@@ -10,9 +10,8 @@ from typing import Any
 
 import pytest
 
+from tests.cluster.backups import active_pid, archiver, cli
 from tests.cluster.kit import Cluster, Node, running_cluster
-from tests.cluster.test_archivers import active_pid, archiver
-from tests.cluster.test_backup import cli
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.kv.tools.cli.logged_cluster import opened
 from tests.support.waiting import wait_for

@@ -25,6 +25,7 @@ from rafter_core import (
     Message,
     MessageKind,
     RawNode,
+    Snapshot,
     Update,
 )
 from rafter_core.message_wire import messages_to_wire
@@ -52,6 +53,7 @@ ELECTION_TIMEOUT_TICKS = 10
 SEGMENT_BYTES = 1 << 20
 
 every_sync_mode = pytest.mark.parametrize("sync_mode", ["thread", "inline"])
+SNAPSHOT = MessageKind.SNAPSHOT
 
 
 def run(main: Coroutine[Any, Any, Value]) -> Value:
@@ -464,3 +466,21 @@ def read_back(directory: Path, group: int = 1) -> tuple[HardState, list[Entry]]:
     entries = log.entries(1, last + 1, 1 << 30) if last else []
     store.close()
     return hard_state, entries
+
+
+class Handler:
+    def __init__(self) -> None:
+        self.asked: list[Snapshot] = []
+
+    def send(self, group: int, message: Message) -> None:
+        raise AssertionError("this node leads nobody")
+
+    def install(self, replica: Replica, snapshot: Snapshot) -> None:
+        self.asked.append(snapshot)
+
+
+def take_in(bench: EngineBench, index: int) -> None:
+    """Let a leader's snapshot be stepped, as it is once it is durable here."""
+    snapshot = Snapshot(index, 1, Membership((1, 2, 3)))
+    message = Message(kind=SNAPSHOT, to=1, sender=2, term=1, snapshot=snapshot)
+    bench.engine.step(bench.replica(), message, 0)

@@ -2,6 +2,7 @@
 
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.stepped_cluster import STEP_SECONDS, Cluster
 
@@ -54,3 +55,15 @@ class LockBench(Cluster):
         """Prepare a transaction that sets a key to 10. Its home is group 3."""
         slot = self.send_step(f"HOLD {number} 3 0 0", f"SET {key} 10", group=group)
         assert self.results(slot)[0] == "+OK"
+
+
+class ThreeGroupBench(LockBench):
+    """The keys b, c and a are in the groups 1, 2 and 3."""
+
+    timeout_steps = 400
+
+    def transact(self, *commands: list[bytes]) -> ReplySlot:
+        slot = FakeConnection().slot(len(commands))
+        steps = [Step(0, command, slot, at) for at, command in enumerate(commands)]
+        self.shards[CLIENTS, 0].coordinator.submit(Transaction(slot.connection, steps))
+        return slot

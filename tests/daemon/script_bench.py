@@ -17,12 +17,14 @@ from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLa
 from rafterd.kv_service.script_service import ScriptService
 from rafterd.multiraft.routing.requests import ReplyStatus, Request
 from tests.daemon.fakes import reraise, script_environment
-from tests.daemon.multiraft.routing.test_group_service import DONE, Bench
+from tests.daemon.service_bench import DONE, Bench
 
 Command = str | list[bytes]
 COORDINATOR = (4, 0)
 NOW_MS = 1_000_000
 """The wall-clock time at the start."""
+COUNTING = "local n = (redis.call('GET', 'k') or 0) + 1 redis.call('SET', 'k', n) return n"
+PAUSING = "for _ = 1, 5000 do redis.call('GET', 'other') end "
 
 
 def script(source: str, name: bytes = b"EVAL") -> list[bytes]:
@@ -157,3 +159,17 @@ class ScriptBench(Bench):
         """Submit a HOLD or a DECIDE for the effects of a workspace."""
         token = self.tokens[int(step.split()[1])]
         self.send("step", [TOGETHER], step, [PREPARED, token], origin=COORDINATOR)
+
+
+COUNT = script(COUNTING)
+
+
+SLOW_COUNT = script(PAUSING + COUNTING)
+
+
+def evaluating(command: list[bytes]) -> ScriptBench:
+    bench = ScriptBench()
+    bench.send("long", command)
+    bench.turn()
+    assert bench.scripts.is_evaluating
+    return bench

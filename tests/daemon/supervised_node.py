@@ -14,8 +14,12 @@ import socket
 import sys
 from pathlib import Path
 
+from rafter_core.entries import HardState
+from rafter_storage.group_state import GroupWrite
+from rafter_storage.segment_manager import SegmentManager
 from rafter_transport.ring_pair import RingEnd, ShardEnd
 from rafterd.boot import EXIT_CONFIG, ShardBoot
+from rafterd.config.joining import JoinToken
 from rafterd.config.loading import LoadedConfig, load_config
 from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
 from rafterd.shard.control import ControlMessage, receive_control, send_control, send_fatal
@@ -24,6 +28,7 @@ from rafterd.supervisor.node import run_node
 
 SEGMENT_BYTES = 8 << 20
 """The WAL segment size. Each shard zero-fills its segments at startup."""
+TOKEN = JoinToken(4, "127.0.0.1:4000", 99, "shop", 8, 1, (1,)).text()
 
 
 def say(boot: ShardBoot, *words: object) -> None:
@@ -212,6 +217,22 @@ def main() -> None:
             loaded.config, reload=reload, show_banner=show_banner, run_shard=globals()[behaviour]
         )
     )
+
+
+def open_log(tmp_path: Path, layout: int, shard: int) -> SegmentManager:
+    directory = tmp_path / f"data/shards-{layout:05d}/{shard:05d}"
+    manager = SegmentManager(directory, segment_bytes=SEGMENT_BYTES)
+    manager.open()
+    return manager
+
+
+def vote(tmp_path: Path, group: int, shard: int) -> None:
+    """Leave a vote of a group in the log of the first layout."""
+    manager = open_log(tmp_path, 1, shard)
+    job = manager.begin([GroupWrite(group, HardState(3, 1, 0))])
+    job.run()
+    manager.complete(job)
+    manager.close()
 
 
 if __name__ == "__main__":

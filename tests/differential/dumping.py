@@ -4,7 +4,7 @@ from hypothesis import strategies as st
 
 from rafter_kv.data.rdb.payload import dump
 from rafter_kv.data.rdb.values import HashData, ListData
-from tests.kv.data.rdb.test_payload import sealed
+from tests.kv.data.rdb.kit import sealed
 
 KEY = st.sampled_from([b"k", b"other"])
 PAYLOAD = st.sampled_from(

@@ -27,6 +27,7 @@ EVENTS = (b"ECHO", b"keyspace events")
 """Ends a list whose replies are alike and whose events are not."""
 PATIENT = {"node": "watchdog_seconds = 60", "client": "request_timeout_seconds = 60"}
 """Interpreted, on a busy machine, a list of long commands may keep a shard for seconds."""
+SCRIPT = [b"EVAL", b"return redis.pcall(unpack(ARGV))", b"0"]
 
 
 @dataclass(frozen=True)
@@ -199,3 +200,14 @@ def running_servers(
             for cluster in clusters:
                 error.add_note(cluster[1].log_tail())
             raise
+
+
+def compare_in_every_context(servers: Servers, lines: list[str]) -> None:
+    commands = [line.encode().split() for line in lines]
+    for variant in (
+        commands,
+        [[b"SELECT", b"5"], [b"MULTI"], *commands, [b"EXEC"]],
+        [[*SCRIPT, *command] for command in commands],
+    ):
+        difference = servers.compare(variant)
+        assert difference is None, str(difference)

@@ -7,11 +7,10 @@ from random import Random
 
 import pytest
 
-from tests.differential.servers import Servers, running_servers
+from tests.differential.servers import Servers, compare_in_every_context, running_servers
 from tests.support.scale import scaled
 from tests.support.tools import need_tool
 
-SCRIPT = [b"EVAL", b"return redis.pcall(unpack(ARGV))", b"0"]
 WORDS = {
     "KEY": "a|b|c|d|{a}2",
     "OPTION": "||||NX|XX|xx|KEEPTTL|EXAT 9000000000|pxat 8000000000000|PXAT 1",
@@ -35,17 +34,6 @@ def servers(request: pytest.FixtureRequest, module_path: Path) -> Iterator[Serve
     directory, program = module_path / str(request.param), need_tool("redis-server")
     with running_servers(directory, groups=request.param, program=program) as running:
         yield running
-
-
-def compare_in_every_context(servers: Servers, lines: list[str]) -> None:
-    commands = [line.encode().split() for line in lines]
-    for variant in (
-        commands,
-        [[b"SELECT", b"5"], [b"MULTI"], *commands, [b"EXEC"]],
-        [[*SCRIPT, *command] for command in commands],
-    ):
-        difference = servers.compare(variant)
-        assert difference is None, str(difference)
 
 
 @pytest.mark.parametrize("templates", [STRINGS, STREAMS], ids=["strings", "streams"])

@@ -7,8 +7,7 @@ from random import Random
 
 import pytest
 
-from tests.differential.servers import Servers, running_servers
-from tests.differential.test_redis_8 import compare_in_every_context
+from tests.differential.servers import Servers, compare_in_every_context, running_servers
 from tests.support.scale import scaled
 from tests.support.tools import need_tool
 

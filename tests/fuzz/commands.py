@@ -26,7 +26,7 @@ from rafter_kv.results import LongResult, Result
 from tests.differential.everything import CONTAINERS, Commands
 from tests.fuzz.command_examples import EXAMPLES, EXTREMES
 from tests.fuzz.redis_formats import body_seeds
-from tests.kv.data.rdb.test_payload import sealed
+from tests.kv.data.rdb.kit import sealed
 
 ADDRESS_SPACE_BYTES = 2 << 30
 HANG_SECONDS = 60

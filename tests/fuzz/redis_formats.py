@@ -18,8 +18,8 @@ from rafter_kv.data.rdb.values import (
     Value,
 )
 from tests.fuzz.engine import Target
+from tests.kv.data.rdb.kit import sealed
 from tests.kv.data.rdb.old_forms import intset, string, ziplist, zipmap
-from tests.kv.data.rdb.test_payload import sealed
 
 _FORMS: dict[int, Callable[[list[bytes]], bytes]] = {
     9: lambda texts: zipmap(list(zip(texts, texts, strict=True))),

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.slot_table import initial_table
-from tests.kv.data.rdb.test_payload import sealed
+from tests.kv.data.rdb.kit import sealed
 from tests.kv.random_commands import name_of
 
 Command = list[bytes]

@@ -50,11 +50,12 @@ from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.commands.user_changes import use_list
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
+from rafter_kv.server.front_end.discovery.sentinel_view import SentinelNode, SentinelView
 from rafter_kv.server.front_end.discovery.topology import ClusterView, GroupView, NodeView
 from rafter_kv.server.front_end.front_end import ClientConnection, ClientLimits, ClientRegistry
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter, KeyWaits
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
-from rafter_kv.server.front_end.message_hub import CHANNEL, SHARD_CHANNEL
+from rafter_kv.server.front_end.message_hub import CHANNEL, SHARD_CHANNEL, Subscriber
 from rafter_kv.server.front_end.monitoring.command_watch import USE_USERS
 from rafter_kv.server.pubsub.local_hub import LocalHub
 from rafter_kv.server.script_effects.evaluator import Evaluator
@@ -81,6 +82,12 @@ TURNS_TO_CLOSE = 5
 NODES = 3
 SHARDS = 2
 INCARNATION = 0xAB
+SENTINEL_VIEW = SentinelView(
+    master=SentinelNode("a", "one", 7379),
+    is_down=False,
+    others=(SentinelNode("b", "two", 7479, 26379), SentinelNode("c", "three", 7579)),
+    quorum=2,
+)
 
 
 class FakeKeyWaits(KeyWaits):
@@ -545,3 +552,19 @@ def serving(
         yield server
     finally:
         server.close()
+
+
+def client_count(server: FakeServer) -> int:
+    return len(server.front_end.clients.connections)
+
+
+class Listener(Subscriber):
+    """A client that remembers what it is pushed."""
+
+    def __init__(self, protocol: int = 2) -> None:
+        super().__init__(answers_for_shard=False)
+        self.protocol = protocol
+        self.pushed: list[bytes] = []
+
+    def push(self, data: bytes) -> None:
+        self.pushed.append(data)

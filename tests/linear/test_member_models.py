@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.linear.checker import check
 from tests.linear.history import History, Operation, Outcome
+from tests.linear.kit import answers
 from tests.linear.member_models import MemberSet, Pool, Queue
 from tests.linear.models import Model
-from tests.linear.test_models import answers
 
 
 def step(kind: str, *arguments: bytes, result: object = None, at: int) -> Operation:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.linear.history import History, HistoryError
+from tests.linear.kit import known
 from tests.linear.member_models import MemberSet, Pool, Queue
 from tests.linear.model_choice import models_by_kind
 from tests.linear.models import AppendList, Batch, Counter, Register
-from tests.linear.test_models import known
 
 
 def test_the_model_of_a_key_follows_from_its_operations() -> None:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.linear.history import HistoryError, Operation, Outcome
+from tests.linear.kit import answers, known
 from tests.linear.models import (
     UNTOLD,
     AppendList,
@@ -17,24 +18,8 @@ from tests.linear.models import (
 )
 
 
-def known(kind: str, *arguments: Any, result: Any = None, key: str = "k") -> Operation:
-    return Operation(1, key, kind, arguments, result, 1, 2, Outcome.OK)
-
-
 def unknown(kind: str, *arguments: Any) -> Operation:
     return Operation(1, "k", kind, arguments, None, 1, None, Outcome.UNKNOWN)
-
-
-def answers(model: Model, *steps: tuple[Any, ...]) -> list[Any]:
-    """Return what the model answers to operations, one after another."""
-    state, given = model.initial, []
-    for kind, *arguments in steps:
-        applied = model.apply(state, kind, tuple(arguments))
-        assert applied is not None
-        state, answer = applied
-        hash(state)
-        given.append(answer)
-    return given
 
 
 def test_a_register_answers_as_one_copy_would() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,6 +18,7 @@ SCRIPTS = Path(__file__).parent / "scripts"
 DATABASE = 1
 """Most settings name another database than the first."""
 STOP_SECONDS = 20.0
+MODULES = PROGRAMS / "node_modules"
 
 
 def url_of(node: Node) -> str:
@@ -65,3 +67,11 @@ def ask(process: subprocess.Popen[str], log: Path, lines: int) -> list[str]:
     process.stdin.write("\n")
     process.stdin.flush()
     return [next_line(process, log) for _ in range(lines)]
+
+
+def node_with(package: str) -> str:
+    """Return the path of Node.js, if a package for it is installed."""
+    node = shutil.which("node")
+    if node is None or not (MODULES / package).exists():
+        pytest.skip(f"{package} is not installed: make programs")
+    return node

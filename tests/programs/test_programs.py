@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import http.cookiejar
 import json
-import shutil
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -14,7 +13,16 @@ import redis
 
 from rafter_kv.slots import slot_of, slot_ranges
 from tests.cluster.kit import HOST, Cluster, Node
-from tests.programs.environment import PROGRAMS, SCRIPTS, ask, next_line, running, url_of
+from tests.programs.environment import (
+    MODULES,
+    PROGRAMS,
+    SCRIPTS,
+    ask,
+    next_line,
+    node_with,
+    running,
+    url_of,
+)
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_for
 
@@ -23,7 +31,6 @@ BROWSERS = 8
 TASKS = 60
 JOBS = 5
 """For BullMQ, whose scripts name keys of many groups."""
-MODULES = PROGRAMS / "node_modules"
 SQUARES = [str(number * number) for number in range(1, 13)]
 
 
@@ -187,14 +194,6 @@ def test_arq_returns_all_results_when_the_leader_of_its_queue_dies(
         assert ask(client, log, len(SQUARES)) == SQUARES
         kill_unless_alone(cluster, leader)
         assert ask(client, log, len(SQUARES)) == SQUARES
-
-
-def node_with(package: str) -> str:
-    """Return the path of Node.js, if a package for it is installed."""
-    node = shutil.which("node")
-    if node is None or not (MODULES / package).exists():
-        pytest.skip(f"{package} is not installed: make programs")
-    return node
 
 
 def test_bullmq_returns_all_results_when_the_leader_of_its_queue_dies(

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
 from tests.nemesis.clients import Connection, LostError
+from tests.sim.nodes import SimNode
 from tests.sim.plans import CLIENT_PORT, make_plan
 from tests.sim.simulation import Cluster
 
@@ -72,3 +73,12 @@ def send(
 def ask(cluster: Cluster, node: int, *lines: str, port: int = CLIENT_PORT) -> list[str]:
     """Return the replies to a pipeline; LOST stands for all that are missing."""
     return send(cluster, node, *lines, port=port)()
+
+
+def let_pass(cluster: Cluster, seconds: float) -> None:
+    cluster.world.run_until(cluster.world.now + seconds)
+
+
+def bring_back(node: SimNode) -> None:
+    node.is_kept_down = False
+    node.start()

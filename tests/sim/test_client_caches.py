@@ -5,8 +5,7 @@ import asyncio
 import pytest
 
 from tests.sim.plans import CLIENT_PORT
-from tests.sim.scripted import ask, scripted
-from tests.sim.test_leaders import let_pass
+from tests.sim.scripted import ask, let_pass, scripted
 
 
 def cache(cluster, node):

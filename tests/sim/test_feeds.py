@@ -9,8 +9,7 @@ from tests.nemesis.feed_audit import FeedAudit
 from tests.nemesis.feed_mirror import FeedMirror
 from tests.sim.nodes import newest_map
 from tests.sim.plans import CLIENT_PORT
-from tests.sim.scripted import ask, scripted
-from tests.sim.test_leaders import let_pass
+from tests.sim.scripted import ask, let_pass, scripted
 from tests.support.scale import scaled
 
 

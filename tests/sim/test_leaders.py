@@ -7,19 +7,10 @@ import pytest
 from rafterd.multiraft.leaders.leadership import PAUSE_SECONDS, SETTLED_SECONDS
 from rafterd.multiraft.placement import group_members
 from tests.sim.idle import GROUPS, kill, leaders, replicas, running, sleeping
-from tests.sim.nodes import SimNode
+from tests.sim.scripted import bring_back, let_pass
 from tests.sim.simulation import Cluster
 
 HOMES = {group: group_members(group, (1, 2, 3), 3)[0] for group in range(1, GROUPS + 1)}
-
-
-def let_pass(cluster: Cluster, seconds: float) -> None:
-    cluster.world.run_until(cluster.world.now + seconds)
-
-
-def bring_back(node: SimNode) -> None:
-    node.is_kept_down = False
-    node.start()
 
 
 def terms(cluster: Cluster) -> dict[int, int]:

@@ -11,9 +11,8 @@ from rafterd.multiraft.counters import Condition
 from rafterd.multiraft.leaders.progress_watch import IDLE_PROBE_CHECKS
 from rafterd.supervisor.health import readiness_checks
 from tests.sim.plans import quick
-from tests.sim.scripted import ask, scripted
+from tests.sim.scripted import ask, let_pass, scripted
 from tests.sim.simulation import Cluster, Simulation
-from tests.sim.test_leaders import let_pass
 
 FAST = (1e-4, 1e-3)
 

@@ -11,8 +11,8 @@ from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
 from tests.sim.idle import kill
 from tests.sim.plans import make_plan
+from tests.sim.scripted import bring_back, let_pass
 from tests.sim.simulation import Cluster
-from tests.sim.test_leaders import bring_back, let_pass
 
 GROUPS = range(4)
 

@@ -75,3 +75,12 @@ def request(*arguments: bytes) -> bytes:
     parts = [b"*%d\r\n" % len(arguments)]
     parts += [b"$%d\r\n%b\r\n" % (len(argument), argument) for argument in arguments]
     return b"".join(parts)
+
+
+def execute(client: RawClient, *commands: bytes) -> bytes:
+    """Execute commands in a transaction that comes in one read; return the reply of EXEC."""
+    client.send(b"\r\n".join([b"MULTI", *commands, b"EXEC", b""]))
+    assert client.reply() == b"+OK\r\n"
+    for _ in commands:
+        assert client.reply() == b"+QUEUED\r\n"
+    return client.reply()

@@ -13,8 +13,10 @@ import pytest
 import uvloop
 
 from rafter_transport import Channel, Exchanger, Hello, Limits, Registry
+from rafter_transport.dial import dial_lane
 from rafter_transport.framing import HEADER_BYTES, frame_header
-from rafter_transport.handshake import VERSION_MAX, VERSION_MIN
+from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Lane
+from rafter_transport.link import SocketLink
 from rafter_transport.ring_pair import ShardEnd, is_supported
 from rafter_transport.tls import PeerTls
 from tests.support.garbage import collected
@@ -269,3 +271,45 @@ class RawServer:
         for peer in self._peers:
             await peer.close()
         await self._server.wait_closed()
+
+
+class DialUser:
+    def __init__(self) -> None:
+        self.frames: list[bytes] = []
+        self.losses: list[SocketLink] = []
+        self.changed = asyncio.Event()
+
+    def received(self, payload: bytes) -> None:
+        self.frames.append(payload)
+        self.changed.set()
+
+    def lost(self, link: SocketLink) -> None:
+        self.losses.append(link)
+        self.changed.set()
+
+
+async def dial(
+    nodes: dict[int, tuple[str, int]],
+    user: DialUser,
+    limits: Limits = QUICK,
+    lane: Lane = Lane.EXPRESS,
+) -> SocketLink:
+    return await dial_lane(
+        2, 0, lane, user, hello=make_hello(1), registry=Registry(1, nodes),
+        limits=limits, frame_bytes_max=10000, loop=asyncio.get_running_loop(),
+    )  # fmt: skip
+
+
+class RecordingLink:
+    def __init__(self) -> None:
+        self.sent: list[bytes] = []
+        self.pending_bytes = 0
+
+    def send(self, payload: bytes) -> None:
+        self.sent.append(payload)
+
+    def close(self) -> None:
+        self.sent.append(b"closed")
+
+    def abort(self) -> None:
+        self.sent.append(b"aborted")

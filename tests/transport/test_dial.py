@@ -4,42 +4,18 @@ import asyncio
 
 import pytest
 
-from rafter_transport import HandshakeError, HandshakeRefusedError, Limits, Registry
-from rafter_transport.dial import dial_lane
+from rafter_transport import HandshakeError, HandshakeRefusedError
 from rafter_transport.handshake import Lane, decode_hello, encode_accepted, encode_hello
-from rafter_transport.link import SocketLink
 from tests.transport.express_support import Station, two_nodes
 from tests.transport.support import (
     QUICK,
+    DialUser,
     RawServer,
+    dial,
     every_loop,
     make_hello,
     run,
 )
-
-
-class User:
-    def __init__(self) -> None:
-        self.frames: list[bytes] = []
-        self.losses: list[SocketLink] = []
-        self.changed = asyncio.Event()
-
-    def received(self, payload: bytes) -> None:
-        self.frames.append(payload)
-        self.changed.set()
-
-    def lost(self, link: SocketLink) -> None:
-        self.losses.append(link)
-        self.changed.set()
-
-
-async def dial(
-    nodes: dict[int, tuple[str, int]], user: User, limits: Limits = QUICK, lane: Lane = Lane.EXPRESS
-) -> SocketLink:
-    return await dial_lane(
-        2, 0, lane, user, hello=make_hello(1), registry=Registry(1, nodes),
-        limits=limits, frame_bytes_max=10000, loop=asyncio.get_running_loop(),
-    )  # fmt: skip
 
 
 @every_loop
@@ -48,7 +24,7 @@ def test_a_lane_carries_frames_both_ways_and_reports_its_loss_once(loop_kind: st
         nodes = two_nodes()
         server = RawServer()
         await server.start(nodes[2][1])
-        user = User()
+        user = DialUser()
         dialling = asyncio.ensure_future(dial(nodes, user))
         peer = await server.accepted.get()
         hello = decode_hello(await peer.read())
@@ -83,7 +59,7 @@ def test_a_wrong_answer_leaves_no_connection(loop_kind: str, answer: bytes, reas
         nodes = two_nodes()
         server = RawServer()
         await server.start(nodes[2][1])
-        user = User()
+        user = DialUser()
         dialling = asyncio.ensure_future(dial(nodes, user))
         peer = await server.accepted.get()
         peer.write(answer)
@@ -101,11 +77,11 @@ def test_a_peer_that_is_silent_or_absent_is_given_up(loop_kind: str) -> None:
     async def main() -> None:
         nodes = two_nodes()
         with pytest.raises(ConnectionRefusedError):
-            await dial(nodes, User())
+            await dial(nodes, DialUser())
         server = RawServer()
         await server.start(nodes[2][1])
         with pytest.raises(TimeoutError, match="did not answer the handshake in time"):
-            await dial(nodes, User(), QUICK._replace(handshake_seconds=0.05))
+            await dial(nodes, DialUser(), QUICK._replace(handshake_seconds=0.05))
         await server.close()
 
     run(loop_kind, main())
@@ -119,11 +95,11 @@ def test_a_lane_that_nobody_serves_is_refused_and_others_are_not_counted_as_hand
         nodes = two_nodes()
         limits = QUICK._replace(handshaking_max=1)
         async with Station(2, nodes, link_limits=limits) as station:
-            links = [await dial(nodes, User()) for _ in range(3)]
+            links = [await dial(nodes, DialUser()) for _ in range(3)]
             assert station.listener.connection_count == 3, "a peer may have several"
             station.listener.lanes.clear()
             with pytest.raises(HandshakeRefusedError, match="lane 1 is not served here") as caught:
-                await dial(nodes, User())
+                await dial(nodes, DialUser())
             assert caught.value.code == "lane"
             for link in links:
                 link.abort()

@@ -14,8 +14,16 @@ from rafter_transport.ring_link import RingLink
 from rafter_transport.ring_pair import make_ring_pair
 from tests.support.garbage import uncollected
 from tests.support.waiting import eventually
-from tests.transport.support import Peer, RawServer, addresses, every_kind_of_link, make_hello, run
-from tests.transport.test_dial import User, dial
+from tests.transport.support import (
+    DialUser,
+    Peer,
+    RawServer,
+    addresses,
+    dial,
+    every_kind_of_link,
+    make_hello,
+    run,
+)
 
 
 def links() -> int:
@@ -55,7 +63,7 @@ def test_a_lost_link_between_shards_is_freed(kind: str) -> None:
 def test_a_failed_attempt_to_connect_leaves_no_cycles(answer: bytes | None) -> None:
     async def attempt(nodes: dict[int, tuple[str, int]]) -> None:
         with contextlib.suppress(*FAILURES):
-            await dial(nodes, User())
+            await dial(nodes, DialUser())
             pytest.fail("it has connected")
 
     async def main() -> None:

@@ -22,8 +22,16 @@ from rafter_transport.outbox import Outbox
 from rafter_transport.payload import PayloadError, pack_item, unpack_payload
 from rafter_transport.peer_counters import PeerCounters
 from tests.support.waiting import eventually
-from tests.transport.support import QUICK, Peer, RawPeer, addresses, every_loop, make_hello, run
-from tests.transport.test_outbox import RecordingLink
+from tests.transport.support import (
+    QUICK,
+    Peer,
+    RawPeer,
+    RecordingLink,
+    addresses,
+    every_loop,
+    make_hello,
+    run,
+)
 
 LONG = random.Random(1).randbytes(WHOLE_BYTES_MAX + 1)
 OTHER = LONG[::-1] + b"more"

@@ -7,21 +7,7 @@ from rafter_transport import Channel, Counters
 from rafter_transport.outbox import NodeOutboxes, Outbox
 from rafter_transport.payload import pack_item, unpack_payload
 from rafter_transport.peer_counters import PeerCounters
-
-
-class RecordingLink:
-    def __init__(self) -> None:
-        self.sent: list[bytes] = []
-        self.pending_bytes = 0
-
-    def send(self, payload: bytes) -> None:
-        self.sent.append(payload)
-
-    def close(self) -> None:
-        self.sent.append(b"closed")
-
-    def abort(self) -> None:
-        self.sent.append(b"aborted")
+from tests.transport.support import RecordingLink
 
 
 @given(

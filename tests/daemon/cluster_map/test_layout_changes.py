@@ -26,6 +26,7 @@ from rafterd.cluster_map.layout_changes import (
 )
 from rafterd.cluster_map.records import GroupRecord, MapState, NodeRecord, Phase, Replacement
 from rafterd.multiraft.placement import node_of, replica_id
+from tests.daemon.cluster_map.kit import do
 
 FOUNDED = MapState(
     version=9,
@@ -33,15 +34,6 @@ FOUNDED = MapState(
     groups={1: GroupRecord(1, 0, 8191, [2, 3, 1]), 2: GroupRecord(2, 8192, 16383, [3, 4, 1])},
     feature_level=1,
 )
-
-
-def do(state: MapState, *commands: LayoutCommand) -> MapState:
-    """Apply commands as the machine does; none may be refused."""
-    for command in commands:
-        after = change_layout(state, command)
-        assert isinstance(after, MapState), after
-        state = after if after == state else after._replace(version=state.version + 1)
-    return state
 
 
 def refusal(state: MapState, command: LayoutCommand) -> str:

@@ -6,7 +6,7 @@ import pytest
 
 from rafterd.cluster_map.layout import GroupUnsettled, Placement
 from rafterd.cluster_map.member_check import GROUPS_PER_POLL, MemberCheck
-from tests.daemon.cluster_map.test_placing import Cluster
+from tests.daemon.cluster_map.placed_group import Cluster
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from rafterd.cluster_map.messages import (
     publication_of,
 )
 from rafterd.cluster_map.records import MapState, Phase, Replacement, ReplacementProgress
-from tests.daemon.cluster_map.test_records import RECORD, group_lists, node_ids, records, words
+from tests.daemon.cluster_map.strategies import RECORD, group_lists, node_ids, records, words
 
 replacements = st.builds(
     Replacement, node_ids, words, st.sampled_from(Phase), group_lists, st.integers(0, 9)

@@ -17,7 +17,7 @@ from rafterd.cluster_map.layout import (
 from rafterd.cluster_map.planner import LOADS_SECONDS, MOVES_MAX, Planner
 from rafterd.cluster_map.presence import ZONE_SECONDS
 from rafterd.cluster_map.records import GroupRecord, MapState, NodeRecord
-from tests.daemon.cluster_map.test_layout_changes import do
+from tests.daemon.cluster_map.kit import do
 
 SLOTS = 16384 // 4
 FOUNDED = MapState(

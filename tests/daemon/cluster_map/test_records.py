@@ -35,21 +35,16 @@ from rafterd.cluster_map.records import (
 from rafterd.cluster_map.settings_changes import NO_SETTINGS
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.loading import load_config
+from tests.daemon.cluster_map.strategies import (
+    RECORD,
+    group_lists,
+    node_ids,
+    records,
+    words,
+)
 from tests.transport.support import make_hello
 
 THREE = "1@127.0.0.1:17379,2@127.0.0.1:17479,3@127.0.0.1:17579"
-ports = st.integers(0, 65535)
-hosts = st.text(max_size=20)
-records = st.builds(
-    NodeRecord,
-    node=st.integers(1, 65535),
-    incarnation=st.integers(0, (1 << 64) - 1),
-    host=hosts,
-    base_port=ports,
-    shards=st.integers(0, 1024),
-    client_host=hosts,
-    client_port=ports,
-)
 groups = st.builds(
     GroupRecord,
     group=st.integers(1, 16383),
@@ -57,9 +52,6 @@ groups = st.builds(
     last_slot=st.integers(0, 16383),
     members=st.lists(st.integers(1, 65535), max_size=5),
 )
-words = st.integers(0, (1 << 64) - 1)
-node_ids = st.integers(1, 65535)
-group_lists = st.lists(st.integers(0, 16383), max_size=4)
 commands = (
     st.builds(UpdateNode, records)
     | st.builds(CreateMap, st.lists(records, max_size=4), st.lists(groups, max_size=4))
@@ -119,9 +111,6 @@ def test_random_bytes_are_refused_as_command_and_as_snapshot(data: bytes) -> Non
     for decode in (unpack_command, unpack_image):
         with pytest.raises(DecodeError):
             decode(data)
-
-
-RECORD: list[Any] = [1, 5, "host", 17379, 1, "client", 7379]
 
 
 @pytest.mark.parametrize(

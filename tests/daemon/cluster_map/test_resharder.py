@@ -17,7 +17,7 @@ from rafterd.cluster_map.sharding import (
 from rafterd.cluster_map.sharding_changes import table_of
 from rafterd.split_policy.free_space import NoSpaceError
 from rafterd.split_policy.moves import Move, even_moves, is_even
-from tests.daemon.cluster_map.test_sharding_changes import CREATE, after, founded, migrating
+from tests.daemon.cluster_map.kit import CREATE, after, founded, migrating
 
 
 class Bench:

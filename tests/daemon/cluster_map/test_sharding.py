@@ -7,7 +7,7 @@ from rafterd.cluster_map.layout import LabelNode
 from rafterd.cluster_map.messages import MessageReader, publication_of
 from rafterd.cluster_map.records import MapState, pack_image, unpack_image
 from rafterd.cluster_map.sharding import MoveSlots, SetAutomatic
-from tests.daemon.cluster_map.test_sharding_changes import after, founded, migrating
+from tests.daemon.cluster_map.kit import after, founded, migrating
 
 
 @pytest.mark.parametrize(

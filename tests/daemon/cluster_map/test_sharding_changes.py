@@ -4,26 +4,18 @@ import itertools
 
 import pytest
 
-from rafter_core.state_machine import Update
 from rafter_kv.slot_table import initial_table
 from rafterd.cluster_map.layout import LabelNode, Stage, StageNode
-from rafterd.cluster_map.machine import ClusterMapMachine, apply_command
+from rafterd.cluster_map.machine import apply_command
 from rafterd.cluster_map.planner import Planner
 from rafterd.cluster_map.records import (
     Command,
-    CreateMap,
-    GroupRecord,
-    MapState,
-    NodeRecord,
-    RaiseLevel,
     ReplaceNode,
-    pack_command,
 )
 from rafterd.cluster_map.sharding import (
     CancelResharding,
     CreateGroups,
     ForceTable,
-    Goal,
     MigrationProgress,
     MoveSlots,
     SetAutomatic,
@@ -31,29 +23,9 @@ from rafterd.cluster_map.sharding import (
     StartMigration,
 )
 from rafterd.cluster_map.sharding_changes import IN_PROGRESS, NOT_UPGRADED, table_of, unused_groups
+from tests.daemon.cluster_map.kit import CREATE, SPLIT, SPREAD, START, after, founded, migrating
 
-SPLIT = initial_table(1).with_moved(1, range(10), 2)
-CREATE = CreateGroups(2, [[3, 1, 2]])
-START = StartMigration(1, 2, SPLIT.pack())
-SPREAD = SpreadSlots(2)
 ABORT = MigrationProgress(1, is_over=True, error="no memory")
-
-
-def after(state: MapState, *commands: Command) -> MapState:
-    machine = ClusterMapMachine(state)
-    for command in commands:
-        assert machine.update([Update(0, pack_command(command), None)]) == [None]
-    return machine.state
-
-
-def founded(nodes: int = 3, level: int = 2) -> MapState:
-    records = [NodeRecord(node, 100 + node, "host", node) for node in range(1, nodes + 1)]
-    create = CreateMap(records, [GroupRecord(1, 0, 16383, [2, 3, 1])])
-    return after(MapState(), create, RaiseLevel(level))
-
-
-def migrating(goal: Goal | SetAutomatic = SPREAD) -> MapState:
-    return after(founded(), goal, CREATE, START)
 
 
 @pytest.mark.parametrize("command", [SPREAD, CREATE, SetAutomatic()])

@@ -28,21 +28,10 @@ from rafterd.cluster_map.records import (
 )
 from rafterd.cluster_map.sharding import CreateGroups, Mode, SetAutomatic
 from rafterd.cluster_map.system_group import SystemGroup
-from rafterd.config.loading import load_config
-from rafterd.config.schema import Config
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.shared import SharedState
+from tests.daemon.cluster_map.kit import make_config
 from tests.transport.support import make_hello
-
-
-def make_config(nodes: int = 2) -> Config:
-    initial = ",".join(f"{n}@10.0.0.{n}:17379" for n in range(1, nodes + 1))
-    overrides = {
-        "cluster.initial": initial, "cluster.groups": "2", "peer.listen": "10.0.0.1:17379",
-        "peer.insecure": "true",
-    }  # fmt: skip
-    return load_config(overrides=overrides).config
-
 
 CONFIG = make_config()
 CREATE_MAP = pack_command(create_map_command(CONFIG))

@@ -11,9 +11,9 @@ from rafter_core import Membership
 from rafterd.cluster_map.layout import ForgetNode, LabelNode, Stage, StageNode
 from rafterd.cluster_map.records import GroupRecord, MapState, NodeRecord
 from rafterd.cluster_map.system_members import SystemMembers
-from tests.daemon.cluster_map.test_layout_changes import do
-from tests.daemon.cluster_map.test_placing import Cluster
-from tests.kv.replica_placement.test_zones import can_survive, random_zones, survives, zones_of
+from tests.daemon.cluster_map.kit import do
+from tests.daemon.cluster_map.placed_group import Cluster
+from tests.kv.replica_placement.kit import can_survive, random_zones, survives, zones_of
 from tests.support.scale import scaled
 
 

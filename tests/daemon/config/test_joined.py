@@ -6,10 +6,8 @@ import msgspec
 import pytest
 
 from rafterd.config.joined import JOINED_FILE, Joined
-from rafterd.config.joining import JoinToken
 from rafterd.config.loading import ConfigError, load_config
-
-TOKEN = JoinToken(4, "127.0.0.1:4000", 99, "shop", 8, 1, (1,)).text()
+from tests.daemon.supervised_node import TOKEN
 
 
 def test_the_stored_identity_wins_and_stored_addresses_give_way(tmp_path: Path) -> None:

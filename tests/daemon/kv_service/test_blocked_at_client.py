@@ -11,7 +11,7 @@ from rafterd.kv_service.blocked_at_client import HURRY_SECONDS, REPLANS_MAX, Cli
 from rafterd.kv_service.blocked_at_leader import WaiterId, WaitingList
 from rafterd.kv_service.kv_group import KvService
 from rafterd.multiraft.shared import SharedState
-from tests.daemon.kv_service.test_blocked_at_leader import Sizes
+from tests.daemon.fakes import Sizes
 
 
 class Waiter(KeyWaiter):

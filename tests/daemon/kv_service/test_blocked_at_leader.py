@@ -1,61 +1,7 @@
-from rafter_kv.data.machine.keyed_machine import KeyedMachine
 from rafter_kv.data.state.transactions import Hold
 from rafter_kv.server.front_end.in_flight.key_waiter import AwaitedKeys
 from rafterd.kv_service.blocked_at_leader import WaiterId, WaitingList
-
-
-class Sizes(KeyedMachine):
-    """A machine that has only the sizes of keys."""
-
-    def __init__(self) -> None:
-        self.keys: dict[tuple[int, bytes], tuple[str, int]] = {}
-        self.watched: set[tuple[int, bytes]] = set()
-        self.touched: list[tuple[int, bytes]] = []
-        self.held: dict[int, Hold] = {}
-        self.moved: set[bytes] = set()
-        self.comparisons = 0
-        self.is_applying = False
-
-    @property
-    def is_mid_entry(self) -> bool:
-        return self.is_applying
-
-    @property
-    def epoch(self) -> int:
-        return len(self.moved)
-
-    def owns(self, key: bytes) -> bool:
-        return key not in self.moved
-
-    @property
-    def holds(self) -> dict[int, Hold]:
-        return self.held
-
-    def set(self, key: bytes, size: int, kind: str = "list") -> None:
-        self.keys[0, key] = kind, size
-        if (0, key) in self.watched:
-            self.touched.append((0, key))
-
-    def await_key(self, database: int, key: bytes) -> None:
-        self.watched.add((database, key))
-
-    def forget_key(self, database: int, key: bytes) -> None:
-        self.watched.remove((database, key))
-
-    def take_touched(self) -> list[tuple[int, bytes]]:
-        touched, self.touched = self.touched, []
-        return touched
-
-    def kind_of_key(self, database: int, key: bytes) -> tuple[str, int]:
-        kind, size = self.keys.get((database, key), ("", 0))
-        return (kind, size) if size else ("", 0)
-
-    def has_news(self, database: int, key: bytes, seen: bytes) -> bool:
-        self.comparisons += 1
-        return b"%d" % self.keys[database, key][1] > seen
-
-    def count_undelivered(self, database: int, key: bytes, group: bytes, count_max: int) -> int:
-        return self.keys[database, key][1] - 1
+from tests.daemon.fakes import Sizes
 
 
 class Line:

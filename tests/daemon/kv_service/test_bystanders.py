@@ -9,12 +9,10 @@ from rafterd.multiraft.routing import group_service
 from rafterd.multiraft.routing.requests import ReplyStatus
 from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
 from tests.daemon.fakes import FakeConnection
-from tests.daemon.kv_service.test_deadlines import Bench as TransactionBench
-from tests.daemon.kv_service.test_script_service import COUNT, SLOW_COUNT, evaluating
-from tests.daemon.lock_bench import CLIENTS
-from tests.daemon.multiraft.routing.test_group_service import A, B, Bench
+from tests.daemon.lock_bench import CLIENTS, ThreeGroupBench
 from tests.daemon.router_bench import GROUP, TIMEOUT_SECONDS, leading, only
-from tests.daemon.script_bench import ScriptBench
+from tests.daemon.script_bench import COUNT, SLOW_COUNT, ScriptBench, evaluating
+from tests.daemon.service_bench import A, B, Bench
 
 
 def router(level=PROGRESS_LEVEL):
@@ -169,7 +167,7 @@ def test_the_leader_gives_back_a_write_before_its_deadline_passes_behind_a_scrip
 
 @pytest.mark.parametrize("is_first", [True, False])
 def test_a_script_that_shares_a_commit_with_an_endless_one_is_refused_in_time(is_first):
-    bench = TransactionBench()
+    bench = ThreeGroupBench()
     bench.shards[CLIENTS, 0].coordinator.environment.buggify = lambda _name: False
     sources = [b"return redis.call('INCR', 'b')", b"while true do redis.call('PING') end"]
     sources = sources if is_first else sources[::-1]

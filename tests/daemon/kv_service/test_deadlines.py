@@ -1,14 +1,11 @@
 """Routers and leaders keep the deadlines of requests, and waiters keep their positions."""
 
 from rafter_kv.data.machine.steps import NOT_STARTED, TOO_LATE
-from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafterd.multiraft.routing.requests import Reply, ReplyStatus
 from tests.daemon.fakes import FakeConnection
-from tests.daemon.kv_service.test_script_service import COUNT, SLOW_COUNT, evaluating
-from tests.daemon.lock_bench import CLIENTS, LockBench
+from tests.daemon.lock_bench import CLIENTS, ThreeGroupBench
 from tests.daemon.router_bench import leading
-from tests.daemon.script_bench import ScriptBench
+from tests.daemon.script_bench import COUNT, SLOW_COUNT, ScriptBench, evaluating
 
 
 def test_a_write_that_has_waited_too_long_behind_a_script_is_refused() -> None:
@@ -58,20 +55,8 @@ def test_keepalives_do_not_extend_the_wait_of_unsent_writes() -> None:
     assert slot.replies == [NOT_STARTED]
 
 
-class Bench(LockBench):
-    """The keys b, c and a are in the groups 1, 2 and 3."""
-
-    timeout_steps = 400
-
-    def transact(self, *commands: list[bytes]) -> ReplySlot:
-        slot = FakeConnection().slot(len(commands))
-        steps = [Step(0, command, slot, at) for at, command in enumerate(commands)]
-        self.shards[CLIENTS, 0].coordinator.submit(Transaction(slot.connection, steps))
-        return slot
-
-
 def test_waiters_get_a_lock_in_their_order_however_long_it_lasts() -> None:
-    bench = Bench()
+    bench = ThreeGroupBench()
     bench.lock(7, "b")
     first = bench.transact([b"INCR", b"b"], [b"INCR", b"c"])
     bench.wait(1.5)
@@ -82,7 +67,7 @@ def test_waiters_get_a_lock_in_their_order_however_long_it_lasts() -> None:
 
 
 def test_a_lock_wait_ends_before_the_deadline() -> None:
-    bench = Bench()
+    bench = ThreeGroupBench()
     bench.lock(7, "b")
     slots = [
         bench.transact([b"MSET", b"b", b"1", b"c", b"1"]),
@@ -96,7 +81,7 @@ def test_a_lock_wait_ends_before_the_deadline() -> None:
 
 
 def test_calls_on_a_large_value_need_no_round_trips() -> None:
-    bench = Bench()
+    bench = ThreeGroupBench()
     bench.shards[CLIENTS, 0].coordinator.environment.buggify = lambda _name: False
     bench.results(bench.send("RPUSH b" + " x" * 1000))
     source = b"for _ = 1, 300 do redis.call('RPUSH', 'b', redis.call('INCR', 'c')) end return 1"

@@ -6,7 +6,7 @@ from rafter_kv.data.machine.steps import FINISH, HOLD, TOGETHER, WATCH
 from rafter_kv.results import CHANGED, OUT_OF_MEMORY
 from rafter_kv.server.front_end.in_flight.key_waiter import AwaitedKeys
 from rafterd.multiraft.routing.requests import ReplyStatus
-from tests.daemon.multiraft.routing.test_group_service import B, Bench
+from tests.daemon.service_bench import B, Bench
 
 DONE = ReplyStatus.DONE
 REFUSED_FOR_MEMORY = f"-EXECABORT Transaction discarded because of: {OUT_OF_MEMORY[1:]}"

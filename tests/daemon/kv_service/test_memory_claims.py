@@ -16,8 +16,7 @@ from rafter_kv.data.rdb.values import SetData, StreamData, StreamEntry
 from rafter_kv.results import OK
 from rafterd.multiraft.routing.requests import Request
 from tests.daemon.script_bench import COORDINATOR, Command, ScriptBench, script
-from tests.kv.data.rdb.test_inflation import compressed
-from tests.kv.data.rdb.test_payload import sealed
+from tests.kv.data.rdb.kit import compressed, sealed
 
 MIB = 1 << 20
 FREE_BYTES = MIB

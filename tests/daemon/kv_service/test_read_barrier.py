@@ -12,8 +12,8 @@ from rafter_kv.results import OK
 from rafterd.kv_service.read_barrier import WAITING_MAX
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.routing.requests import ReplyStatus
-from tests.daemon.multiraft.routing.test_group_service import DONE, B
 from tests.daemon.script_bench import NOW_MS, Command, ScriptBench, script
+from tests.daemon.service_bench import DONE, B
 
 RENEWALS = ("PEXPIRE k 9000", "HPEXPIRE h 9000 FIELDS 1 f")
 LONG_RENEWAL = """

@@ -11,25 +11,22 @@ from rafterd.kv_service.script_service import BATCHES_MAX
 from rafterd.multiraft.routing.group_service import ENTRY_BYTES_MAX
 from rafterd.multiraft.routing.requests import ReplyStatus
 from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
-from tests.daemon.multiraft.routing.test_group_service import DONE, B
 from tests.daemon.router_bench import is_open, leading, only
-from tests.daemon.script_bench import NOW_MS, ScriptBench, script
+from tests.daemon.script_bench import (
+    COUNT,
+    COUNTING,
+    NOW_MS,
+    PAUSING,
+    SLOW_COUNT,
+    ScriptBench,
+    evaluating,
+    script,
+)
+from tests.daemon.service_bench import DONE, B
 
-COUNTING = "local n = (redis.call('GET', 'k') or 0) + 1 redis.call('SET', 'k', n) return n"
-PAUSING = "for _ = 1, 5000 do redis.call('GET', 'other') end "
-COUNT = script(COUNTING)
-SLOW_COUNT = script(PAUSING + COUNTING)
 ENDLESS = script("redis.call('SET', 'k', 100) while true do end")
 LARGE = script(f"return redis.call('SET', 'large', string.rep('x', {ENTRY_BYTES_MAX + 1}))")
 NOT_LEADER = ReplyStatus.NOT_LEADER
-
-
-def evaluating(command: list[bytes]) -> ScriptBench:
-    bench = ScriptBench()
-    bench.send("long", command)
-    bench.turn()
-    assert bench.scripts.is_evaluating
-    return bench
 
 
 def test_queued_scripts_and_commands_see_each_other_and_share_an_entry() -> None:

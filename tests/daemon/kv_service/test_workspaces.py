@@ -11,8 +11,8 @@ from rafter_kv.data.script_requests import CLOSE, FUNCTION_KIND, KILLED, LOST, S
 from rafter_kv.results import OK
 from rafterd.kv_service.workspaces import LEASE_MILLISECONDS
 from rafterd.multiraft.routing.requests import ReplyStatus
-from tests.daemon.multiraft.routing.test_group_service import DONE, B
 from tests.daemon.script_bench import COORDINATOR, ScriptBench, script
+from tests.daemon.service_bench import DONE, B
 
 DECIDE = "RAFTER.DECIDE 7"
 HOLD = "RAFTER.HOLD 7 2 1 0"

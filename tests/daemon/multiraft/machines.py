@@ -77,3 +77,8 @@ class Ledger:
     def close(self) -> None:
         self._database.close()
         self.is_closed = True
+
+
+class Digested(Counter):
+    def digest(self):
+        return self.value

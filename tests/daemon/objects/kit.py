@@ -2,6 +2,7 @@
 
 # ruff: noqa: RUF012
 
+import asyncio
 from dataclasses import dataclass
 from decimal import Decimal
 
@@ -102,3 +103,7 @@ def restored(machine, cls):
     data, other = b"".join(machine.snapshot().chunks()), ObjectMachine(cls)
     other.restore(data[at : at + 999] for at in range(0, len(data), 999))
     return other
+
+
+def create(nodes, make, members=(1, 2, 3)):
+    return asyncio.gather(*(nodes.open(n, make, members, "create_group") for n in members))

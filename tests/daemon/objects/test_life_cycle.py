@@ -9,8 +9,7 @@ import pytest
 from rafterd import GroupFailed, import_group, recover_groups
 from rafterd.objects import Dict, HistoryLost, Queue, proxy, replicated
 from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.objects.kit import Bank, Bank2
-from tests.daemon.objects.test_nodes import create
+from tests.daemon.objects.kit import Bank, Bank2, create
 from tests.support.waiting import until
 
 

@@ -25,7 +25,15 @@ from rafterd.objects import (
     replicated,
 )
 from tests.daemon.library.api.kit import Nodes, with_nodes
-from tests.daemon.objects.kit import Account, AsyncBank, Bank, Bank2, BankWithClose, Overdrawn
+from tests.daemon.objects.kit import (
+    Account,
+    AsyncBank,
+    Bank,
+    Bank2,
+    BankWithClose,
+    Overdrawn,
+    create,
+)
 
 
 async def mypy_checks_the_calls(group: Group, blocking: ClientGroup) -> None:
@@ -38,10 +46,6 @@ async def mypy_checks_the_calls(group: Group, blocking: ClientGroup) -> None:
     bank.deposit("a", "5")  # type: ignore[arg-type]
     await awaited.transfer("a", "b")  # type: ignore[call-arg]
     await awaited.withdraw("a")  # type: ignore[attr-defined]
-
-
-def create(nodes, make, members=(1, 2, 3)):
-    return asyncio.gather(*(nodes.open(n, make, members, "create_group") for n in members))
 
 
 async def restart(nodes, node, cls):

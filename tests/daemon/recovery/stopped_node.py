@@ -11,6 +11,7 @@ import msgspec
 
 from rafter_core.entries import Entry, EntryKind, HardState
 from rafter_core.membership import Membership
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import FileSystem
 from rafter_storage.group_state import GroupWrite
@@ -125,3 +126,11 @@ def contents(
             found[group] = log.initial_state()[0], all_entries(log)
         manager.close()
     return found
+
+
+def payload(sequence: int, *lines: bytes) -> bytes:
+    return pack_payload(1, [Batch(1, 7, sequence, 1, [line.split() for line in lines])])
+
+
+def entries_of(*payloads: bytes) -> list[Entry]:
+    return [Entry(1, index, EntryKind.NORMAL, each) for index, each in enumerate(payloads, 1)]

@@ -2,7 +2,6 @@
 
 import pytest
 
-from rafter_core.entries import Entry, EntryKind
 from rafter_core.sessions.batch import (
     Batch,
     pack_after_chunks,
@@ -17,14 +16,7 @@ from rafter_kv.data.machine.effects import pack_effects
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_storage.salvage import EditedLog
 from rafterd.recovery.skipped_entry import CannotSkip, Replacement, replacement_for
-
-
-def payload(sequence: int, *lines: bytes) -> bytes:
-    return pack_payload(1, [Batch(1, 7, sequence, 1, [line.split() for line in lines])])
-
-
-def entries_of(*payloads: bytes) -> list[Entry]:
-    return [Entry(1, index, EntryKind.NORMAL, each) for index, each in enumerate(payloads, 1)]
+from tests.daemon.recovery.stopped_node import entries_of, payload
 
 
 def skip_last(*payloads: bytes) -> Replacement:

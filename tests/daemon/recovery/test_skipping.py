@@ -22,8 +22,14 @@ from rafterd.testing.fake_faults import Crashed
 from rafterd.testing.fake_file_system import FakeFileSystem
 from tests.cluster.kit import Cluster
 from tests.cluster.workload import connect
-from tests.daemon.recovery.stopped_node import contents, make_config, make_node, usual_logs
-from tests.daemon.recovery.test_skipped_entry import entries_of, payload
+from tests.daemon.recovery.stopped_node import (
+    contents,
+    entries_of,
+    make_config,
+    make_node,
+    payload,
+    usual_logs,
+)
 from tests.support.waiting import wait_for
 
 

@@ -8,7 +8,7 @@ from rafter_kv.server.front_end.discovery.sentinel_view import SentinelView
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafterd.sentinel.port import SUBSCRIPTIONS_MAX, SentinelPort
 from tests.daemon.engine_bench import run
-from tests.kv.server.commands.test_sentinel import VIEW
+from tests.kv.fake_front_end import SENTINEL_VIEW
 from tests.support.waiting import until
 
 
@@ -43,7 +43,7 @@ class Client(asyncio.Transport):
 
 def make_port(login: str = "") -> SentinelPort:
     clients = ClientRegistry(2)
-    clients.sentinel = VIEW
+    clients.sentinel = SENTINEL_VIEW
     return SentinelPort(clients, login)
 
 
@@ -113,7 +113,7 @@ def test_connections_subscriptions_and_the_work_of_a_turn_are_bounded() -> None:
 )
 def test_a_node_without_a_master_drops_clients_but_answers_operators(line: bytes) -> None:
     port = make_port()
-    port.clients.sentinel = SentinelView(master=VIEW.master, quorum=2)
+    port.clients.sentinel = SentinelView(master=SENTINEL_VIEW.master, quorum=2)
     client = Client(port)
     assert client.ask(b"SENTINEL CKQUORUM mymaster").startswith(b"-NOQUORUM")
     assert (client.ask(line), client.is_closed) == (b"", True)

@@ -15,7 +15,7 @@ from rafter_transport.payload import PayloadError
 from rafterd.multiraft.counters import Counter, ShardState
 from rafterd.sentinel.service import ANNOUNCE_POLLS
 from tests.daemon.engine_bench import run
-from tests.daemon.serving.test_node_watch import Monitor
+from tests.daemon.serving.kit import Monitor
 from tests.daemon.shard_kit import RunningServices, make_config
 
 

@@ -13,7 +13,7 @@ import pytest
 from rafter_storage.file_system import RealFileSystem
 from rafterd.multiraft.snapshot import taker
 from tests.daemon.engine_bench import run
-from tests.daemon.serving.test_archive_parts import VALUE, Reader
+from tests.daemon.serving.kit import LOGGED_VALUE, Reader
 from tests.daemon.shard_kit import RunningServices, make_config
 from tests.support.waiting import until
 
@@ -62,7 +62,7 @@ def test_the_log_stays_until_it_is_archived_also_over_a_restart(tmp_path: Path) 
             last = await shard.grow(5)
             shard.kept.poll()
             assert shard.base == first
-            assert shard.kept.size_bytes // len(VALUE) == 5
+            assert shard.kept.size_bytes // len(LOGGED_VALUE) == 5
             shard.positions = [first + 2]
             await shard.poll_until_compacted(first + 2)
         async with leading(tmp_path) as shard:
@@ -77,7 +77,7 @@ def test_past_the_bound_only_the_archive_that_is_furthest_behind_loses_its_log(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
-        async with leading(tmp_path, node__archive_log_bytes=4 * len(VALUE)) as shard:
+        async with leading(tmp_path, node__archive_log_bytes=4 * len(LOGGED_VALUE)) as shard:
             first = await shard.grow(1)
             shard.positions = [first]
             last = await shard.grow(6)
@@ -99,10 +99,10 @@ def test_the_log_gives_way_when_the_disk_fills(
         async with leading(tmp_path) as shard:
             shard.positions = [await shard.grow(1)]
             last = await shard.grow(3)
-            monkeypatch.setattr(RealFileSystem, "free_bytes", lambda *_: 13 * len(VALUE))
+            monkeypatch.setattr(RealFileSystem, "free_bytes", lambda *_: 13 * len(LOGGED_VALUE))
             shard.kept.poll()
-            assert shard.kept.size_bytes // len(VALUE) == 3
-            monkeypatch.setattr(RealFileSystem, "free_bytes", lambda *_: 11 * len(VALUE))
+            assert shard.kept.size_bytes // len(LOGGED_VALUE) == 3
+            monkeypatch.setattr(RealFileSystem, "free_bytes", lambda *_: 11 * len(LOGGED_VALUE))
             await shard.poll_until_compacted(last)
 
     run(main())

@@ -5,83 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import msgpack
 import pytest
 
-from rafter_core.sessions.batch import Batch
-from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_transport.payload import PayloadError
-from rafterd.multiraft.routing.requests import Request
 from rafterd.serving import archive_parts
-from rafterd.serving.archive_parts import PART_BYTES, ArchiveParts
 from tests.daemon.engine_bench import run
+from tests.daemon.serving.kit import Reader
 from tests.daemon.shard_kit import RunningServices, make_config
 from tests.support.waiting import until
-
-VALUE = b"x" * 60_000
-ALL = (1 << 63) - 1
-
-
-class Reader:
-    """Asks for what group 1 has."""
-
-    def __init__(self, running: RunningServices) -> None:
-        self.running = running
-        self.machine = running.machine(1)
-        self.parts: ArchiveParts = running.services.backups.archive
-
-    async def write(self, count: int) -> None:
-        keys = self.machine.key_count
-        for number in range(keys + 1, keys + count + 1):
-            batch = Batch(1, 5, number, number, [[b"SET", b"k%d" % number, VALUE]])
-            self.running.services.host.services[1].submit(Request(batch, number, 1, None))
-            await until(lambda number=number: self.machine.key_count == number)  # type: ignore[misc]
-        await until(lambda: not self.machine.is_mid_entry)  # the session records the result last
-
-    async def take_snapshot(self) -> int:
-        """Return its index, once the log names it."""
-        host = self.running.services.host
-        index = host.engine.replicas[1].applied.index
-
-        def is_taken() -> bool:
-            if host.store.metadata(1).snapshot_index >= index:
-                return True
-            host.snapshots.request(1)  # ignored until the previous one has removed older files
-            return False
-
-        await until(is_taken)
-        return host.store.metadata(1).snapshot_index
-
-    def log(self, index: int, term: int, last: int = ALL) -> Any:
-        answers: list[Any] = []
-        self.parts.answer_log(1, [index, term, last], answers.append)
-        return answers[0]
-
-    async def snapshot(self, least: int, chunk: int) -> Any:
-        answers: list[Any] = []
-        self.parts.answer_snapshot(1, [least, chunk], answers.append)
-        await until(lambda: answers)
-        return answers[0]
-
-    async def replay(self, machine: KeyValueMachine, index: int, term: int) -> int:
-        """Apply all entries behind (index, term); return the number of parts."""
-        parts = 0
-        while True:
-            data, index, term, ahead_ms = self.log(index, term)
-            assert ahead_ms == 0
-            unpacker = msgpack.Unpacker()
-            unpacker.feed(data)
-            fields = [*unpacker]
-            if not fields:
-                return parts
-            assert fields[-2] == term
-            first = index + 1 - len(fields) // 2
-            machine.update(
-                [Update(first + at, payload, None) for at, payload in enumerate(fields[1::2])]
-            )
-            assert len(data) < PART_BYTES + len(VALUE)
-            parts += 1
 
 
 def test_the_log_in_parts_leads_to_the_same_state(tmp_path: Path) -> None:

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import gc
 import os
-import time
-from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -16,52 +13,10 @@ from rafter_kv.data.commands.images import RELEASE_OFFSET
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.state.snapshots import read_frames
 from rafterd.serving import backup_images
-from rafterd.serving.backup_images import IDLE_SECONDS, PART_BYTES, BackupImages
-from tests.kv.data.machine.test_machine import Log, image, read, write
+from rafterd.serving.backup_images import IDLE_SECONDS, PART_BYTES
+from tests.daemon.serving.kit import VALUE, Shard
+from tests.kv.data.machine.kit import image, read, write
 from tests.support.garbage import uncollected
-
-VALUE = b"x" * (PART_BYTES + 1000)
-
-
-class Shard:
-    """A shard that leads group 1."""
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.now_seconds = 100.0
-        self.calls: deque[Callable[[], object]] = deque()
-        self.lent: set[int] = set()
-        self.taken_back = 0
-        self.images = BackupImages(directory, self, lambda: self.now_seconds, self.calls.append)
-        self.machine = KeyValueMachine()
-        self.log = Log()
-        write(self.machine, self.log, 10, b"SET a 1", b"SET b %b" % VALUE)
-
-    def lend(self, group: int) -> None:
-        self.lent.add(group)
-
-    def take_back(self, group: int) -> None:
-        self.lent.remove(group)
-        self.taken_back += 1
-
-    def wait(self, is_over: Callable[[], object]) -> None:
-        """Do what threads have asked the loop for."""
-        end = time.monotonic() + 10
-        while not is_over():
-            assert time.monotonic() < end
-            if self.calls:
-                self.calls.popleft()()
-            else:
-                time.sleep(0.001)
-
-    def keep(self, name: bytes = b"name") -> None:
-        self.images.keep(1, name, self.machine, 7)
-
-    def read(self, offset: int, name: bytes = b"name") -> list[Any] | str:
-        answers: list[list[Any] | str] = []
-        self.images.read(1, name, offset, answers.append)
-        self.wait(lambda: answers)
-        return answers[0]
 
 
 @pytest.fixture

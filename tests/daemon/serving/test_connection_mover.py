@@ -19,8 +19,7 @@ from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.resources import Resources
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.connection_mover import COMMANDS_PER_POLL_MIN, ConnectionMover
-from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.server.connection.test_connection import client_count
+from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, client_count, serving
 from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for
 

@@ -30,7 +30,7 @@ from rafterd.serving.front import CONNECTING_SECONDS, ClientFront, client_limits
 from rafterd.serving.node_status import StatusGatherer
 from rafterd.serving.part_requests import PartRequests
 from tests.daemon.fakes import FakeScheduler, lone_hub
-from tests.daemon.serving.test_status_report import MapView
+from tests.daemon.serving.kit import MapView
 from tests.daemon.shard_kit import make_config
 from tests.transport.support import make_hello
 

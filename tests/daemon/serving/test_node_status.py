@@ -22,7 +22,7 @@ from rafterd.multiraft.shared import SharedState
 from rafterd.rpc import REQUESTS_MAX
 from rafterd.serving.node_status import WAIT_SECONDS, StatusGatherer
 from rafterd.serving.status_report import local_report
-from tests.daemon.serving.test_status_report import MapView
+from tests.daemon.serving.kit import MapView
 from tests.daemon.shard_kit import make_config
 from tests.kv.fake_front_end import FakeFrontEnd
 

@@ -8,7 +8,6 @@ from typing import Any
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.server.front_end.message_hub import Subscriber
 from rafter_kv.server.front_end.monitoring.client_statistics import NEVER
 from rafter_kv.server.front_end.monitoring.command_watch import (
     ALWAYS,
@@ -19,18 +18,10 @@ from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.node_watch import MONITOR_BYTES_MAX, NodeWatch
+from tests.daemon.serving.kit import Monitor
 from tests.kv.fake_front_end import FakeFrontEnd
 
 CONFIGURED = WatchSettings(500)
-
-
-class Monitor(Subscriber):
-    def __init__(self) -> None:
-        super().__init__(False)
-        self.seen = b""
-
-    def push(self, data: bytes) -> None:
-        self.seen += data
 
 
 class Node:

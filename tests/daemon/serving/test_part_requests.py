@@ -13,7 +13,7 @@ from rafter_transport.payload import Channel, PayloadError, pack_item, unpack
 from rafterd.rpc import REQUESTS_MAX
 from rafterd.serving.part_requests import WAIT_SECONDS, PartRequests
 from tests.daemon.fakes import FakeConnection
-from tests.daemon.serving.test_backup_images import Shard
+from tests.daemon.serving.kit import Shard
 
 
 class Nodes:

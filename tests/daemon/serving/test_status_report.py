@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +11,7 @@ from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas
 from rafter_kv.results import finish
 from rafter_transport import NodeInfo, Registry
-from rafterd.cluster_map.layout import AS_FOUNDED, Layout, NodePlan, Placement
+from rafterd.cluster_map.layout import Layout, NodePlan, Placement
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
 from rafterd.cluster_map.sharding import Sharding
@@ -26,6 +25,7 @@ from rafterd.serving.status_report import (
     status_reply,
     voters_of,
 )
+from tests.daemon.serving.kit import MapView
 from tests.daemon.shard_kit import make_config
 
 SHARD_ROW = [0, 1, 2, 3, 4, 5]
@@ -40,18 +40,6 @@ def config(tmp_path: Path) -> Config:
 @pytest.fixture
 def shared() -> SharedState:
     return SharedState(1, 2)
-
-
-class MapView:
-    def __init__(
-        self, replacements: Sequence[Replacement] = (), layout: Layout = AS_FOUNDED
-    ) -> None:
-        self._replacements = replacements
-        self.layout = layout.record()
-        self.sharding = Sharding()
-
-    def replacements(self) -> Sequence[Replacement]:
-        return self._replacements
 
 
 def registry_of(config: Config) -> Registry:

@@ -21,7 +21,7 @@ from rafterd.supervisor.node import _load_identity
 from rafterd.supervisor.notify import Notifier
 from rafterd.supervisor.shard_count import reshard
 from tests.daemon.shard_kit import make_config
-from tests.daemon.supervisor.test_node import vote
+from tests.daemon.supervised_node import vote
 
 
 def found(config: Config) -> tuple[DataDirectory, Identity]:

@@ -1,5 +1,6 @@
 """`rafterd --join`, against a server of the test."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -8,13 +9,16 @@ from rafterd.config.joined import JOINED_FILE
 from rafterd.config.loading import load_config
 from rafterd.multiraft.address import Address
 from rafterd.supervisor.join import JoinError, join_cluster
-from tests.daemon.config.test_joined import TOKEN
+from tests.daemon.supervised_node import TOKEN
 from tests.kv.resp_server import RespServer, encode
-from tests.kv.tools.cli.test_commands import server
-from tests.kv.tools.cli.test_nodes import answer_status, asked, node_row
+from tests.kv.tools.cli.kit import answer_status, asked, node_row
 from tests.support.ports import free_ports
 
-__all__ = ["server"]
+
+@pytest.fixture
+def server() -> Iterator[RespServer]:
+    with RespServer() as running:
+        yield running
 
 
 def join(server: RespServer, directory: Path) -> None:

@@ -8,10 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from rafter_core.entries import HardState
-from rafter_storage.group_state import GroupWrite
-from rafter_storage.segment_manager import SegmentManager
-from tests.daemon.supervised_node import SEGMENT_BYTES
+from tests.daemon.supervised_node import open_log, vote
 from tests.support import warm
 from tests.support.ports import free_ports
 from tests.support.waiting import DEADLINE_SECONDS
@@ -56,22 +53,6 @@ def test_a_directory_of_another_node_is_refused(
     assert status == 1
     assert errors.startswith("rafterd: ")
     assert named in errors
-
-
-def open_log(tmp_path: Path, layout: int, shard: int) -> SegmentManager:
-    directory = tmp_path / f"data/shards-{layout:05d}/{shard:05d}"
-    manager = SegmentManager(directory, segment_bytes=SEGMENT_BYTES)
-    manager.open()
-    return manager
-
-
-def vote(tmp_path: Path, group: int, shard: int) -> None:
-    """Leave a vote of a group in the log of the first layout."""
-    manager = open_log(tmp_path, 1, shard)
-    job = manager.begin([GroupWrite(group, HardState(3, 1, 0))])
-    job.run()
-    manager.complete(job)
-    manager.close()
 
 
 def test_node_shards_may_change_between_starts(tmp_path: Path) -> None:

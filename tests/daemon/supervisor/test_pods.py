@@ -12,7 +12,7 @@ from rafterd.supervisor import pods
 from rafterd.supervisor.join import JoinError
 from rafterd.supervisor.pods import EMPTY, EmptyPod, NotYet, answering_probes
 from tests.kv.resp_server import RespServer, encode
-from tests.kv.tools.cli.test_nodes import answer_status, node_row
+from tests.kv.tools.cli.kit import answer_status, node_row
 from tests.support.ports import free_ports
 
 READY = 200, b"ok\n"

@@ -1,14 +1,19 @@
-"""Processes and connections for the tests of the simulator's own parts."""
+"""Processes, connections and a ledger for the tests of the simulator's own parts."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from contextlib import AbstractContextManager
 from typing import Any
 
 from rafterd.testing.clocks import Clock
+from rafterd.testing.ledger import Difference, Ledger, WatchedMachine, watched
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.network import Network
+from rafterd.testing.report import Finding
 from rafterd.testing.world import World
+from tests.daemon.testing.faulty import Store
 
 DELAY_SECONDS = (1e-3, 2e-3)
 ADDRESS = ("127.0.1.2", 99)
@@ -81,3 +86,30 @@ class Bench:
         """Write in a turn of the end's process."""
         loop: SimLoop = end.transport.loop
         loop.call_soon(end.transport.write, data)
+
+
+class MachineHost:
+    """A node that keeps what it is told."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.told: list[str] = []
+
+    def tell(self, event: str) -> None:
+        self.told.append(event)
+
+    def clocks(self) -> AbstractContextManager[None]:
+        return contextlib.nullcontext()
+
+
+class LedgerKit:
+    """A ledger with what it has found."""
+
+    def __init__(self, make: Any = Store) -> None:
+        self.make = make
+        self.findings: list[Finding] = []
+        self.differences: list[Difference] = []
+        self.ledger = Ledger(self.findings.append, self.differences.append)
+
+    def machine(self, name: str) -> WatchedMachine:
+        return watched(MachineHost(name), self.make, self.ledger)

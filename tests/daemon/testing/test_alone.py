@@ -10,14 +10,14 @@ from rafterd.testing.alone import executed_alone, moved_snapshot
 from rafterd.testing.ledger import numbered
 from rafterd.testing.report import Finding, Operation, Outcome
 from tests.daemon.testing.faulty import CapturesLive, ForgetsAnswer, LosesUpdate, Notes, Store
-from tests.daemon.testing.test_ledger import Kit
+from tests.daemon.testing.kit import LedgerKit
 
 ENTRIES = [[b"a=1"], [b"a=2", b"a=3"], [b"b=4"]]
 
 
-def executed(make: Any) -> Kit:
+def executed(make: Any) -> LedgerKit:
     """Have one node execute all entries."""
-    kit = Kit(make)
+    kit = LedgerKit(make)
     machine: Any = kit.machine("node 1")
     number = 0
     for index, entry in enumerate(ENTRIES, 1):

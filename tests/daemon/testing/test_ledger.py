@@ -1,48 +1,18 @@
 from __future__ import annotations
 
-import contextlib
-from contextlib import AbstractContextManager
 from typing import Any
 
 import pytest
 
-from rafterd.testing.ledger import Difference, Ledger, WatchedMachine, numbered, watched
-from rafterd.testing.report import Finding
-from tests.daemon.testing.faulty import ForgetsCount, Notes, Raises, Store
-
-
-class MachineHost:
-    """A node that keeps what it is told."""
-
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.told: list[str] = []
-
-    def tell(self, event: str) -> None:
-        self.told.append(event)
-
-    def clocks(self) -> AbstractContextManager[None]:
-        return contextlib.nullcontext()
-
-
-class Kit:
-    """A ledger with what it has found."""
-
-    def __init__(self, make: Any = Store) -> None:
-        self.make = make
-        self.findings: list[Finding] = []
-        self.differences: list[Difference] = []
-        self.ledger = Ledger(self.findings.append, self.differences.append)
-
-    def machine(self, name: str) -> WatchedMachine:
-        return watched(MachineHost(name), self.make, self.ledger)
-
+from rafterd.testing.ledger import numbered
+from tests.daemon.testing.faulty import ForgetsCount, Notes, Raises
+from tests.daemon.testing.kit import LedgerKit
 
 A, B, C = numbered(1, b"a=1"), numbered(2, b"b=2"), numbered(3, b"c=3")
 
 
 def test_results_have_the_places_of_their_commands() -> None:
-    kit = Kit()
+    kit = LedgerKit()
     one, other = kit.machine("one"), kit.machine("other")
     assert one.apply([A, B]) == other.apply([A, B]) == [[1, 1], [2, 3]]
     assert one.query([]) == [2, None]
@@ -53,17 +23,17 @@ def test_results_have_the_places_of_their_commands() -> None:
 
 
 def test_other_commands_and_repeated_ones_are_found() -> None:
-    kit = Kit()
+    kit = LedgerKit()
     kit.machine("one").apply([A])
     kit.machine("other").apply([B])
     assert "other has applied different commands" in kit.findings[0].what
-    kit = Kit()
+    kit = LedgerKit()
     kit.machine("one").apply([A, B, A])
     assert kit.findings[0].what == "command 3, b'a=1', was executed before, as command 1"
 
 
 def test_an_acknowledged_command_must_be_there() -> None:
-    kit = Kit()
+    kit = LedgerKit()
     kit.machine("one").apply([A, B])
     kit.ledger.acknowledged(2, 2)
     assert not kit.findings
@@ -72,7 +42,7 @@ def test_an_acknowledged_command_must_be_there() -> None:
 
 
 def test_a_machine_goes_on_from_a_snapshot_and_is_compared_there() -> None:
-    kit = Kit(ForgetsCount)
+    kit = LedgerKit(ForgetsCount)
     one, other = kit.machine("one"), kit.machine("other")
     one.apply([A, B])
     image = b"".join(one.snapshot())  # type: ignore[arg-type]  # no capture
@@ -89,7 +59,7 @@ def test_a_machine_goes_on_from_a_snapshot_and_is_compared_there() -> None:
 
 
 def test_a_wrongly_restored_state_is_detected_at_once() -> None:
-    kit = Kit()
+    kit = LedgerKit()
     one = kit.machine("one")
     one.apply([A])
     one.restore([(1).to_bytes(8, "big"), b'{"a": 2}'])
@@ -97,14 +67,14 @@ def test_a_wrongly_restored_state_is_detected_at_once() -> None:
 
 
 def test_machine_exceptions_are_reported_and_reach_the_node() -> None:
-    kit = Kit(Raises)
+    kit = LedgerKit(Raises)
     with pytest.raises(LookupError):
         kit.machine("one").apply([numbered(1, b"a=7")])
     assert kit.findings[0].what == "`apply` raised LookupError('seven') on one"
 
 
 def test_a_machine_on_disk_is_watched_with_its_index() -> None:
-    machine: Any = Kit(Notes).machine("one")
+    machine: Any = LedgerKit(Notes).machine("one")
     assert machine.apply_at(5, [A]) == [[1, 1]]
     assert machine.applied_index() == 5
     machine.close()

@@ -1,14 +1,21 @@
 """Library nodes in one event loop, for tests written as coroutines."""
 
+from __future__ import annotations
+
 import asyncio
 import dataclasses
 import functools
 import inspect
 import shutil
+from collections.abc import Callable, Iterable
+from pathlib import Path
 
 from rafterd import Node
-from tests.daemon.library.api.test_node import configs
+from rafterd.library.api.config import NodeConfig
+from rafterd.library.api.group import Group
+from rafterd.library.api.machine import Machine
 from tests.daemon.multiraft.machines import Counter
+from tests.support.ports import free_ports
 
 
 class Nodes:
@@ -67,3 +74,23 @@ def with_nodes(test):
     first, *others = inspect.signature(test).parameters.values()
     vars(run)["__signature__"] = inspect.Signature([first.replace(name="tmp_path"), *others])
     return run
+
+
+def configs(directory: Path, count: int) -> dict[int, NodeConfig]:
+    first = free_ports(count)
+    peers = {node: f"127.0.0.1:{first + node - 1}" for node in range(1, count + 1)}
+    return {
+        node: NodeConfig(node_id=node, peers=peers, data=directory / str(node), tick_seconds=0.01)
+        for node in peers
+    }
+
+
+async def started(nodes: Iterable[Node], make: Callable[[], Machine] = Counter) -> list[Group]:
+    """Start nodes, and open group 1 on each."""
+    running = list(nodes)
+    await asyncio.gather(*(node.start() for node in running))
+    return await asyncio.gather(*(node.open_group(1, make) for node in running))
+
+
+async def closed(nodes: Iterable[Node]) -> None:
+    await asyncio.gather(*(node.close() for node in nodes))

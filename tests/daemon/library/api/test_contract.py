@@ -18,8 +18,7 @@ from rafterd import (
     SyncNode,
 )
 from rafterd.prometheus import NodeCollector
-from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.library.api.test_node import configs
+from tests.daemon.library.api.kit import configs, with_nodes
 from tests.daemon.multiraft.machines import Counter
 
 

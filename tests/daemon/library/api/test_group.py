@@ -21,7 +21,7 @@ from rafterd.library.api.errors import (
 )
 from rafterd.library.api.group import Group
 from rafterd.library.api.node import Node
-from tests.daemon.library.api.test_node import closed, configs, started
+from tests.daemon.library.api.kit import closed, configs, started
 from tests.daemon.multiraft.machines import Counter, Ledger
 from tests.support.waiting import until
 

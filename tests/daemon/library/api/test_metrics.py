@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 from rafterd.library.api.node import Node
-from tests.daemon.library.api.test_node import configs
+from tests.daemon.library.api.kit import configs
 from tests.daemon.multiraft.machines import Counter
 
 

@@ -4,28 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
-from rafterd.library.api.config import NodeConfig
 from rafterd.library.api.errors import GroupError, GroupFailed
-from rafterd.library.api.group import Group
-from rafterd.library.api.machine import Machine
 from rafterd.library.api.node import Node
 from rafterd.multiraft.host.events import GroupStopped
+from tests.daemon.library.api.kit import closed, configs, started
 from tests.daemon.multiraft.machines import Counter
-from tests.support.ports import free_ports
-
-
-def configs(directory: Path, count: int) -> dict[int, NodeConfig]:
-    first = free_ports(count)
-    peers = {node: f"127.0.0.1:{first + node - 1}" for node in range(1, count + 1)}
-    return {
-        node: NodeConfig(node_id=node, peers=peers, data=directory / str(node), tick_seconds=0.01)
-        for node in peers
-    }
 
 
 def test_commands_of_all_nodes_are_applied_once_by_all(tmp_path: Path) -> None:
@@ -41,17 +29,6 @@ def test_commands_of_all_nodes_are_applied_once_by_all(tmp_path: Path) -> None:
         await asyncio.gather(*(node.close() for node in nodes))
 
     asyncio.run(main())
-
-
-async def started(nodes: Iterable[Node], make: Callable[[], Machine] = Counter) -> list[Group]:
-    """Start nodes, and open group 1 on each."""
-    running = list(nodes)
-    await asyncio.gather(*(node.start() for node in running))
-    return await asyncio.gather(*(node.open_group(1, make) for node in running))
-
-
-async def closed(nodes: Iterable[Node]) -> None:
-    await asyncio.gather(*(node.close() for node in nodes))
 
 
 def test_a_restarted_node_resumes_from_its_snapshot_and_log(tmp_path: Path) -> None:

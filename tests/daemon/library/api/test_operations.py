@@ -9,13 +9,8 @@ import pytest
 from rafter_storage.errors import StorageError
 from rafterd import GroupFailed, NotExecuted, ReplicasDiffer, import_group, recover_groups
 from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.multiraft.machines import Counter, Ledger
+from tests.daemon.multiraft.machines import Counter, Digested, Ledger
 from tests.support.waiting import until
-
-
-class Digested(Counter):
-    def digest(self):
-        return self.value
 
 
 @with_nodes

@@ -24,8 +24,8 @@ from rafterd import (
 )
 from rafterd.library.api import socket_server
 from rafterd.main import main
-from tests.daemon.library.api.test_node import configs
-from tests.daemon.library.api.test_operations import Digested
+from tests.daemon.library.api.kit import configs
+from tests.daemon.multiraft.machines import Digested
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import pytest
 from rafter_storage.errors import StorageError
 from rafterd.library.api.errors import NodeClosed, NotExecuted
 from rafterd.library.api.sync import SyncNode
-from tests.daemon.library.api.test_node import configs
+from tests.daemon.library.api.kit import configs
 from tests.daemon.multiraft.machines import Counter
 
 

@@ -14,8 +14,7 @@ from rafter_storage.group_log import GroupLog
 from rafterd.multiraft.engine.engine import APPLY_SECONDS, REST_SECONDS_MAX, REST_TURNS_MAX
 from rafterd.multiraft.engine.replica import APPLIED_BYTES_MAX, DEFERRED_BYTES_MIN, LOG_START
 from rafterd.multiraft.snapshot.service import Recovered
-from tests.daemon.engine_bench import EngineBench, Journal, entry, run, turns
-from tests.daemon.multiraft.engine.test_engine_snapshots import Handler, take_in
+from tests.daemon.engine_bench import EngineBench, Handler, Journal, entry, run, take_in, turns
 from tests.support.waiting import until
 
 APPEND = MessageKind.APPEND

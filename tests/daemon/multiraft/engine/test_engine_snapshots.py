@@ -10,7 +10,6 @@ import pytest
 
 from rafter_core import (
     Membership,
-    Message,
     MessageKind,
     Snapshot,
 )
@@ -18,38 +17,28 @@ from rafter_storage.errors import CorruptionError, Damage
 from rafter_storage.group_log import GroupLog
 from rafter_storage.group_state import GroupChange
 from rafter_storage.segment_manager import SegmentManager
-from rafterd.multiraft.engine.replica import LogPosition, Replica
-from tests.daemon.engine_bench import SEGMENT_BYTES, EngineBench, entry, run, turns
+from rafterd.multiraft.engine.replica import LogPosition
+from tests.daemon.engine_bench import (
+    SEGMENT_BYTES,
+    SNAPSHOT,
+    EngineBench,
+    Handler,
+    entry,
+    run,
+    take_in,
+    turns,
+)
 from tests.support.waiting import until
 
 APPEND = MessageKind.APPEND
 APPEND_RESPONSE = MessageKind.APPEND_RESPONSE
 HEARTBEAT = MessageKind.HEARTBEAT
-SNAPSHOT = MessageKind.SNAPSHOT
-
-
-class Handler:
-    def __init__(self) -> None:
-        self.asked: list[Snapshot] = []
-
-    def send(self, group: int, message: Message) -> None:
-        raise AssertionError("this node leads nobody")
-
-    def install(self, replica: Replica, snapshot: Snapshot) -> None:
-        self.asked.append(snapshot)
 
 
 def snapshot_bench(directory: Path) -> EngineBench:
     bench = EngineBench(directory)
     bench.engine.snapshots = Handler()
     return bench
-
-
-def take_in(bench: EngineBench, index: int) -> None:
-    """Let a leader's snapshot be stepped, as it is once it is durable here."""
-    snapshot = Snapshot(index, 1, Membership((1, 2, 3)))
-    message = Message(kind=SNAPSHOT, to=1, sender=2, term=1, snapshot=snapshot)
-    bench.engine.step(bench.replica(), message, 0)
 
 
 @pytest.mark.parametrize("is_log_first", [True, False])

@@ -16,7 +16,7 @@ from rafter_transport.payload import pack_item
 from rafterd.multiraft.host.replica_making import RecoveredReplica, Unservable, make_replica
 from rafterd.multiraft.shared import SharedState
 from rafterd.multiraft.snapshot.taker import IMAGE_NAME
-from tests.daemon.cluster_map.test_system_group import make_config
+from tests.daemon.cluster_map.kit import make_config
 from tests.daemon.engine_bench import Journal
 
 FOUNDING = Membership((1, 2))

@@ -10,8 +10,8 @@ from rafter_kv.data.machine.batch_rules import KV_RULES
 from rafter_kv.results import Result
 from rafter_transport.payload import PayloadError
 from rafterd.multiraft.routing.requests import Request, decode_request, encode_request
-from tests.daemon.multiraft.routing.test_group_service import DONE, A, B, Bench
 from tests.daemon.router_bench import leading
+from tests.daemon.service_bench import DONE, A, B, Bench
 
 
 def read_of(follower: int, term: int) -> Request:

@@ -10,8 +10,8 @@ from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafterd.multiraft.routing.entry_chunks import CHUNKS_IN_FLIGHT_MAX, ENTRY_CHUNK_BYTES
 from rafterd.multiraft.routing.requests import ReplyStatus, Request
-from tests.daemon.multiraft.routing.test_group_service import DONE, A, B, Bench
-from tests.kv.data.machine.test_machine import restored
+from tests.daemon.service_bench import DONE, A, B, Bench
+from tests.kv.data.machine.kit import restored
 
 VALUE = random.Random(1).randbytes(48 * ENTRY_CHUNK_BYTES)
 SET = [b"SET", b"k", VALUE]

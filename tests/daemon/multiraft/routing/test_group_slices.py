@@ -19,7 +19,7 @@ from rafterd.multiraft.routing.requests import (
     encode_reply,
 )
 from tests.daemon.fakes import FakeConnection
-from tests.daemon.multiraft.routing.test_group_service import DONE, B, Bench
+from tests.daemon.service_bench import DONE, B, Bench
 
 # ---- what takes long ---------------------------------------------------------------------------
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from rafterd.multiraft.routing.clock import BELIEVED_MILLISECONDS
 from rafterd.multiraft.routing.group_time import SLOWNESS, GroupTime
-from tests.daemon.multiraft.routing.test_clock import HOUR, NOON, Hands
+from tests.daemon.multiraft.routing.clocks import HOUR, NOON, Hands
 
 
 class Leader:

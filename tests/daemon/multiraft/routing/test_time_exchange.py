@@ -6,7 +6,7 @@ import pytest
 
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.multiraft.routing.time_exchange import TimeExchange
-from tests.daemon.multiraft.routing.test_clock import HOUR, NOON, Hands
+from tests.daemon.multiraft.routing.clocks import HOUR, NOON, Hands
 
 
 class Node:

@@ -3,7 +3,7 @@
 import pytest
 
 from rafter_kv.data.commands.event_scope import EVENTS, as_one_command
-from tests.kv.data.machine.test_key_events import Told
+from tests.kv.data.machine.kit import Told
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.support.raw_client import RawClient
 

@@ -5,31 +5,12 @@ from typing import Any
 
 import pytest
 
-from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.sessions.session import NOT_KEPT, BatchStatus
-from rafter_core.state_machine import Update
 from rafter_kv.data.commands.plain_streams import keep_stream
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.rdb.values import StreamData, StreamEntry
 from rafter_kv.results import OK, CommandError, finish
-
-MEBIBYTE = b"x" * (1 << 20)
-
-
-def entry(*lines: bytes, sequence: int = 1, acknowledged_below: int = 1) -> Update:
-    commands = [line.split() for line in (TOGETHER, *lines)]
-    return Update(1, pack_payload(1, [Batch(1, 1, sequence, acknowledged_below, commands)]), None)
-
-
-def apply(machine: KeyValueMachine, update: Update) -> Any:
-    (outcomes,) = machine.update([update])
-    assert isinstance(outcomes, list)
-    return outcomes[0]
-
-
-def results_of(*lines: bytes) -> Any:
-    return apply(KeyValueMachine(), entry(*lines)).results
+from tests.kv.data.machine.budgets import MEBIBYTE, apply, entry, results_of
 
 
 @pytest.mark.parametrize("prefix", [b"", b"0x"])

@@ -1,7 +1,7 @@
 """RAFTER.IMAGE and RAFTER.MARK, as the state machine executes them."""
 
 from rafter_kv.data.state.databases import Databases
-from tests.kv.data.commands.test_keys import run
+from tests.kv.data.state.kit import run
 
 
 def test_an_image_covers_all_databases_and_does_not_affect_the_result() -> None:

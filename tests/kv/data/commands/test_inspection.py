@@ -5,7 +5,7 @@ import pytest
 from rafter_kv.data.commands.inspection import encoding
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.results import LongCommand
-from tests.kv.data.commands.test_keys import run
+from tests.kv.data.state.kit import run
 from tests.kv.differential import Pair
 
 NUMBERS = [b"%d" % number for number in range(2000)]

@@ -4,17 +4,11 @@ from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.results import (
     INVALID_CURSOR,
-    LongCommand,
     LongResult,
     Result,
 )
 from rafter_kv.slots import POSITION_BITS
-
-
-def run(keyspace: KeySpace, line: bytes, now_ms: int = 0) -> Result:
-    arguments = line.split(b" ")
-    result = OPERATIONS[arguments[0]](keyspace, arguments, now_ms)
-    return result.whole() if isinstance(result, LongCommand) else result
+from tests.kv.data.state.kit import run
 
 
 def scan_all(keyspace: KeySpace, options: bytes) -> tuple[list[Result], int]:

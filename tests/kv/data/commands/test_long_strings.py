@@ -8,7 +8,7 @@ import pytest
 from rafter_core.long_bytes import STRING_CHUNK_BYTES
 from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.results import LongCommand, Result
-from tests.kv.data.commands.test_long_commands import Replica, split
+from tests.kv.data.commands.large_values import Replica, split
 
 LONG = b"\0" + random.Random(1).randbytes(2 << 20)
 SIZE = len(LONG)

@@ -4,7 +4,7 @@ from rafter_core.sessions.batch import Batch
 from rafter_kv.data.lua_runtime.functions import Functions
 from rafter_kv.data.state.scripts import ScriptStore
 from rafter_kv.results import CommandError, finish
-from tests.kv.data.rdb.test_payload import sealed
+from tests.kv.data.rdb.kit import sealed
 from tests.kv.data.slot_transfer.kit import Group
 
 REFUSED = "-ERR DUMP payload version or checksum are wrong"

@@ -3,7 +3,7 @@
 import pytest
 
 from rafter_kv.data.machine.machine import KeyValueMachine
-from tests.kv.data.commands.test_long_commands import NUMBERS, Replica, split
+from tests.kv.data.commands.large_values import NUMBERS, Replica, split
 
 
 @pytest.mark.parametrize(

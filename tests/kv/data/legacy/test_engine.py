@@ -15,7 +15,7 @@ from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.state.scripts import script_name
 from rafter_kv.results import PAGE_VALUES, finish
 from rafter_kv.slots import slot_of
-from tests.kv.data.commands.test_long_commands import Replica
+from tests.kv.data.commands.large_values import Replica
 from tests.kv.data.lua_runtime.kit import NOW_MS, Group, error
 
 

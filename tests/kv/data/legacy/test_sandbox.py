@@ -7,11 +7,7 @@ from rafter_kv.data.legacy.redis_library import ScriptContext
 from rafter_kv.data.legacy.sandbox import Interpreter, Program
 from rafter_kv.data.state.databases import Databases
 from tests.kv.data.lua_runtime.kit import Group
-
-ABSENT = (
-    "os", "io", "python", "require", "package", "debug", "print", "dofile", "loadfile", "getfenv",
-    "setfenv", "newproxy", "module", "host",
-)  # fmt: skip
+from tests.kv.data.lua_runtime.runtime_kit import ABSENT_GLOBALS
 
 
 @pytest.fixture(scope="module")
@@ -24,7 +20,7 @@ def test_logged_scripts_see_nothing_of_later_redis_versions(group: Group) -> Non
     assert "Invalid stream ID" in str(group.eval("return redis.pcall('XREAD','STREAMS','s','+')"))
 
 
-@pytest.mark.parametrize("name", ABSENT)
+@pytest.mark.parametrize("name", ABSENT_GLOBALS)
 def test_scripts_cannot_escape_the_sandbox(group: Group, name: str) -> None:
     expected = f"Script attempted to access nonexistent global variable '{name}'"
     assert expected in str(group.eval(f"return {name}"))

@@ -28,6 +28,10 @@ from tests.kv.fibers import run_in
 
 OUT_OF_TICKS = "-ERR out of ticks"
 _FRONT_END = FakeFrontEnd(1)
+ABSENT_GLOBALS = (
+    "os", "io", "python", "require", "package", "debug", "print", "dofile", "loadfile", "getfenv",
+    "setfenv", "newproxy", "module", "host",
+)  # fmt: skip
 
 
 class Calls(ScriptCalls):

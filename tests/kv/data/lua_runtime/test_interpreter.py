@@ -6,11 +6,10 @@ import pytest
 
 from rafter_kv.data.lua_runtime.interpreter import Interpreter
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped, load_script
-from tests.kv.data.legacy.test_sandbox import ABSENT
-from tests.kv.data.lua_runtime.runtime_kit import Calls, run
+from tests.kv.data.lua_runtime.runtime_kit import ABSENT_GLOBALS, Calls, run
 
 
-@pytest.mark.parametrize("name", ABSENT)
+@pytest.mark.parametrize("name", ABSENT_GLOBALS)
 def test_scripts_cannot_escape_the_sandbox(name: str) -> None:
     assert "nonexistent global variable" in str(run(f"return {name}"))
     assert "nonexistent global variable" in str(run(f"return loadstring('return {name}')()"))

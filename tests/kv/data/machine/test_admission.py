@@ -4,27 +4,8 @@ from typing import Any
 
 import pytest
 
-from rafter_core.sessions.batch import Batch
-from rafter_kv.data.machine.admission import needs_check
-from rafter_kv.data.machine.batch_rules import REFUSED
-from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.results import finish
-from tests.daemon.multiraft.routing.test_group_service import Bench
-
-LAST_BIT = (128 << 20) - 1
-BITMAPS = [f"SETBIT k{number} {LAST_BIT} 1" for number in range(70)]
-
-
-def refusals(*lines: str | list[bytes]) -> list[str]:
-    commands = [line.encode().split() if isinstance(line, str) else line for line in lines]
-    batch = Batch(1, 1, 1, 1, commands)
-    if needs_check(batch):
-        batch = finish(KeyValueMachine().admit(batch, []))
-    return [command[1].decode() for command in batch.commands if command[0] == REFUSED]
-
-
-def repeated(lines: str) -> list[str]:
-    return [line for number in range(100) for line in lines.replace("#", str(number)).split(";")]
+from tests.daemon.service_bench import Bench
+from tests.kv.data.machine.budgets import BITMAPS, refusals, repeated
 
 
 def results_of(bench: Bench, *lines: str) -> Any:

@@ -12,7 +12,7 @@ from rafter_kv.data.machine.steps import FINISH, HOLD, TOGETHER, timing
 from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.server.transactions.moves import restoring
 from rafter_kv.slot_table import initial_table
-from tests.kv.data.machine.test_machine import Log, apply, read, restored, write
+from tests.kv.data.machine.kit import Log, apply, read, restored, write
 
 
 def with_a_pending_change(is_leader=True):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.kv.data.machine.test_admission import BITMAPS, LAST_BIT, refusals, repeated
+from tests.kv.data.machine.budgets import BITMAPS, LAST_BIT, refusals, repeated
 
 
 @pytest.mark.parametrize(

@@ -8,44 +8,16 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.effects import begin_command
 from rafter_kv.data.machine.key_events import KeyEvents
-from rafter_kv.data.machine.key_watch import CacheOwners, KeyWatch
-from rafter_kv.data.machine.machine import DUE_KEYS_PER_UPDATE_MAX, KeyValueMachine
+from rafter_kv.data.machine.machine import DUE_KEYS_PER_UPDATE_MAX
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.event_classes import canonical_classes
 from rafter_kv.data.state.event_sink import EventSink
 from rafter_kv.results import LongResult
 from tests.differential.writes import WRITES
-from tests.kv.data.machine.test_machine import Log, apply
+from tests.kv.data.machine.kit import Log, Messages, Told
 from tests.kv.differential import canonical_name
 from tests.support.raw_client import RawClient, request
 from tests.support.redis_server import running_redis
-
-Messages = list[tuple[bytes, bytes]]
-
-
-class NoCaches(CacheOwners):
-    """A node whose clients cache nothing."""
-
-    def are_there(self) -> bool:
-        return False
-
-
-class Told:
-    """A state machine that tells of its changes, and what it told."""
-
-    def __init__(self, classes: str = "KEA") -> None:
-        self.machine = KeyValueMachine()
-        self.messages: Messages = []
-        events = KeyEvents(classes, lambda channel, text: self.messages.append((channel, text)))
-        self.machine.watch_with(KeyWatch(events, NoCaches()))
-        self._log = Log()
-
-    def run(self, *lines: str, now_ms: int = 1_000, is_leader: bool = True) -> Messages:
-        """Apply an entry, and return the messages about it."""
-        batch = self._log.batch(*(line.encode() for line in lines))
-        apply(self.machine, self._log.entry(now_ms, batch, is_leader=is_leader))
-        told, self.messages[:] = [*self.messages], []
-        return told
 
 
 @pytest.mark.parametrize("classes", ["KEA", *("E" + letter for letter in "g$lshzt")])

@@ -5,7 +5,7 @@ import pytest
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.machine.key_watch import CacheOwners, KeyWatch
 from rafter_kv.data.machine.machine import KeyValueMachine
-from tests.kv.data.machine.test_machine import Log, apply
+from tests.kv.data.machine.kit import Log, apply
 
 
 class Owners(CacheOwners):

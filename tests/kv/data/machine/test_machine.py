@@ -4,8 +4,6 @@ import threading
 from collections.abc import Callable, Sequence, Sized
 from contextlib import suppress
 from functools import partial
-from itertools import count
-from typing import Any, cast
 
 import msgpack
 import pytest
@@ -16,73 +14,18 @@ from rafter_core.sessions import session as sessions_module
 from rafter_core.sessions.batch import Batch, PayloadError, pack_payload
 from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX, BatchStatus
-from rafter_core.slices import STEPS_PER_SLICE, TURN_SECONDS, Slices, freeing
+from rafter_core.slices import STEPS_PER_SLICE, freeing
 from rafter_core.state_machine import StateMachine, Update
-from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.machine import (
     DUE_KEYS_PER_UPDATE_MAX,
     BatchOutcome,
     KeyValueMachine,
 )
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.results import OK, Result
-from tests.kv.data.state.test_removed import buckets_in
+from rafter_kv.results import OK
+from tests.kv.data.machine.kit import Log, apply, image, read, restored, slices_late_after, write
+from tests.kv.data.state.kit import buckets_in
 from tests.support.garbage import key_spaces, uncollected
-
-
-class Log:
-    """Makes entries as a leader does, and numbers the batches of one session."""
-
-    def __init__(self) -> None:
-        self.index = 0
-        self.sequence = 0
-
-    def batch(self, *lines: bytes, session: int = 1) -> Batch:
-        self.sequence += 1
-        commands = [line.split(b" ") for line in lines]
-        positions = [
-            at for at, command in enumerate(commands) if DATA_COMMANDS[command[0]].is_write
-        ]
-        all_writes = len(positions) == len(commands)
-        return Batch(1, session, self.sequence, 1, commands, None if all_writes else positions)
-
-    def entry(self, timestamp_ms: int, *batches: Batch, is_leader: bool = True) -> Update:
-        self.index += 1
-        context = list(batches) if is_leader else None
-        return Update(self.index, pack_payload(timestamp_ms, batches), context)
-
-
-def apply(machine: KeyValueMachine, update: Update) -> list[BatchOutcome]:
-    (outcomes,) = machine.update([update])
-    return cast("list[BatchOutcome]", outcomes)
-
-
-def write(machine: KeyValueMachine, log: Log, timestamp_ms: int, *lines: bytes) -> list[Result]:
-    (outcome,) = apply(machine, log.entry(timestamp_ms, log.batch(*lines)))
-    assert outcome.status is BatchStatus.RUN
-    return outcome.results
-
-
-def read(machine: KeyValueMachine, now_ms: int, *lines: bytes) -> list[Result]:
-    return machine.lookup(([line.split(b" ") for line in lines], now_ms))
-
-
-def image(machine: KeyValueMachine) -> bytes:
-    return b"".join(machine.save_snapshot(machine.prepare_snapshot()))
-
-
-def slices_late_after(commands: int, call_soon: Callable[[Any], object] = print) -> Slices:
-    """Return slices whose clock advances on each read, to limit the commands per iteration."""
-    looks = count()
-    slices = Slices(call_soon, print, lambda: next(looks) * TURN_SECONDS / (commands - 0.5))
-    slices.give_time()
-    return slices
-
-
-def restored(machine: KeyValueMachine) -> KeyValueMachine:
-    other = KeyValueMachine()
-    other.recover_from_snapshot([image(machine)])
-    return other
 
 
 def test_it_is_a_state_machine_of_the_core() -> None:

@@ -5,7 +5,7 @@ import pytest
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.store_budget import TOO_MUCH_STORED
 from rafter_kv.results import finish
-from tests.kv.data.commands.test_expansion import MEBIBYTE, apply, entry, results_of
+from tests.kv.data.machine.budgets import MEBIBYTE, apply, entry, results_of
 
 SOURCES = (b"SET w1 " + MEBIBYTE, b"RPUSH l" + b" 1" * 1100, b"SADD small a")
 STORE = b"SORT l GET w* STORE "

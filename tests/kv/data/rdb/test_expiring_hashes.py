@@ -7,8 +7,8 @@ from rafter_kv.data.rdb.expiring_hashes import valkey_fields
 from rafter_kv.data.rdb.payload import dump, dump_in_slices, level_of, load, load_in_slices
 from rafter_kv.data.rdb.values import HashData
 from rafter_kv.results import finish
+from tests.kv.data.rdb.kit import sealed
 from tests.kv.data.rdb.redis_values import ask
-from tests.kv.data.rdb.test_payload import sealed
 from tests.support.redis_server import running_redis
 from tests.support.tools import CURRENT_SERVERS, need_tool
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.errors import RdbFileError
 from rafter_kv.data.rdb.file_reader import (
     ARRAYS,
@@ -20,16 +19,10 @@ from rafter_kv.data.rdb.primitives import write_length
 from rafter_kv.data.rdb.values import ListData, Value
 from tests.kv.data.rdb import redis_values
 from tests.kv.data.rdb.contents import play
+from tests.kv.data.rdb.kit import SETTINGS, rdb_file
 from tests.kv.data.rdb.old_forms import string
-from tests.kv.data.rdb.test_payload import SETTINGS
 from tests.support.redis_server import running_redis
 from tests.support.tools import need_tool
-
-
-def rdb_file(*records: bytes, version: int = 11, end: bytes = b"\xff") -> bytes:
-    """Return a whole file with its checksum."""
-    data = b"REDIS%04d" % version + b"".join(records) + end
-    return data + crc64(data).to_bytes(8, "little") if version >= 5 else data
 
 
 def read(data: bytes) -> RdbFile:

@@ -16,12 +16,12 @@ from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.values import SetData, StreamData, StreamEntry
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.results import OK, LongResult, finish
-from tests.kv.data.machine.test_admission import refusals
-from tests.kv.data.rdb import old_forms, test_packed
-from tests.kv.data.rdb.test_payload import sealed
+from tests.kv.data.machine.budgets import refusals
+from tests.kv.data.rdb import old_forms
+from tests.kv.data.rdb.kit import compressed, listpack, sealed
 
 
-def listpack(count: int, told: int) -> bytes:
+def listpack_of_ones(count: int, told: int) -> bytes:
     header = (2 * count + 7).to_bytes(4, "little") + told.to_bytes(2, "little")
     return header + b"\1\1" * count + b"\xff"
 
@@ -31,7 +31,7 @@ def listpack(count: int, told: int) -> bytes:
 )
 @pytest.mark.parametrize("count", [10**5, 10**6])
 def test_only_a_huge_compressed_listpack_is_refused(head: tuple[int, ...], count: int) -> None:
-    node = listpack(count, 0xFFFF)
+    node = listpack_of_ones(count, 0xFFFF)
     data = lzf.compress(node)
     payload = bytes(head) + b"\xc3" + write_length(len(data)) + write_length(len(node)) + data
     assert bool(refusals([b"RESTORE", b"k", b"0", payload])) == (count == 10**6)
@@ -39,12 +39,7 @@ def test_only_a_huge_compressed_listpack_is_refused(head: tuple[int, ...], count
 
 def test_a_listpack_that_understates_its_count_is_not_read_to_its_end() -> None:
     with pytest.raises(RdbError, match="more than 65535 elements"):
-        unpack_listpack(listpack(10**6, 1))
-
-
-def compressed(text: bytes) -> bytes:
-    data: bytes = lzf.compress(text)
-    return b"\xc3" + write_length(len(data)) + write_length(len(text)) + data
+        unpack_listpack(listpack_of_ones(10**6, 1))
 
 
 def payloads(count: int, member_bytes: int) -> dict[ValueType, bytes]:
@@ -65,15 +60,15 @@ def payloads(count: int, member_bytes: int) -> dict[ValueType, bytes]:
         ValueType.SORTED_SET_2: members(b"", struct.pack("<d", 1)),
         ValueType.VALKEY_EXPIRING_HASH: members(b"", b"\1v" + struct.pack("<q", 1 << 44)),
         ValueType.EXPIRING_HASH: struct.pack("<q", 1 << 44) + members(b"\1", b"\1v"),
-        ValueType.EXPIRING_HASH_LISTPACK: bytes(8) + compressed(test_packed.listpack(triples)),
+        ValueType.EXPIRING_HASH_LISTPACK: bytes(8) + compressed(listpack(triples)),
         ValueType.HASH_ZIPMAP: compressed(old_forms.zipmap([(text, b"1") for text in texts])),
         ValueType.LIST_ZIPLIST: compressed(old_forms.ziplist(texts)),
         ValueType.SORTED_SET_ZIPLIST: compressed(old_forms.ziplist(pairs)),
         ValueType.HASH_ZIPLIST: compressed(old_forms.ziplist(pairs)),
         ValueType.QUICKLIST: b"\1" + compressed(old_forms.ziplist(texts)),
-        ValueType.HASH_LISTPACK: compressed(test_packed.listpack(pairs)),
-        ValueType.SORTED_SET_LISTPACK: compressed(test_packed.listpack(pairs)),
-        ValueType.SET_LISTPACK: compressed(test_packed.listpack(texts)),
+        ValueType.HASH_LISTPACK: compressed(listpack(pairs)),
+        ValueType.SORTED_SET_LISTPACK: compressed(listpack(pairs)),
+        ValueType.SET_LISTPACK: compressed(listpack(texts)),
         ValueType.QUICKLIST_2: members(b"\1", b""),
     }
     return {

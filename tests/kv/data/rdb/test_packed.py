@@ -8,19 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafter_kv.data.rdb.errors import RdbError
-from rafter_kv.data.rdb.listpack_writer import ListpackWriter
 from rafter_kv.data.rdb.packed import unpack_intset, unpack_listpack, unpack_ziplist, unpack_zipmap
+from tests.kv.data.rdb.kit import ELEMENTS, TEXTS, listpack
 from tests.kv.data.rdb.old_forms import intset, ziplist, zipmap
-from tests.kv.data.rdb.redis_values import NUMBERS
-
-TEXTS = [b"", b"a", b"x" * 63, b"x" * 64, b"x" * 253, b"x" * 254, b"x" * 16384, b"007", b"-"]
-ELEMENTS = [*TEXTS, *(b"%d" % number for number in NUMBERS), b"12", b"13"]
-
-
-def listpack(elements: list[bytes]) -> bytes:
-    writer = ListpackWriter()
-    writer.strings(elements)
-    return writer.finish()
 
 
 def test_each_form_of_an_element_is_read_from_a_ziplist() -> None:

@@ -10,7 +10,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.errors import FooterError, RdbError
 from rafter_kv.data.rdb.payload import INFLATED_BYTES_MAX, dump, dump_in_slices, load
 from rafter_kv.data.rdb.primitives import write_length
@@ -29,31 +28,8 @@ from rafter_kv.data.rdb.values import (
 )
 from rafter_kv.results import finish
 from tests.kv.data.rdb import redis_values
+from tests.kv.data.rdb.kit import SETTINGS, sealed
 from tests.support.redis_server import running_redis
-
-SETTINGS: dict[str, dict[str, int | str]] = {
-    "packed": {},
-    "plain": {
-        "hash-max-listpack-entries": 0,
-        "zset-max-listpack-entries": 0,
-        "set-max-intset-entries": 0,
-        "list-max-listpack-size": 1,
-        "stream-node-max-entries": 1,
-        "rdbcompression": "no",
-    },
-    "compressed": {
-        "hash-max-listpack-value": 100_000,
-        "zset-max-listpack-value": 100_000,
-        "list-max-listpack-size": -5,
-        "list-compress-depth": 1,
-    },
-}
-
-
-def sealed(body: bytes, version: int = 11) -> bytes:
-    """Give a body the right footer."""
-    body += version.to_bytes(2, "little")
-    return body + crc64(body).to_bytes(8, "little")
 
 
 @pytest.mark.parametrize("settings", SETTINGS)

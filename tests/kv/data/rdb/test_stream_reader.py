@@ -20,9 +20,9 @@ from rafter_kv.data.rdb.values import (
     StreamData,
     StreamEntry,
 )
+from tests.kv.data.rdb.kit import sealed
 from tests.kv.data.rdb.old_forms import string
 from tests.kv.data.rdb.redis_values import ask, joined
-from tests.kv.data.rdb.test_payload import sealed
 from tests.support.redis_server import running_redis
 from tests.support.tools import need_tool
 

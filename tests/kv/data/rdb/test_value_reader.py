@@ -12,9 +12,8 @@ from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.value_reader import read_value
 from rafter_kv.data.rdb.values import HashData, ListData, SetData, SortedSetData, Value
 from tests.kv.data.rdb import redis_values
+from tests.kv.data.rdb.kit import ELEMENTS, listpack, sealed
 from tests.kv.data.rdb.old_forms import intset, string, ziplist, zipmap
-from tests.kv.data.rdb.test_packed import ELEMENTS, listpack
-from tests.kv.data.rdb.test_payload import sealed
 from tests.support.redis_server import running_redis
 
 PAIRS = [(element, b"%d" % at) for at, element in enumerate(ELEMENTS) if element != b"0"]

@@ -15,6 +15,7 @@ from rafter_kv.data.slot_transfer.commands import (
     SWEEP,
 )
 from rafter_kv.data.slot_transfer.export import Export
+from rafter_kv.data.state.key_usage import UsageRules
 from rafter_kv.data.state.snapshots import collection_digest
 from rafter_kv.results import LongResult
 from rafter_kv.slot_table import initial_table
@@ -122,3 +123,16 @@ class Move:
         assert {**kept, **moved} == before
         assert all(self.source.machine.owns(key) for _, key in kept)
         assert all(self.target.machine.owns(key) for _, key in moved)
+
+
+class Cache(Group):
+    """A group whose leader tracks the use of keys."""
+
+    def __init__(self, policy: str, log_factor: int = 0) -> None:
+        super().__init__()
+        self.rules = UsageRules()
+        self.rules.configure(policy, log_factor=log_factor)
+        self.machine.databases.track_usage(self.rules)
+
+    def read(self, *lines: str) -> Any:
+        return self.machine.lookup(([line.encode().split() for line in lines], self.now_ms))[-1]

@@ -1,12 +1,18 @@
 """Helpers for tests that examine a keyspace."""
 
+from __future__ import annotations
+
+from collections.abc import Sized
 from functools import cache
 from itertools import count, islice
 
+from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.state.removed import RemovedBuckets
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, bucket_of
 from rafter_kv.data.values.collection import Value
+from rafter_kv.results import LongCommand, Result
 
 
 def stored_values(keyspace: KeySpace) -> dict[bytes, Value]:
@@ -28,3 +34,28 @@ def limited_to(string_bytes_max: int) -> KeySpace:
     databases = Databases()
     databases.string_bytes_max = string_bytes_max
     return databases.first
+
+
+def run(keyspace: KeySpace, line: bytes, now_ms: int = 0) -> Result:
+    arguments = line.split(b" ")
+    result = OPERATIONS[arguments[0]](keyspace, arguments, now_ms)
+    return result.whole() if isinstance(result, LongCommand) else result
+
+
+def filled(count: int) -> KeySpace:
+    keyspace = KeySpace()
+    for number in range(count):
+        keyspace.put(b"key:%d" % number, b"%d" % number)
+    return keyspace
+
+
+def contents(keyspace: KeySpace) -> dict[bytes, tuple[Value, int | None]]:
+    return {
+        key: (value, keyspace.deadline_ms(key)) for key, value in stored_values(keyspace).items()
+    }
+
+
+def buckets_in(parts: list[Sized]) -> list[Sized]:
+    """Return the buckets with keys that a flush has handed over."""
+    removed = [part for part in parts if isinstance(part, RemovedBuckets)]
+    return [bucket for part in removed for bucket in part._buckets if bucket]

@@ -2,7 +2,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafter_kv.data.state.deadlines import HEAP_SLACK, Deadlines
-from tests.kv.data.state.test_removed import buckets_in
+from tests.kv.data.state.kit import buckets_in
 
 BUCKETS = 4
 

@@ -1,23 +1,6 @@
-from typing import Any
-
 import pytest
 
-from rafter_kv.data.state.key_usage import UsageRules
-from tests.kv.data.slot_transfer.kit import Group
-
-
-class Cache(Group):
-    """A group whose leader tracks the use of keys."""
-
-    def __init__(self, policy: str, log_factor: int = 0) -> None:
-        super().__init__()
-        self.rules = UsageRules()
-        self.rules.configure(policy, log_factor=log_factor)
-        self.machine.databases.track_usage(self.rules)
-
-    def read(self, *lines: str) -> Any:
-        return self.machine.lookup(([line.encode().split() for line in lines], self.now_ms))[-1]
-
+from tests.kv.data.slot_transfer.kit import Cache
 
 IDLE, FREQUENCY = "OBJECT|IDLETIME IDLETIME k", "OBJECT|FREQ FREQ k"
 

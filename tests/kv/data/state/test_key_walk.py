@@ -7,7 +7,7 @@ from rafter_kv.data.state.key_walk import ScanPage, keys_of, scan_keys
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.results import finish
 from rafter_kv.slots import POSITION_BITS
-from tests.kv.data.state.test_keyspace import filled
+from tests.kv.data.state.kit import filled
 
 
 def page_of(keyspace: KeySpace, position: int, count: int, now_ms: int) -> ScanPage:

@@ -14,25 +14,12 @@ from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.snapshots import collection_digest
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, BUCKET_MASK, bucket_of
 from rafter_kv.data.state.table.pages import memory_of
-from rafter_kv.data.values.collection import Collection, Value
+from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.list_value import ListValue
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.results import finish
-from tests.kv.data.state.kit import stored_values
-
-
-def filled(count: int) -> KeySpace:
-    keyspace = KeySpace()
-    for number in range(count):
-        keyspace.put(b"key:%d" % number, b"%d" % number)
-    return keyspace
-
-
-def contents(keyspace: KeySpace) -> dict[bytes, tuple[Value, int | None]]:
-    return {
-        key: (value, keyspace.deadline_ms(key)) for key, value in stored_values(keyspace).items()
-    }
+from tests.kv.data.state.kit import contents, filled, stored_values
 
 
 def test_a_key_lives_until_its_deadline_and_not_at_it() -> None:

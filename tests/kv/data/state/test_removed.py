@@ -33,12 +33,6 @@ FILLING = {
 }
 
 
-def buckets_in(parts: list[Sized]) -> list[Sized]:
-    """Return the buckets with keys that a flush has handed over."""
-    removed = [part for part in parts if isinstance(part, RemovedBuckets)]
-    return [bucket for part in removed for bucket in part._buckets if bucket]
-
-
 class Machine:
     """A state machine that collects its lazily freed values."""
 

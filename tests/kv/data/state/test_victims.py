@@ -2,8 +2,7 @@ import pytest
 
 from rafter_kv.data.state.victims import Victims
 from rafter_kv.results import finish
-from tests.kv.data.slot_transfer.kit import HALF, Move
-from tests.kv.data.state.test_key_usage import Cache
+from tests.kv.data.slot_transfer.kit import HALF, Cache, Move
 
 
 def chosen(cache: Cache, wanted_bytes: int, locked: bytes = b"") -> Victims:

@@ -9,8 +9,7 @@ import pytest
 
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.front_end.front_end import ClientLimits
-from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.server.connection.test_connection import client_count
+from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, client_count, serving
 from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for
 

@@ -6,17 +6,11 @@ from msgspec.structs import replace
 
 from rafter_kv.results import NO_ARRAY
 from rafter_kv.server.commands.sentinel import is_unanswerable, sentinel_reply
-from rafter_kv.server.front_end.discovery.sentinel_view import SentinelNode, SentinelView
-
-VIEW = SentinelView(
-    master=SentinelNode("a", "one", 7379),
-    is_down=False,
-    others=(SentinelNode("b", "two", 7479, 26379), SentinelNode("c", "three", 7579)),
-    quorum=2,
-)
+from rafter_kv.server.front_end.discovery.sentinel_view import SentinelView
+from tests.kv.fake_front_end import SENTINEL_VIEW
 
 
-def ask(line: bytes, view: SentinelView = VIEW, *, is_dedicated: bool = False) -> Any:
+def ask(line: bytes, view: SentinelView = SENTINEL_VIEW, *, is_dedicated: bool = False) -> Any:
     return sentinel_reply(view, [b"SENTINEL", *line.split()], is_dedicated=is_dedicated)
 
 
@@ -28,7 +22,7 @@ def test_only_the_configured_name_has_a_master() -> None:
 
 
 def test_a_node_that_is_cut_off_sends_clients_to_the_next_sentinel() -> None:
-    view = replace(VIEW, is_down=True, others=())
+    view = replace(SENTINEL_VIEW, is_down=True, others=())
     assert is_unanswerable(view, b"sentinel get-master-addr-by-name mymaster".split())
     assert b"s_down" in ask(b"masters", view)[0][b"flags"]
     assert ask(b"ckquorum mymaster", view).startswith("-NOQUORUM 1 ")

@@ -16,7 +16,7 @@ from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.front_end import ClientLimits
 from rafter_transport.tls_session import TlsSession
-from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
+from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, client_count, serving
 from tests.kv.tls_kit import client_tls, server_tls
 from tests.support.garbage import collected
 from tests.support.raw_client import RawClient, request
@@ -37,10 +37,6 @@ def debugging_loop() -> asyncio.AbstractEventLoop:
 def server(request: pytest.FixtureRequest) -> Iterator[FakeServer]:
     with serving(loop=request.param()) as running:
         yield running
-
-
-def client_count(server: FakeServer) -> int:
-    return len(server.front_end.clients.connections)
 
 
 def test_pipelined_commands_are_answered_in_order_across_groups(server: FakeServer) -> None:

@@ -8,7 +8,7 @@ import pytest
 from rafter_kv.data.machine.steps import TOGETHER
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.fake_lanes import FakeLanes
-from tests.support.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, execute, request
 
 
 @pytest.fixture(params=[1, 4])
@@ -16,15 +16,6 @@ def server(request: pytest.FixtureRequest) -> Iterator[FakeServer]:
     """One group, and several of which transactions use one."""
     with serving(FakeFrontEnd(request.param)) as running:
         yield running
-
-
-def execute(client: RawClient, *commands: bytes) -> bytes:
-    """Execute commands in a transaction that comes in one read; return the reply of EXEC."""
-    client.send(b"\r\n".join([b"MULTI", *commands, b"EXEC", b""]))
-    assert client.reply() == b"+OK\r\n"
-    for _ in commands:
-        assert client.reply() == b"+QUEUED\r\n"
-    return client.reply()
 
 
 def test_the_commands_of_one_group_are_one_unit(server: FakeServer) -> None:

@@ -18,8 +18,7 @@ import uvloop
 from rafter_kv.results import PagedArray
 from rafter_kv.server.connection import client_watch
 from rafter_kv.server.front_end.front_end import ClientLimits
-from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.server.connection.test_connection import client_count
+from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, client_count, serving
 from tests.kv.tls_kit import client_tls, server_tls
 from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for

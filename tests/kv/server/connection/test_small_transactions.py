@@ -7,8 +7,7 @@ import pytest
 
 from rafter_kv.data.machine.steps import TRANSACTION, TRANSACTION_COMMANDS_MAX
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.server.connection.test_execution import execute
-from tests.support.raw_client import RawClient
+from tests.support.raw_client import RawClient, execute
 
 
 @pytest.fixture

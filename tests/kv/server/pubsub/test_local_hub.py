@@ -7,7 +7,7 @@ from rafter_core.slices import STEPS_PER_TURN, Slices
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN
 from rafter_kv.server.pubsub.local_hub import LocalHub
-from tests.kv.server.pubsub.test_subscriptions import Listener
+from tests.kv.fake_front_end import Listener
 
 
 class Noted(LocalHub):

@@ -1,19 +1,8 @@
 import pytest
 
-from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, Subscriber
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
 from rafter_kv.server.pubsub.subscriptions import Subscriptions
-
-
-class Listener(Subscriber):
-    """A client that remembers what it is pushed."""
-
-    def __init__(self, protocol: int = 2) -> None:
-        super().__init__(answers_for_shard=False)
-        self.protocol = protocol
-        self.pushed: list[bytes] = []
-
-    def push(self, data: bytes) -> None:
-        self.pushed.append(data)
+from tests.kv.fake_front_end import Listener
 
 
 def test_a_connection_gets_a_message_for_its_channel_and_for_each_pattern_that_matches() -> None:

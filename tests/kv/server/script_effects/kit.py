@@ -15,11 +15,14 @@ from rafter_kv.results import (
 )
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.overlay import AppliedState, Overlay
+from tests.differential.everything import Command
 from tests.kv.data.state.kit import stored_values
 from tests.kv.fibers import run_in
+from tests.kv.random_commands import name_of
 
 T = TypeVar("T")
 NOW_MS = 1_700_000_000_000
+Steps = list[tuple[int, Command]]
 
 
 class Loop:
@@ -74,3 +77,24 @@ def within(overlay: Overlay, function: Callable[[], T]) -> T:
     """Run a function that uses an overlay, in a new fiber."""
     overlay.fiber = Fiber(Loop().slices)
     return run_in(overlay.fiber, function)
+
+
+def steps_of(commands: Sequence[Command]) -> Steps:
+    steps, database = [], 0
+    for command in commands:
+        if command[0] == b"SELECT":
+            database = int(command[1])
+        else:
+            steps.append((database, (name_of(command), *command[1:])))
+    return steps
+
+
+CHANGES = {
+    "list": "LSET list 9 x,LINSERT list BEFORE 2000 y,LPUSH list z,LREM list 0 77,RPOP list",
+    "set": "SREM set 1 4000,SADD set x,SMOVE set copy 7",
+    "zset": "ZINCRBY zset 3000 5,ZREM zset 9,ZADD zset 7 x,ZRANK zset 5",
+    "hash": "HINCRBY hash 7 1,HDEL hash 9,HSET hash x y",
+    "stream": "XREADGROUP GROUP g b COUNT 9 STREAMS stream >,XACK stream g 2,XDEL stream 5,"
+    "XADD stream * f v,XCLAIM stream g a 0 3",
+    "text": "SETRANGE text 70000 abc,APPEND text x,SETBIT text 9 1,BITCOUNT text",
+}

@@ -24,8 +24,7 @@ from tests.differential import large
 from tests.kv.data.lua_runtime.runtime_kit import evaluator_above
 from tests.kv.fibers import run_in
 from tests.kv.random_commands import random_lists
-from tests.kv.server.script_effects.kit import NOW_MS, State
-from tests.kv.server.script_effects.test_overlay import CHANGES, steps_of
+from tests.kv.server.script_effects.kit import CHANGES, NOW_MS, State, steps_of
 from tests.support.scale import scaled
 
 CALL = b"return redis.pcall(unpack(ARGV))"

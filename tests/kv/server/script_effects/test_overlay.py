@@ -1,6 +1,5 @@
 """Commands do in an overlay what they do directly, and their effects do it again."""
 
-from collections.abc import Sequence
 from typing import Any
 
 import pytest
@@ -11,28 +10,15 @@ from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import Arguments
 from rafter_kv.server.script_effects.overlay import Overlay
 from tests.differential import large
-from tests.differential.everything import Command
 from tests.differential.replies import are_alike
-from tests.kv.random_commands import name_of, random_lists
-from tests.kv.server.script_effects.kit import NOW_MS, State, within
+from tests.kv.random_commands import random_lists
+from tests.kv.server.script_effects.kit import CHANGES, NOW_MS, State, Steps, steps_of, within
 from tests.support.garbage import key_spaces, uncollected
-
-Steps = list[tuple[int, Command]]
 
 
 def run(overlay: Overlay, command: Arguments, database: int = 0) -> Any:
     spec = DATA_COMMANDS[command[0]]
     return within(overlay, lambda: overlay.whole(overlay.execute(database, spec, command)))
-
-
-def steps_of(commands: Sequence[Command]) -> Steps:
-    steps, database = [], 0
-    for command in commands:
-        if command[0] == b"SELECT":
-            database = int(command[1])
-        else:
-            steps.append((database, (name_of(command), *command[1:])))
-    return steps
 
 
 def compare(applied: Steps, kept: Steps, undone: Steps, last: Steps) -> None:
@@ -67,17 +53,6 @@ def test_random_commands_have_the_same_results_and_effects_and_leave_the_base() 
         steps = steps_of(commands)
         third = len(steps) // 3
         compare(steps[:third], steps[third:-third], steps[::-3], steps[-third:])
-
-
-CHANGES = {
-    "list": "LSET list 9 x,LINSERT list BEFORE 2000 y,LPUSH list z,LREM list 0 77,RPOP list",
-    "set": "SREM set 1 4000,SADD set x,SMOVE set copy 7",
-    "zset": "ZINCRBY zset 3000 5,ZREM zset 9,ZADD zset 7 x,ZRANK zset 5",
-    "hash": "HINCRBY hash 7 1,HDEL hash 9,HSET hash x y",
-    "stream": "XREADGROUP GROUP g b COUNT 9 STREAMS stream >,XACK stream g 2,XDEL stream 5,"
-    "XADD stream * f v,XCLAIM stream g a 0 3",
-    "text": "SETRANGE text 70000 abc,APPEND text x,SETBIT text 9 1,BITCOUNT text",
-}
 
 
 @pytest.mark.parametrize("kind", CHANGES)

@@ -2,7 +2,7 @@
 
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from rafter_core.features import FEATURE_LEVEL
@@ -84,3 +84,20 @@ def connected(groups: int = 4, level: int = FEATURE_LEVEL) -> Iterator[Client]:
             if front.errors:
                 raise front.errors[0]
     assert (front.lanes.taken, front.lanes.executing_bytes, front.lanes.workspaces) == (0, 0, {})
+
+
+@contextmanager
+def crowd() -> Iterator[list[Client]]:
+    with connected() as first, ExitStack() as stack:
+        yield [first, *[stack.enter_context(Client(first.server)) for _ in range(4)]]
+
+
+@contextmanager
+def stalled(client: Client) -> Iterator[list[Any]]:
+    """Keep the steps of transactions from their groups; the list has them."""
+    lanes: Any = client.lanes
+    steps: list[Any] = []
+    run, lanes._run = lanes._run, lambda *step: steps.append(step)
+    yield steps
+    lanes._run = run
+    client.server.call(lambda: [run(*step) for step in steps])

@@ -1,32 +1,11 @@
 """Transactions that contend for keys commit together."""
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from typing import Any
-
 from rafter_kv.data.machine.steps import DECIDE, HOLD, TOO_LATE
 from rafter_kv.results import OK
 from rafter_kv.server.transactions.contention import WAIT_TICKS_MAX
-from tests.kv.server.transactions.kit import Client, connected
+from tests.kv.server.transactions.kit import connected, crowd, stalled
 
 TRANSFER = ("MULTI", "INCR a", "DECR b", "EXEC")
-
-
-@contextmanager
-def crowd() -> Iterator[list[Client]]:
-    with connected() as first, ExitStack() as stack:
-        yield [first, *[stack.enter_context(Client(first.server)) for _ in range(4)]]
-
-
-@contextmanager
-def stalled(client: Client) -> Iterator[list[Any]]:
-    """Keep the steps of transactions from their groups; the list has them."""
-    lanes: Any = client.lanes
-    steps: list[Any] = []
-    run, lanes._run = lanes._run, lambda *step: steps.append(step)
-    yield steps
-    lanes._run = run
-    client.server.call(lambda: [run(*step) for step in steps])
 
 
 def test_those_that_wait_for_a_commit_form_the_next_one() -> None:

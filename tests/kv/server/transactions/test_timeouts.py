@@ -5,8 +5,7 @@ from itertools import count
 import pytest
 
 from rafter_kv.data.machine.steps import ABORTED, DECIDE, TOO_LATE
-from tests.kv.server.transactions.kit import Line, connected, script
-from tests.kv.server.transactions.test_contention import crowd, stalled
+from tests.kv.server.transactions.kit import Line, connected, crowd, script, stalled
 
 WRITES: list[Line] = [
     "MSET a 1 b 1",

@@ -7,11 +7,10 @@ from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.tools.backup.append_only import UNFINISHED, AppendOnly
 from tests.kv.data.rdb import redis_values
 from tests.kv.data.rdb.contents import LATER, LIBRARY, contents, play
+from tests.kv.data.rdb.kit import rdb_file
 from tests.kv.data.rdb.redis_values import ask
-from tests.kv.data.rdb.test_file_reader import rdb_file
 from tests.kv.resp_server import RespServer
-from tests.kv.tools.cli.test_commands import run
-from tests.kv.tools.cli.test_import_file import import_piped
+from tests.kv.tools.cli.kit import import_piped, run
 from tests.support.redis_server import running_redis
 from tests.support.tools import CURRENT_SERVERS, need_tool
 from tests.support.waiting import wait_for

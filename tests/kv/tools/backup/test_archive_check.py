@@ -8,7 +8,7 @@ import pytest
 
 from rafter_kv.tools.backup.archive_check import ArchiveCheck, open_restore_point
 from rafter_kv.tools.backup.blocks import BackupError
-from tests.kv.tools.backup.test_archiver import HOUR_MS, archiving, names_of_marks, restored
+from tests.kv.tools.backup.archives import HOUR_MS, archiving, damage, names_of_marks, restored
 from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened
 
 
@@ -22,12 +22,6 @@ def directory(cluster: LoggedCluster, tmp_path: Path) -> Path:
                 cluster.now_ms += HOUR_MS
             archiver.step()
     return tmp_path
-
-
-def damage(path: Path) -> None:
-    data = bytearray(path.read_bytes())
-    data[len(data) // 2] ^= 1
-    path.write_bytes(data)
 
 
 def lost(directory: Path) -> list[tuple[int, bool]]:

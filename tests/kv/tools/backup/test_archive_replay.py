@@ -10,7 +10,7 @@ from rafter_kv.tools.backup.archive_check import open_restore_point
 from rafter_kv.tools.backup.archive_file import ArchiveReader, ArchiveWriter, ChunkHeader
 from rafter_kv.tools.backup.archive_folder import copy_name
 from rafter_kv.tools.backup.blocks import BackupError, unpacked
-from tests.kv.tools.backup.test_archiver import archiving, restored
+from tests.kv.tools.backup.archives import archiving, restored
 from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened
 
 

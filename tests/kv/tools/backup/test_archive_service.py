@@ -4,72 +4,23 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import BinaryIO
 
 import pytest
 
-from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError, Unavailable
 from rafter_kv.tools.backup import archive_lease
-from rafter_kv.tools.backup.archive_check import ArchiveCheck
-from rafter_kv.tools.backup.archive_folder import NAME_FILE, ArchiveFolder
-from rafter_kv.tools.backup.archive_lease import ArchiveLease, NotHolder
-from rafter_kv.tools.backup.archive_service import ArchiveService, Schedule
+from rafter_kv.tools.backup.archive_folder import NAME_FILE
+from rafter_kv.tools.backup.archive_lease import NotHolder
 from rafter_kv.tools.backup.archive_source import ArchiveSource, ClusterView
-from rafter_kv.tools.backup.archive_table import ArchiveTable
 from rafter_kv.tools.backup.archiver import Archiver
-from rafter_kv.tools.backup.file_store import FileStore, LocalFolder
+from rafter_kv.tools.backup.file_store import LocalFolder
 from rafter_kv.tools.backup.retention import prune_archive
-from tests.kv.tools.backup.test_archiver import HOUR_MS, names_of_marks, restored
-from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened
+from tests.kv.tools.backup.archives import HOUR_MS, Bench, deny
+from tests.kv.tools.cli.logged_cluster import opened
 from tests.support.waiting import wait_for
-
-
-def deny(*_: object) -> None:
-    raise OSError(errno.EACCES, "access denied")
-
-
-class Bench:
-    """Archivers on different machines. Leases expire only in `expire`."""
-
-    def __init__(self, cluster: LoggedCluster, client: Client, directory: Path) -> None:
-        self.cluster, self.client, self.directory = cluster, client, directory
-        self.told: list[str] = []
-        self.pruned: list[ArchiveFolder] = []
-        self.prune: Callable[[ArchiveFolder, Callable[[], bool]], None] = lambda folder, _: (
-            self.pruned.append(folder)
-        )
-        self._seconds = 0.0
-        cluster.archives = ArchiveTable(lambda: self._seconds, lambda: cluster.now_ms / 1000)
-
-    def lease(self, seconds: float = 30, store: FileStore | None = None) -> ArchiveLease:
-        return ArchiveLease(
-            self.client, Client([self.cluster.endpoint]), store or LocalFolder(str(self.directory)),
-            seconds=seconds, age_max_seconds=60, warn=self.told.append,
-        )  # fmt: skip
-
-    def archiver(self, lease: ArchiveLease | None = None) -> ArchiveService:
-        schedule = Schedule(0, 0.01, HOUR_MS, self.prune)
-        return ArchiveService(self.client, lease or self.lease(), schedule, self.told.append)
-
-    def expire(self) -> None:
-        self._seconds += 30
-
-    def check(self, points: int) -> None:
-        check = ArchiveCheck(opened(self.directory))
-        assert [(each.moments, each.is_lost) for each in check.stretches()] == [(points, False)]
-        assert restored(self.directory) == self.cluster.expected(names_of_marks(self.cluster)[-1])
-
-
-@pytest.fixture
-def bench(
-    cluster: LoggedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[Bench]:
-    monkeypatch.setattr(archive_lease, "_has_ended", lambda _: False)
-    with Client([cluster.endpoint]) as client:
-        yield Bench(cluster, client, tmp_path)
 
 
 def test_one_archiver_writes_until_its_lease_expires_and_the_other_continues(bench: Bench) -> None:

@@ -5,33 +5,27 @@ from __future__ import annotations
 import errno
 import random
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Unavailable
 from rafter_kv.data.machine.steps import FINISH, HOLD, TOGETHER
 from rafter_kv.tools.backup import archive_source
 from rafter_kv.tools.backup.archive_check import ArchiveCheck, open_restore_point
 from rafter_kv.tools.backup.archive_file import ArchiveWriter
-from rafter_kv.tools.backup.archive_source import ArchiveSource
-from rafter_kv.tools.backup.archiver import Archiver
 from rafter_kv.tools.backup.backup_entries import snapshot_content
 from rafter_kv.tools.backup.blocks import BackupError
+from tests.kv.tools.backup.archives import HOUR_MS, archiving, names_of_marks, restored
 from tests.kv.tools.cli.logged_cluster import (
     CHUNK_BYTES,
     PART_ENTRIES,
     LoggedCluster,
-    digests,
     opened,
 )
 from tests.support.waiting import DEADLINE_SECONDS
 
-HOUR_MS = 3_600_000
 COMMANDS = (
     b"SET a{0} {1}", b"INCRBY n{0} {1}", b"SADD s{0} {1} x{1} y{1}", b"SPOP s{0}", b"SPOP s{0} 2",
     b"RPUSH l{0} {1}", b"LPOP l{0}", b"ZADD z{0} {1} m{1}", b"HSET h{0} f{1} v", b"DEL a{0} s{0}",
@@ -45,27 +39,6 @@ COMMANDS = (
 def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archive_source, "_PAUSE_SECONDS", 0.001)
     monkeypatch.setattr(archive_source, "PATIENCE_SECONDS", 0.2)
-
-
-@contextmanager
-def archiving(
-    cluster: LoggedCluster, directory: Path, told: list[str] | None = None
-) -> Iterator[Archiver]:
-    """Begin as a process does that was started anew."""
-    with Client([cluster.endpoint]) as client:
-        tell = ([] if told is None else told).append
-        yield Archiver(
-            ArchiveSource(client), opened(directory), copy_milliseconds=HOUR_MS, tell=tell
-        )
-
-
-def names_of_marks(cluster: LoggedCluster) -> list[bytes]:
-    return [*cluster.groups[1].marked]
-
-
-def restored(directory: Path, to_ms: int | None = None) -> dict[int, int]:
-    with open_restore_point(opened(directory), to_ms) as moment:
-        return digests([*moment.groups()])
 
 
 def test_each_restore_point_has_the_keys_of_its_time(

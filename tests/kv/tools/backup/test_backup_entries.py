@@ -16,43 +16,11 @@ from rafter_kv.data.rdb.values import (
     StreamData,
     Value,
 )
-from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.snapshots import PreparedSnapshot, write_image
 from rafter_kv.tools.backup.backup_entries import SnapshotCounts, snapshot_content
 from rafter_kv.tools.backup.blocks import BackupError
-from tests.kv.data.commands.test_keys import run
-from tests.kv.data.state.kit import stored_values
-
-LONG = b"x" * 100
-COUNT = 6000
-
-
-def filled() -> Databases:
-    """Return small values of all types in database 0, and large ones in database 3."""
-    databases = Databases()
-    for keyspace, count in ((databases.first, 3), (databases.open(3), COUNT)):
-        numbers = range(count)
-        run(keyspace, b"SET string %b" % (LONG * count))
-        run(keyspace, b"RPUSH list " + b" ".join(b"%d%b" % (at, LONG) for at in numbers))
-        run(keyspace, b"SADD set " + b" ".join(b"%d%b" % (at, LONG) for at in numbers))
-        run(keyspace, b"HSET hash " + b" ".join(b"%d %b" % (at, LONG) for at in numbers))
-        run(keyspace, b"ZADD sorted " + b" ".join(b"%d %d%b" % (at, at, LONG) for at in numbers))
-        for number in numbers:
-            run(keyspace, b"XADD stream 5-%d field %b" % (number + 1, LONG))
-        run(keyspace, b"XGROUP|CREATE CREATE stream group 0")
-        run(keyspace, b"XREADGROUP GROUP group me COUNT 2 STREAMS stream >")
-        keyspace.set_deadline(b"hash", 5000)
-    databases.scripts.use(b"name", b"return 1")
-    databases.scripts.set_libraries({b"lib": b"#!lua name=lib"})
-    return databases
-
-
-def image(databases: Databases) -> list[bytes]:
-    prepared = PreparedSnapshot(databases, Sessions(), 99)
-    try:
-        return list(write_image(prepared))
-    finally:
-        prepared.close()
+from tests.kv.data.state.kit import run, stored_values
+from tests.kv.tools.backup.backups import LONG, filled, image
 
 
 def joined(parts: list[Value]) -> Value:

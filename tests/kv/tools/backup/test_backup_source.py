@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator
 
 import pytest
@@ -11,72 +10,7 @@ from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError, Unavailable
 from rafter_kv.tools.backup import backup_source
 from rafter_kv.tools.backup.backup_source import BackupSource
-from tests.kv.resp_server import RespServer, encode
-
-PART_BYTES = 10
-
-
-class ClusterServer(RespServer):
-    """A cluster of nodes 1 to 3 that keeps `images`, by group, at the node that leads the group."""
-
-    def __init__(self, images: dict[int, bytes]) -> None:
-        super().__init__()
-        self.images = images
-        self.leaders = dict.fromkeys(images, 2)
-        self.places = self.leaders
-        """Where the images are."""
-        self.refusals: list[bytes] = []
-        """What the next transactions are answered."""
-        self.stale: list[list[int]] = []
-        """The groups with slots in the next replies to RAFTER.STATUS."""
-        self.answered = 0
-        self.kept: dict[int, bytes] = {}
-        self.asked: Counter[int] = Counter()
-        self.handlers |= {
-            b"RAFTER.STATUS": self._status,
-            b"ACL": lambda _: b"*0\r\n",
-            b"MULTI": lambda _: b"+OK\r\n",
-            b"TIME": lambda _: b"+QUEUED\r\n",
-            b"RAFTER.IMAGE": self._keep,
-            b"EXEC": self._execute,
-            b"RAFTER.IMAGEPART": self._read,
-        }
-
-    def _status(self, _: list[bytes]) -> bytes:
-        owners = self.stale.pop(0) if self.stale else [*self.images]
-        groups = [
-            {"group": group, "leader": leader, "members": [1, 2, 3], "replicas": []}
-            | {"slots": "0-1" if group in owners else ""}
-            for group, leader in self.leaders.items()
-        ]
-        status = {"nodes": [{"incarnation": "aa"}], "shards": [], "groups": groups}
-        return encode({**status, "resharding": int(owners != [*self.images])}, resp3=True)
-
-    def _keep(self, arguments: list[bytes]) -> bytes:
-        self.kept = dict.fromkeys(self.images, arguments[0]) | self.kept
-        return b"+QUEUED\r\n"
-
-    def _execute(self, _: list[bytes]) -> bytes:
-        if self.refusals:
-            return self.refusals.pop(0)
-        self.answered = self.answered or len(self.images)
-        return encode([[b"1700000000", b"123456"], self.answered], resp3=True)
-
-    def _read(self, arguments: list[bytes]) -> bytes:
-        name, (group, node, offset) = arguments[0], map(int, arguments[1:])
-        self.asked[group] += 1
-        if node != self.places[group] or group not in self.kept:
-            return b"-NOIMAGE This node has none\r\n"
-        if self.kept[group] != name:
-            return b"-BUSY Another backup\r\n"
-        if offset == -1:
-            del self.kept[group]
-            return encode([b"", 0, 1, 0], resp3=True)
-        image = self.images[group]
-        # At first it is not complete.
-        is_complete = self.asked[group] > 3
-        data = image[offset : offset + PART_BYTES] if offset >= 0 else b""
-        return encode([data, len(image), int(is_complete), 7], resp3=True)
+from tests.kv.tools.backup.backups import ClusterServer
 
 
 @pytest.fixture

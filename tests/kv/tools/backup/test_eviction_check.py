@@ -5,8 +5,7 @@ import pytest
 from rafter_kv.data.rdb.values import HashData
 from rafter_kv.tools.backup.eviction_check import KeysMissing, eviction_check
 from tests.kv.data.rdb.contents import LATER, play
-from tests.kv.tools.backup.test_importer import entry
-from tests.kv.tools.backup.test_replica_link import client_of
+from tests.kv.tools.backup.imports import client_of, entry
 from tests.support.redis_server import running_redis
 
 

@@ -7,13 +7,9 @@ import pytest
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.tools.backup.backup_file import GroupSnapshot
 from rafter_kv.tools.backup.fingerprints import Fingerprint
-from tests.kv.data.commands.test_keys import run
-from tests.kv.tools.backup.test_backup_entries import image
+from tests.kv.data.state.kit import run
+from tests.kv.tools.backup.backups import LINES, image
 
-LINES = (
-    b"SET string a", b"RPUSH list a b", b"SADD set a b", b"HSET hash a 1 b 2", b"ZADD sorted 1 a",
-    b"XADD stream 1-1 a 1", b"XGROUP|CREATE CREATE stream group 0",
-)  # fmt: skip
 FAR = b"4000000000000"
 
 

@@ -10,7 +10,7 @@ from rafter_kv.tools.backup.follower import Follower
 from rafter_kv.tools.backup.replica_link import ReplicaLink
 from tests.kv.data.rdb.contents import contents, play
 from tests.kv.data.rdb.redis_values import ask
-from tests.kv.tools.backup.test_replica_link import AT_ONCE, client_of
+from tests.kv.tools.backup.imports import AT_ONCE, client_of
 from tests.support.redis_server import RealRedis, running_redis
 from tests.support.tools import need_tool
 from tests.support.waiting import wait_for

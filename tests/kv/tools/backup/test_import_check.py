@@ -5,9 +5,9 @@ import pytest
 from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.values import ListData
 from rafter_kv.tools.backup.import_check import VALUE_BYTES_DEFAULT, check_entries
-from tests.kv.data.rdb.test_file_reader import rdb_file
+from tests.kv.data.rdb.kit import rdb_file
 from tests.kv.resp_server import RespServer
-from tests.kv.tools.cli.test_commands import run
+from tests.kv.tools.cli.kit import run
 
 
 @pytest.mark.parametrize(

@@ -13,9 +13,10 @@ from rafter_kv.client.connection import (
     UnknownOutcome,
 )
 from rafter_kv.data.rdb.file_reader import Entry
-from rafter_kv.data.rdb.values import ListData, Value
+from rafter_kv.data.rdb.values import ListData
 from rafter_kv.tools.backup import importer
 from rafter_kv.tools.backup.importer import Importer, Outcome
+from tests.kv.tools.backup.imports import entry
 
 Reply = Callable[[list[bytes]], object]
 
@@ -55,15 +56,10 @@ def run(
         return _Cluster(database, commands, reply)
 
     with Importer(connect, replace=replace) as running:
-        for database, entry in entries:
-            running.add(entry, database)
+        for database, each in entries:
+            running.add(each, database)
         running.finish()
     return running.outcome, commands
-
-
-def entry(key: bytes, *parts: Value, expires_ms: int | None = None) -> Entry:
-    first, *more = parts or (b"value",)
-    return Entry(0, key, expires_ms, first, iter(more))
 
 
 @pytest.fixture(autouse=True)

@@ -6,7 +6,7 @@ from rafter_kv.data.rdb.payload import dump
 from rafter_kv.data.rdb.values import ConsumerGroup, HashData, ListData, SetData, StreamData, Value
 from rafter_kv.tools.backup.key_copies import Copy, are_equal, expiry_command, read_source
 from tests.kv.data.rdb.contents import LATER
-from tests.kv.tools.backup.test_replica_link import client_of
+from tests.kv.tools.backup.imports import client_of
 from tests.support.redis_server import running_redis_port
 
 NOW = 100_000

@@ -3,21 +3,14 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.client.client import Client
-from rafter_kv.client.connection import Endpoint
 from rafter_kv.data.rdb.file_reader import RdbFile
 from rafter_kv.tools.backup.replica_link import ReplicaLink
 from tests.kv.data.rdb.contents import play
 from tests.kv.data.rdb.redis_values import ask
+from tests.kv.tools.backup.imports import AT_ONCE, client_of
 from tests.support.redis_server import running_redis
 from tests.support.tools import need_tool
 from tests.support.waiting import wait_for
-
-AT_ONCE = ("--repl-diskless-sync-delay", "0")
-
-
-def client_of(port: int) -> Client:
-    return Client([Endpoint("127.0.0.1", port)])
 
 
 @pytest.mark.parametrize(("server", "diskless"), [("redis-server", "no"), ("valkey-server", "yes")])

@@ -10,7 +10,6 @@ import pytest
 
 from rafter_kv.tools.backup.archive_check import ArchiveCheck
 from rafter_kv.tools.backup.archive_folder import copy_name
-from rafter_kv.tools.backup.backup_file import BackupWriter, Header, Totals
 from rafter_kv.tools.backup.file_store import FileStore, LocalFolder
 from rafter_kv.tools.backup.retention import (
     dated_backups,
@@ -19,16 +18,11 @@ from rafter_kv.tools.backup.retention import (
     prune_backups,
     unused_name,
 )
-from tests.kv.tools.backup.test_archiver import HOUR_MS, archiving, names_of_marks, restored
+from tests.kv.tools.backup.archives import HOUR_MS, archiving, names_of_marks, restored
+from tests.kv.tools.backup.backups import put_backup
 from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened
 
 DAY_MS = 24 * HOUR_MS
-
-
-def put_backup(store: FileStore, name: str, *nodes: str) -> str:
-    with store.write(name) as file:
-        BackupWriter(file, Header(0, 0, "0.1.0", nodes=[*nodes])).finish(Totals(0))
-    return name
 
 
 def archive_hourly(cluster: LoggedCluster, directory: Path, hours: int) -> None:

@@ -18,18 +18,11 @@ from rafter_kv.tools.backup.archive_check import ArchiveCheck
 from rafter_kv.tools.backup.archive_folder import ArchiveFolder
 from rafter_kv.tools.backup.file_store import FileStore, file_store, is_folder
 from tests.faults.proxy import Faults, Proxy
-from tests.kv.data.rdb.test_file_reader import rdb_file
-from tests.kv.tools.backup import test_file_store
-from tests.kv.tools.backup.test_archive_service import Bench, bench, deny
-from tests.kv.tools.backup.test_backup_source import ClusterServer
-from tests.kv.tools.backup.test_file_store import (
-    put,
-    test_a_file_appears_when_it_is_complete,
-    test_files_are_listed_by_name_and_only_those_of_one_folder,
-)
-from tests.kv.tools.backup.test_retention import put_backup
-from tests.kv.tools.cli.test_backup import images, server
-from tests.kv.tools.cli.test_commands import environment
+from tests.kv.data.rdb.kit import rdb_file
+from tests.kv.tools.backup.archives import Bench, deny
+from tests.kv.tools.backup.backups import ClusterServer, images, put_backup, server
+from tests.kv.tools.backup.store_contract import check_completion, check_fencing, check_listing, put
+from tests.kv.tools.cli.kit import environment
 from tests.support import warm
 from tests.support.ports import HOST, free_ports
 from tests.support.s3_server import BUCKET, OWNER, READER, needs_s3, s3_environment, s3_server
@@ -38,13 +31,7 @@ needs_s3()
 
 from rafter_kv.tools.backup.s3_bucket import Bucket  # noqa: E402 - it needs boto3
 
-__all__ = [
-    "bench",
-    "images",
-    "server",
-    "test_a_file_appears_when_it_is_complete",
-    "test_files_are_listed_by_name_and_only_those_of_one_folder",
-]
+__all__ = ["images", "server"]
 
 PART_BYTES = 5 << 20
 """The least that the protocol allows."""
@@ -78,6 +65,14 @@ def store(port: int, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureReq
     settle(monkeypatch, port)
     monkeypatch.setattr("rafter_kv.tools.backup.s3_bucket.PART_BYTES", PART_BYTES)
     return file_store(f"S3://{BUCKET}/{request.node.name}/")
+
+
+def test_files_are_listed_by_name_and_only_those_of_one_folder(store: FileStore) -> None:
+    check_listing(store)
+
+
+def test_a_file_appears_when_it_is_complete(store: FileStore) -> None:
+    check_completion(store)
 
 
 def test_a_large_upload_is_multipart_and_appears_when_complete(store: FileStore) -> None:
@@ -127,7 +122,7 @@ def test_a_successor_revokes_an_upload_without_permission_to_list_uploads(
     store: FileStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Bucket, "unfinished", deny)
-    test_file_store.test_a_fenced_file_that_a_successor_has_removed_cannot_be_completed(store)
+    check_fencing(store)
 
 
 def test_archivers_take_turns_without_permission_to_list_uploads(

@@ -6,9 +6,9 @@ import json
 import signal
 from pathlib import Path
 
-from tests.kv.tools.backup.test_archiver import names_of_marks, restored
+from tests.kv.tools.backup.archives import names_of_marks, restored
+from tests.kv.tools.cli.kit import environment, run
 from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened
-from tests.kv.tools.cli.test_commands import environment, run
 from tests.support import warm
 from tests.support.waiting import wait_for
 

@@ -9,10 +9,9 @@ from pathlib import Path
 import pytest
 
 from rafter_kv.tools.backup.timestamps import Timestamp
-from tests.kv.tools.backup.test_archive_check import damage
-from tests.kv.tools.backup.test_archiver import archiving, names_of_marks, restored
+from tests.kv.tools.backup.archives import archiving, damage, names_of_marks, restored
+from tests.kv.tools.cli.kit import run
 from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened
-from tests.kv.tools.cli.test_commands import run
 
 NOWHERE = "127.0.0.1:1"
 

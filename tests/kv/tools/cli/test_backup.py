@@ -4,31 +4,15 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
 from pathlib import Path
-
-import pytest
 
 from rafter_kv.tools.backup.file_store import file_store
 from rafter_kv.version import RAFTER_VERSION
-from tests.kv.tools.backup.test_backup_entries import filled, image
-from tests.kv.tools.backup.test_backup_source import ClusterServer
-from tests.kv.tools.backup.test_retention import put_backup
-from tests.kv.tools.cli.test_commands import environment, run, run_on_terminal
+from tests.kv.tools.backup.backups import ClusterServer, images, put_backup, server
+from tests.kv.tools.cli.kit import environment, run, run_on_terminal
 from tests.support import warm
 
-
-@pytest.fixture(scope="module")
-def images() -> dict[int, bytes]:
-    whole = b"".join(image(filled()))
-    return {1: whole, 2: whole}
-
-
-@pytest.fixture
-def server(images: dict[int, bytes], monkeypatch: pytest.MonkeyPatch) -> Iterator[ClusterServer]:
-    monkeypatch.setattr("tests.kv.tools.backup.test_backup_source.PART_BYTES", 1 << 18)
-    with ClusterServer(images) as running:
-        yield running
+__all__ = ["images", "server"]
 
 
 def test_a_backup_is_taken_verified_and_replaced(server: ClusterServer, tmp_path: Path) -> None:

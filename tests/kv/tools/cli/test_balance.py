@@ -5,10 +5,7 @@ from __future__ import annotations
 import json
 
 from tests.kv.resp_server import RespServer
-from tests.kv.tools.cli.test_commands import run, server
-from tests.kv.tools.cli.test_nodes import answer_status, group_row, node_row
-
-__all__ = ["server"]
+from tests.kv.tools.cli.kit import answer_status, group_row, node_row, run
 
 GIB = 1 << 30
 

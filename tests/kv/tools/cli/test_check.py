@@ -5,9 +5,7 @@ from typing import Any
 import pytest
 
 from tests.kv.resp_server import RespServer, encode
-from tests.kv.tools.cli.test_commands import STATUS, run, server
-
-__all__ = ["server"]
+from tests.kv.tools.cli.kit import STATUS, run
 
 
 @pytest.mark.parametrize(("state", "code"), [(b"ok", 0), (b"alarm", 1), (b"incomplete", 5)])

@@ -4,71 +4,19 @@ from __future__ import annotations
 
 import json
 import os
-import pty
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.kv.resp_server import Fault, RespServer, array, bulk, closed_endpoint, encode
 from tests.kv.tls_kit import server_tls
+from tests.kv.tools.cli.kit import STATUS, environment, run, run_on_terminal
 from tests.support import warm
 from tests.transport.tls_support import Authority
 
 BINARY = b"\x00\xff\r\n\x1b[31m" + bytes(range(256))
-STATUS = {
-    "nodes": [{"id": 1, "address": "10.0.0.1:17379", "client": "10.0.0.1:7379", "state": "up"}],
-    "shards": [{"node": 1, "shard": 0, "state": "serving", "cpu_seconds": 1.25}],
-    "groups": [
-        {"group": 1, "slots": "0-16383", "members": [1], "leader": 1, "term": 7, "replicas": []}
-    ],
-}
-
-
-@pytest.fixture
-def server() -> Iterator[RespServer]:
-    with RespServer() as running:
-        yield running
-
-
-def environment(endpoints: str = "", **more: str) -> dict[str, str]:
-    """Return an environment without whatever the machine's own says about terminals."""
-    kept = {name: os.environ[name] for name in ("PATH", "HOME") if name in os.environ}
-    root = str(Path(__file__).parents[4])
-    result = {**kept, "PYTHONPATH": root, "LANG": "C.UTF-8", "TERM": "xterm-256color", **more}
-    return {**result, "RAFTERCLI_ENDPOINTS": endpoints} if endpoints else result
-
-
-def run(
-    server: RespServer | str, *arguments: str | bytes, stdin: bytes = b"", **more: str
-) -> subprocess.CompletedProcess[bytes]:
-    """Run rafter-cli against `server`."""
-    endpoints = server if isinstance(server, str) else str(server.endpoint)
-    surroundings = environment(endpoints, **more)
-    return warm.run("rafter_kv.cli", *arguments, stdin=stdin, environment=surroundings)
-
-
-def run_on_terminal(server: RespServer, *arguments: str, **more: str) -> tuple[int, str]:
-    """Run rafter-cli with output and errors on a pseudo terminal; return exit code and both."""
-    ours, theirs = pty.openpty()
-    surroundings = environment(str(server.endpoint), COLUMNS="200", **more)
-    process = warm.start(
-        "rafter_kv.cli", *arguments, stdout=theirs, stderr=theirs, environment=surroundings
-    )
-    os.close(theirs)
-    output = b""
-    while True:
-        try:
-            data = os.read(ours, 65536)
-        except OSError:  # the other side is closed
-            break
-        if not data:
-            break
-        output += data
-    os.close(ours)
-    return process.wait(timeout=60), output.decode().replace("\r\n", "\n")
 
 
 # ---- get and put -----------------------------------------------------------------------------

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests.kv.resp_server import RespServer
-from tests.kv.tools.cli.test_commands import run, run_on_terminal
+from tests.kv.tools.cli.kit import run, run_on_terminal
 
 
 def test_a_failed_export_leaves_the_old_file(tmp_path: Path) -> None:

@@ -7,10 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kv.resp_server import RespServer
-from tests.kv.tools.cli.test_commands import run, server
-from tests.kv.tools.cli.test_nodes import answer_status, group_row, node_row
-
-__all__ = ["server"]
+from tests.kv.tools.cli.kit import answer_status, group_row, node_row, run
 
 NODES = [node_row(1), node_row(2)]
 GROUP = group_row(1, 1, 2, replicas=[{"node": node, "state": "serving"} for node in (1, 2)])

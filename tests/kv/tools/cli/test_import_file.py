@@ -3,28 +3,19 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
 from tests.kv.data.rdb import redis_values
-from tests.kv.data.rdb.test_file_reader import rdb_file
+from tests.kv.data.rdb.kit import rdb_file
 from tests.kv.resp_server import Fault, RespServer
-from tests.kv.tools.cli.test_commands import environment, run, run_on_terminal
-from tests.support import warm
+from tests.kv.tools.cli.kit import import_piped, run, run_on_terminal
 from tests.support.redis_server import RealRedis, running_redis
 
 PAST = b"\xfc" + (1000).to_bytes(8, "little")
-
-
-@pytest.fixture
-def server() -> Iterator[RespServer]:
-    with RespServer() as running:
-        yield running
 
 
 @pytest.fixture
@@ -35,17 +26,6 @@ def file(tmp_path: Path) -> Path:
         rdb_file(b"\x00\x01a\x011", b"\x00\x01b\x012", PAST, b"\x00\x01c\x013", b"\xf7\x01\x00")
     )
     return path
-
-
-def import_piped(server: RespServer, data: bytes) -> int:
-    """Import a small file through a pipe; return the exit code."""
-    reading, writing = os.pipe()
-    os.write(writing, data)
-    os.close(writing)
-    surroundings = environment(str(server.endpoint))
-    process = warm.start("rafter_kv.cli", "import", "-", stdin=reading, environment=surroundings)
-    os.close(reading)
-    return process.wait(timeout=60)
 
 
 def ids_and_lengths(redis: RealRedis) -> dict[bytes, object]:

@@ -1,44 +1,15 @@
 import re
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 from tests.cluster.manual import ROOT
 from tests.kv.data.rdb.contents import contents, play
 from tests.kv.data.rdb.redis_values import ask
-from tests.kv.tools.backup.test_replica_link import AT_ONCE
-from tests.kv.tools.cli.test_commands import environment, run
-from tests.support import warm
+from tests.kv.tools.backup.imports import AT_ONCE
+from tests.kv.tools.cli.kit import following, run
 from tests.support.redis_server import running_redis
 from tests.support.tools import need_tool
 from tests.support.waiting import wait_for
-
-
-@contextmanager
-def following(endpoints: str, url: str, log: Path, *options: str) -> Iterator[Any]:
-    """Follow a server during the block, and then finish with success."""
-    with log.open("wb") as file:
-        process = warm.start(
-            "rafter_kv.cli",
-            "import",
-            "--follow",
-            url,
-            *options,
-            stdout=file,
-            stderr=file,
-            environment=environment(endpoints),
-        )
-    try:
-        wait_for(lambda: re.search("ready for cutover|Error", log.read_text()), "it is ready")
-        assert "Error" not in log.read_text()
-        yield process
-        process.send_signal(signal.SIGTERM)
-        assert process.wait(timeout=60) == 0, log.read_text()
-    finally:
-        if process.poll() is None:
-            process.kill()
 
 
 def test_it_survives_a_lost_history_and_a_premature_finish(tmp_path: Path) -> None:

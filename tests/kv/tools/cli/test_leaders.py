@@ -5,9 +5,7 @@ from __future__ import annotations
 import json
 
 from tests.kv.resp_server import RespServer, encode
-from tests.kv.tools.cli.test_commands import STATUS, run, server
-
-__all__ = ["server"]
+from tests.kv.tools.cli.kit import STATUS, run
 
 
 def test_leaders_are_shown_and_moved(server: RespServer) -> None:

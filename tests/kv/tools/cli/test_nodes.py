@@ -3,45 +3,9 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 from tests.kv.resp_server import RespServer, encode
-from tests.kv.tools.cli.test_commands import STATUS, run, server
-
-__all__ = ["server"]
-
-
-def node_row(number: int, **more: Any) -> dict[str, Any]:
-    row = {"id": number, "state": "up", "stage": "serving", "zone": "", "replicas": 2}
-    return {**row, "address": f"h:{number}", "version": "1", "incarnation": "ab", **more}
-
-
-def group_row(number: int, *members: int, **more: Any) -> dict[str, Any]:
-    replicas = [{"node": member, "keys": 100 * number} for member in members]
-    row = {"group": number, "members": list(members), "preferred": members[0]}
-    return {**row, "leader": members[0], "moving": 0, "replicas": replicas, **more}
-
-
-def answer_status(server: RespServer, *replies: dict[str, Any]) -> None:
-    """Answer with each reply once, and with the last one from then on."""
-    left = list(replies)
-
-    def status(_: object) -> bytes:
-        reply = left.pop(0) if len(left) > 1 else left[0]
-        return encode({**STATUS, "replication": 2, **reply}, resp3=True)
-
-    server.handlers[b"RAFTER.STATUS"] = status
-
-
-def asked(server: RespServer) -> list[list[bytes]]:
-    seen: list[list[bytes]] = []
-
-    def change(command: list[bytes]) -> bytes:
-        seen.append(command)
-        return b"+OK\r\n"
-
-    server.handlers[b"RAFTER.NODE"] = change
-    return seen
+from tests.kv.tools.cli.kit import answer_status, asked, group_row, node_row, run
 
 
 def test_nodes_are_listed_with_their_zones_and_replicas(server: RespServer) -> None:

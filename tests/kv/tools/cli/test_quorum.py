@@ -1,10 +1,7 @@
 """Groups without a quorum."""
 
 from tests.kv.resp_server import RespServer
-from tests.kv.tools.cli.test_commands import run, server
-from tests.kv.tools.cli.test_nodes import answer_status, group_row, node_row
-
-__all__ = ["server"]
+from tests.kv.tools.cli.kit import answer_status, group_row, node_row, run
 
 
 def answer(server: RespServer, count: int, down: set[int], damaged: int = 0) -> None:

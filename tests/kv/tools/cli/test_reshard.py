@@ -8,10 +8,7 @@ from typing import Any
 import pytest
 
 from tests.kv.resp_server import RespServer, encode
-from tests.kv.tools.cli.test_commands import run, run_on_terminal, server
-from tests.kv.tools.cli.test_nodes import answer_status, group_row, node_row
-
-__all__ = ["server"]
+from tests.kv.tools.cli.kit import answer_status, group_row, node_row, run, run_on_terminal
 
 IDLE: dict[str, Any] = {
     "mode": "fixed",

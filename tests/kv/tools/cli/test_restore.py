@@ -11,11 +11,11 @@ import pytest
 
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.tools.backup.backup_file import BackupWriter, Header, Totals
-from tests.kv.data.commands.test_keys import run as execute
+from tests.kv.data.state.kit import run as execute
 from tests.kv.resp_server import RespServer, encode
-from tests.kv.tools.backup.test_backup_entries import image
+from tests.kv.tools.backup.backups import image
+from tests.kv.tools.cli.kit import run
 from tests.kv.tools.cli.logged_cluster import LoggedCluster
-from tests.kv.tools.cli.test_commands import run
 
 
 @pytest.fixture

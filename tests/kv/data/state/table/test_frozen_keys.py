@@ -8,7 +8,7 @@ from xxhash import xxh3_64_intdigest
 
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, BUCKET_MASK
 from rafter_kv.data.values.collection import Value
-from tests.kv.data.state.test_keyspace import contents, filled
+from tests.kv.data.state.kit import contents, filled
 
 CHANGES = st.lists(
     st.tuples(

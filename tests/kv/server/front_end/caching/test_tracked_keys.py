@@ -4,7 +4,7 @@ import re
 
 from rafter_kv.server.front_end.caching.client_tracking import ClientTracking
 from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
-from tests.kv.server.pubsub.test_subscriptions import Listener
+from tests.kv.fake_front_end import Listener
 
 
 def forget(*keys: bytes) -> bytes:

@@ -1,0 +1,50 @@
+"""Earlier releases from the git history, and the data that they stored."""
+
+from __future__ import annotations
+
+import io
+import subprocess
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.kit import Cluster, Node
+
+ROOT = Path(__file__).parents[2]
+INSTALLED = "rafter_snapshots_installed_total"
+OLD_PACKAGES = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv", "rafterd")
+RELEASES = {
+    2: "412615cdb4a45ab5442959fb543d0c548552ea88",
+    3: "b84c94de57ed9eca68a04cf99545ff3d53d3ec30",
+}
+LEVEL_1_COMMIT = "ffa101df99a5dacbb3e68891607336600dae2ff9"
+
+
+def packages_of(commit: str, directory: Path) -> Path:
+    """Extract the packages of a commit from the history of git, and return their directory."""
+    command = ["git", "archive", "--format=tar", commit, *OLD_PACKAGES]
+    try:
+        archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip(
+            "old versions are not installed: in a shallow clone, run `git fetch --unshallow`"
+        )
+    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+        files.extractall(directory, filter="data")
+    return directory
+
+
+def level_of(node: Node) -> float:
+    """Return the feature level of the cluster, as a node of the present version knows it."""
+    assert "rafter_feature_level" in node.http("/metrics")[1]
+    return node.metric("rafter_feature_level")
+
+
+def with_data_of(commit: str, directory: Path) -> Cluster:
+    """Return a cluster of one node, not started, with the data that a commit has stored."""
+    limits = {"storage": "segment_bytes = 4194304", "client": "value_bytes_max = 2097152"}
+    cluster = Cluster(directory, 1, groups=2, extra=limits)
+    with tarfile.open(Path(__file__).with_name(f"data-{commit}.tar.xz")) as archive:
+        archive.extractall(cluster[1].data_directory, filter="data")
+    return cluster

@@ -1,0 +1,25 @@
+"""The files of the repository, for the tests that check them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+ROOMS = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv", "rafterd")
+MARKDOWN_LINK = re.compile(r"\]\(([^)\s]+)\)")
+TEXT_SUFFIXES = {".py", ".md", ".toml", ".service", ".yml", ".sh", ".cfg", ".txt", ""}
+IGNORED_DIRECTORIES = {"build", "data", "dist", "results", "__pycache__"}
+
+
+def text_files() -> Iterator[Path]:
+    """Yield every text file of the repository: hidden and generated directories are left out."""
+    pending = [ROOT]
+    while pending:
+        for path in sorted(pending.pop().iterdir()):
+            if path.is_dir():
+                if not path.name.startswith(".") and path.name not in IGNORED_DIRECTORIES:
+                    pending.append(path)
+            elif path.suffix in TEXT_SUFFIXES and not path.name.startswith("."):
+                yield path
