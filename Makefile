@@ -137,7 +137,7 @@ test-lowest: tools
 	'$(PYTHON)' -m venv --clear $(LOWEST)
 	$(LOWEST)/bin/python -m pip install --quiet $$('$(PYTHON)' -m tests.lowest)
 	$(LOWEST)/bin/python -m pytest -rsfE \
-	  $(or $(ARGS),--numprocesses 3 -m 'not long' tests/core tests/kv tests/transport tests/daemon)
+	  $(or $(ARGS),--numprocesses 3 -m 'not long' tests/core tests/kv tests/transport tests/daemon tests/deploy)
 
 # Tests use programs that are not Python packages. In CI (CI=true) they are installed here, and a
 # missing one is an error. Elsewhere its tests are skipped. Each entry is COMMAND:DEBIAN-PACKAGE.
