@@ -1,8 +1,8 @@
 """Each command is declared once, beside its handler, so adding one changes one source file."""
 
 import ast
-import importlib
 from collections.abc import Iterator
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -14,8 +14,8 @@ from rafter_kv.server.commands.table import COMMANDS
 ROOT = Path(__file__).parents[2]
 DECLARED = [
     (spec.name, path)
-    for path in sorted(ROOT.glob("rafter_kv/*_commands/[a-z]*.py"))
-    for value in vars(importlib.import_module(f"rafter_kv.{path.parent.name}.{path.stem}")).values()
+    for path in sorted(ROOT.glob("rafter_kv/*/commands/[a-z]*.py"))
+    for value in vars(import_module(f"rafter_kv.{path.parts[-3]}.commands.{path.stem}")).values()
     if isinstance(value, Declarations)
     for spec in value.specs
 ]
