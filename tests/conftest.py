@@ -12,7 +12,6 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from rafter_kv.compilation import is_compiled
-from tests.cluster import kit
 from tests.support.garbage import freeze_survivors
 from tests.support.scale import IS_FULL
 
@@ -25,9 +24,8 @@ settings.register_profile("rafter", UNTIMED, max_examples=60, derandomize=IS_CI 
 settings.register_profile("thorough", UNTIMED, max_examples=2000)
 settings.load_profile("rafter")
 
-# Fresh nodes with large logs are for benchmarks and for make nemesis.
-kit.IS_WARM = True
-kit.SEGMENT_BYTES = 8 << 20
+# Failed assertions show their values in support modules too.
+pytest.register_assert_rewrite("tests.cluster", "tests.daemon", "tests.differential", "tests.kv")
 
 # Loops in debug mode are used for their checks. That each callback also writes down where it was
 # scheduled costs several times what the callback does; to read such a place, leave the ten here.
@@ -57,6 +55,14 @@ def module_path(
     yield path
     if request.session.testsfailed == failures:
         shutil.rmtree(path)
+
+
+def pytest_configure() -> None:
+    """Fresh nodes with large logs are for benchmarks and for make nemesis."""
+    from tests.cluster import kit
+
+    kit.IS_WARM = True
+    kit.SEGMENT_BYTES = 8 << 20
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -22,6 +22,7 @@ from tests.support.repository import (
     text_files,
 )
 
+TEST_FOLDERS = dict(zip(("core", "storage", "transport", "kv", "daemon"), ROOMS, strict=True))
 MODULE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 70
 LINE_COLUMNS_MAX = 100
@@ -40,6 +41,7 @@ LOG_LINE_FIELDS = {"ts", "level", "node", "event", "logger", "exception"}
 """What each line of the log has anyway; those of shards have `shard` as well."""
 
 HOME_PATH = re.compile(r"(?<![\w.])/(?:home|Users|root)/\w")
+IMPORTED_TEST = re.compile(r"^ *(?:from|import) (?:.*\btest_|.*\([^)]*\btest_)", re.MULTILINE)
 NAMED_TEST = re.compile(r"(tests/[\w/]+\.py)::(\w+)")
 NAMED_CODE = re.compile(r"`([\w/]+\.py)` · `([\w.]+)`")
 """How documents name a function or a class: `file.py` · `Class.method`."""
@@ -318,6 +320,18 @@ def _definitions(source: str) -> set[str]:
     return names
 
 
+def imported_tests(source: str) -> list[str]:
+    """Complain of an import of a test module. What tests share belongs in a support module."""
+    if not IMPORTED_TEST.search(source):  # parsing every test would take seconds
+        return []
+    return [
+        ast.unparse(node)
+        for node in nodes_of(source)
+        if isinstance(node, ast.Import | ast.ImportFrom)
+        and re.search(r"\btest_", ast.unparse(node))
+    ]
+
+
 # ---- applied to the repository ---------------------------------------------------------------
 
 
@@ -353,6 +367,23 @@ def test_modules_do_not_import_each_other_in_a_circle(package: str) -> None:
 
 def test_no_class_declares_what_its_base_does() -> None:
     assert declared_again(module.read_text(encoding="utf-8") for module in modules()) == []
+
+
+def test_no_file_imports_a_test_module() -> None:
+    found = {
+        str(path.relative_to(ROOT)): complaints
+        for path in text_files()
+        if path.suffix == ".py" and (complaints := imported_tests(path.read_text("utf-8")))
+    }
+    assert found == {}
+
+
+@pytest.mark.parametrize(("folder", "package"), TEST_FOLDERS.items())
+def test_test_folders_mirror_the_source(folder: str, package: str) -> None:
+    tests = ROOT / "tests" / folder
+    folders = {path.parent.relative_to(tests) for path in tests.rglob("*.py")}
+    assert folders
+    assert [each for each in folders if not (ROOT / package / each / "__init__.py").exists()] == []
 
 
 def test_no_file_names_somebodys_home() -> None:
@@ -438,6 +469,10 @@ def test_every_package_is_typed() -> None:
         (unnamed_events, "logger.log(level, 'stopped')"),
         (unnamed_events, "logger.info(LogEvent(f'group {group}'))"),
         (misnamed_facts, "LogEvent('leader changed', node=2)"),
+        (imported_tests, "from tests.kv.test_slots import KEYS"),
+        (imported_tests, "from tests.kv import (\n    fibers,\n    test_slots,\n)"),
+        (imported_tests, "def f():\n    import tests.kv.test_slots"),
+        (imported_tests, "from .test_slots import KEYS"),
         (home_paths, "see /" + "home/somebody/x"),
         (home_paths, "'/" + "root/x'"),
     ],
@@ -459,6 +494,7 @@ def test_a_rule_finds_violations(rule: Callable[[str], list[str]], source: str) 
         (unnamed_events, "logger = logging.getLogger(f'rafter.{__name__}')"),
         (unnamed_events, "logger.log(level, LogEvent('stopped', shard=1)); logger.info(event)"),
         (misnamed_facts, "LogEvent('leader changed', leader=2, **facts)"),
+        (imported_tests, "from tests.kv.kit import latest_slot  # as in test_slots.py"),
         (home_paths, "https://example.org/home/page ./home/x /homes/x"),
     ],
 )

@@ -10,7 +10,7 @@ ROOT = Path(__file__).parents[2]
 ROOMS = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv", "rafterd")
 MARKDOWN_LINK = re.compile(r"\]\(([^)\s]+)\)")
 TEXT_SUFFIXES = {".py", ".md", ".toml", ".service", ".yml", ".sh", ".cfg", ".txt", ""}
-IGNORED_DIRECTORIES = {"build", "data", "dist", "results", "__pycache__"}
+IGNORED_DIRECTORIES = {"build", "dist", "results", "__pycache__"}
 
 
 def text_files() -> Iterator[Path]:
@@ -19,7 +19,8 @@ def text_files() -> Iterator[Path]:
     while pending:
         for path in sorted(pending.pop().iterdir()):
             if path.is_dir():
-                if not path.name.startswith(".") and path.name not in IGNORED_DIRECTORIES:
+                is_generated = path.name in IGNORED_DIRECTORIES or path == ROOT / "data"
+                if not path.name.startswith(".") and not is_generated:
                     pending.append(path)
             elif path.suffix in TEXT_SUFFIXES and not path.name.startswith("."):
                 yield path
