@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
 from rafter_kv.replica_placement.spread import Load
-from rafterd.multiraft.counters import GroupCounter
+from rafterd.counters import GroupCounter
 from rafterd.multiraft.engine.group_news import GroupNews
 from rafterd.multiraft.engine.raft_sender import PeerLinks
 from rafterd.multiraft.shared import SharedState

@@ -40,7 +40,8 @@ from rafterd.cluster_settings.files import (
 )
 from rafterd.cluster_settings.writer import COMMIT_SECONDS, SettingsWriter
 from rafterd.config.users import UsersError
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.counters import Counter
+from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.serving.front import ClientFront
 from rafterd.serving.node_users import NO_FILE

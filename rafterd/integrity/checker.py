@@ -15,11 +15,11 @@ from rafter_core.log_event import LogEvent
 from rafter_storage.file_system import FileSystem
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.boot import ShardBoot
+from rafterd.counters import Counter
 from rafterd.integrity.examiner import UNKNOWN, Examiner
 from rafterd.integrity.group_check import GroupCheck
 from rafterd.integrity.stored_files import StoredFiles
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.repair.verdict import ALARM, INCOMPLETE, OK, REBUILDING, Verdict

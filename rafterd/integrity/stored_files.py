@@ -11,8 +11,8 @@ from rafter_storage.errors import CorruptionError, Damage, SnapshotCorrupted, St
 from rafter_storage.file_system import FileSystem
 from rafter_storage.snapshot_files import read_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
+from rafterd.counters import Counter
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.replica import Replica
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")

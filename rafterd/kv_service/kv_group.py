@@ -34,6 +34,7 @@ from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
 from rafter_kv.data.state.transactions import Outcome, hold_seconds
 from rafter_kv.results import CHANGED
 from rafter_kv.slot_table import MOVED
+from rafterd.counters import Counter
 from rafterd.kv_service import long_answers
 from rafterd.kv_service.blocked_at_leader import CallWaiter, WaiterId, WaitingList
 from rafterd.kv_service.entry_keys import EntryKeys
@@ -46,7 +47,7 @@ from rafterd.kv_service.read_barrier import WAITING_MAX, ReadBarrier
 from rafterd.kv_service.read_index import touch_reported
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.write_checks import WriteChecks
-from rafterd.multiraft.counters import Counter, GroupCounter
+from rafterd.multiraft.counters import GroupCounter
 from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX

@@ -9,6 +9,7 @@ from rafter_kv.data.machine.batch_rules import KV_RULES
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel
+from rafterd.counters import Counter
 from rafterd.kv_service.blocked_at_client import ClientKeyWaits
 from rafterd.kv_service.blocked_at_leader import WaiterId
 from rafterd.kv_service.feed_backlogs import FeedBacklogs
@@ -22,7 +23,6 @@ from rafterd.kv_service.lanes import RouterLanes
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.multiraft.condition import condition_of
-from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.group_host import GroupHost
 from rafterd.multiraft.host.interfaces import HostOwner, Surroundings

@@ -15,6 +15,7 @@ from rafter_kv.data.script_requests import RECALL, has_scripts
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
+from rafterd.counters import Counter
 from rafterd.kv_service.bystanders import Owners
 from rafterd.kv_service.detours import (
     ASIDE,
@@ -28,7 +29,6 @@ from rafterd.kv_service.follower_reads import FollowerReads
 from rafterd.kv_service.inquiry import take_over
 from rafterd.kv_service.long_answers import is_page, take_page, whole_results
 from rafterd.kv_service.reply_memory import ArrivingReplies
-from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.routing.batch_forming import (
     NO_WRITES,
 )

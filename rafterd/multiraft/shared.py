@@ -32,7 +32,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from rafter_core.membership import MEMBERS_MAX
-from rafterd.multiraft.counters import Counter, GroupCounter, ShardingCounter
+from rafterd.multiraft.counters import Counter, CounterId, GroupCounter
 from rafterd.multiraft.placement import GROWN_GROUPS_MAX, shard_of_group
 from rafterd.multiraft.shared_status import SharedStatus
 from rafterd.multiraft.shared_text import SharedText
@@ -40,6 +40,7 @@ from rafterd.multiraft.shared_text import SharedText
 COUNTER_WORDS: Final = 128
 GROUP_WORDS: Final = 45
 PEER_WORDS: Final = 8
+SHARDING_WORDS: Final = 8
 LOAD_WORDS: Final = 3
 NODES_MAX: Final = MEMBERS_MAX
 STATISTICS_WORDS: Final = 49_152
@@ -113,7 +114,7 @@ class SharedState:
         self._level_at = self._origins_base + shards * (COUNTER_WORDS + STATISTICS_WORDS)
         # Pages without a write take no memory.
         self._removed_at = self._level_at + 1 + SETTINGS_WORDS
-        self._nodes_base = self._removed_at + 1 + len(ShardingCounter)
+        self._nodes_base = self._removed_at + 1 + SHARDING_WORDS
         self._voters_base = self._nodes_base + NODES_MAX
         self._certificates_base = self._voters_base + NODES_MAX + 1
         self._exists_at = (self._certificates_base + CERTIFICATE_WORDS) * WORD_BYTES
@@ -184,7 +185,7 @@ class SharedState:
         self._words[self._removed_at] = int(is_removed)
 
     def sharding_words(self) -> memoryview:
-        """Return the counters that `ShardingCounter` names. Only shard 0 may write them."""
+        """Return the counters about the slot table. Only shard 0 may write them."""
         return self._words[self._removed_at + 1 : self._nodes_base]
 
     def maxmemory_bytes(self, configured: int) -> int:
@@ -209,26 +210,26 @@ class SharedState:
         """Return the words for settings of the node that clients have changed."""
         return self._words[self._level_at + 1 : self._level_at + 1 + SETTINGS_WORDS]
 
-    def get(self, shard: int, counter: Counter) -> int:
+    def get(self, shard: int, counter: CounterId) -> int:
         """Return one counter of a shard."""
         return self._words[self._counter_at(shard, counter)]
 
-    def set_counter(self, shard: int, counter: Counter, value: int) -> None:
+    def set_counter(self, shard: int, counter: CounterId, value: int) -> None:
         """Store one counter of a shard. Only that shard may call this."""
         self._words[self._counter_at(shard, counter)] = value
 
-    def add(self, shard: int, counter: Counter, amount: int = 1) -> None:
+    def add(self, shard: int, counter: CounterId, amount: int = 1) -> None:
         """Add to one counter of a shard. Only that shard may call this: it is not atomic."""
         at = self._counter_at(shard, counter)
         self._words[at] = (self._words[at] + amount) & WORD_MASK
 
-    def total(self, counter: Counter) -> int:
+    def total(self, counter: CounterId) -> int:
         """Return the sum of one counter over all shards."""
         return sum(self._words[counter : self._groups_base : COUNTER_WORDS])
 
     def counter_words(self, shard: int) -> memoryview:
-        """Return the counters of one shard for hot paths: `words[Counter.COMMANDS_TOTAL] += n`."""
-        at = self._counter_at(shard, Counter.HEARTBEAT)
+        """Return the counters of one shard for hot paths: `words[Counter.READS_TOTAL] += n`."""
+        at = self._checked(shard) * COUNTER_WORDS
         return self._words[at : at + COUNTER_WORDS]
 
     def statistics_words(self, shard: int) -> memoryview:
@@ -242,11 +243,11 @@ class SharedState:
         base = self._origins_base + self._checked(shard) * size
         return self._words[base : base + size]
 
-    def get_group(self, group: int, word: GroupCounter) -> int:
+    def get_group(self, group: int, word: CounterId) -> int:
         """Return one counter of a group."""
         return self._words[self._group_at(group, word)]
 
-    def set_group(self, group: int, word: GroupCounter, value: int) -> None:
+    def set_group(self, group: int, word: CounterId, value: int) -> None:
         """Store one counter of a group. Only the shard that owns the group may call this."""
         self._words[self._group_at(group, word)] = value
 
@@ -314,7 +315,7 @@ class SharedState:
 
         Only the supervisor may call this, after the end of a shard process and before the restart.
         """
-        base = self._counter_at(shard, Counter.HEARTBEAT)
+        base = self._checked(shard) * COUNTER_WORDS
         for at in range(base, base + COUNTER_WORDS):
             if at != base + Counter.IS_UNRESPONSIVE:  # the supervisor's own word
                 self._words[at] = 0
@@ -340,7 +341,7 @@ class SharedState:
     def _peers_at(self, shard: int) -> int:
         return self._peers_base + shard * NODES_MAX * PEER_WORDS
 
-    def _counter_at(self, shard: int, counter: Counter) -> int:
+    def _counter_at(self, shard: int, counter: CounterId) -> int:
         return self._checked(shard) * COUNTER_WORDS + counter
 
     def _checked(self, shard: int) -> int:
@@ -348,7 +349,7 @@ class SharedState:
             raise IndexError(f"shard {shard} of {self.shards}")
         return shard
 
-    def _group_at(self, group: int, word: GroupCounter) -> int:
+    def _group_at(self, group: int, word: CounterId) -> int:
         if not 0 <= group <= self.capacity:
             raise IndexError(f"group {group} of {self.capacity}")
         return self._groups_base + group * GROUP_WORDS + word

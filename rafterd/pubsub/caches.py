@@ -21,8 +21,9 @@ from rafter_kv.data.machine.key_watch import CacheOwners
 from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.payload import PayloadError
+from rafterd.counters import Counter
 from rafterd.multiraft.condition import condition_of
-from rafterd.multiraft.counters import Condition, Counter, GroupCounter, GroupState
+from rafterd.multiraft.counters import Condition, GroupCounter, GroupState
 from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers

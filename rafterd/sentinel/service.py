@@ -28,9 +28,9 @@ from rafter_kv.server.front_end.discovery.topology import shard_identity
 from rafter_kv.server.front_end.message_hub import CHANNEL
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.boot import ShardBoot
+from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.multiraft.condition import condition_of
-from rafterd.multiraft.counters import Counter, ShardState
 from rafterd.sentinel.choice import MasterChoice, Vote
 from rafterd.sentinel.port import SentinelPort
 from rafterd.serving.front import ClientFront

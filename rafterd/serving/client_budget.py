@@ -10,8 +10,9 @@ from typing import Final
 from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
 from rafter_kv.server.front_end.client_memory import UNLIMITED, ClientMemory
 from rafter_kv.server.pubsub.local_hub import LocalHub
+from rafterd.counters import Counter
 from rafterd.kv_service.kv_router import KvRouter
-from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.shared import SharedState
 
 RESERVE_BYTES_MIN: Final = 16 << 20
@@ -120,7 +121,7 @@ class ClientBudget:
         tracked.keys_max = self._share(self._keys_max, Counter.TRACKED_KEYS)
         tracked.bytes_max = self._share(self._set_memory_limit() // 2, Counter.TRACKING_BYTES)
 
-    def _share(self, limit: int, counter: Counter) -> int:
+    def _share(self, limit: int, counter: CounterId) -> int:
         """Return what the other shards leave of a limit, but at least an equal part."""
         others = self._shared.total(counter) - self._counters[counter]
         return max(limit - others, limit // self._shared.shards)

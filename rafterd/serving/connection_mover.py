@@ -17,8 +17,8 @@ from rafter_kv.server.connection.endpoints import address, file_number
 from rafter_kv.server.connection.moved_state import pack_state, restore_state
 from rafter_kv.server.front_end.front_end import ClientConnection, FrontEnd
 from rafterd.config.schema import Config
+from rafterd.counters import Counter, ShardState
 from rafterd.mailboxes import Load, Mailboxes
-from rafterd.multiraft.counters import Counter, ShardState
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState

@@ -23,7 +23,8 @@ from rafter_kv.server.front_end.monitoring.client_statistics import (
     ClientStatistics,
 )
 from rafter_kv.server.pubsub.local_hub import LocalHub
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
+from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.shared import COUNTER_WORDS, STATISTICS_WORDS, WORD_BYTES, SharedState
 
 SAMPLE_SECONDS = 1.0
@@ -61,7 +62,7 @@ class CountReader:
         self._shared = shared
         self._since_reset = since_reset
 
-    def total(self, counter: Counter) -> int:
+    def total(self, counter: CounterId) -> int:
         """Return the sum of a counter that only grows."""
         total = self._shared.total(counter)
         if self._since_reset:

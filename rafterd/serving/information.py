@@ -1,6 +1,7 @@
 """The fields of INFO, with the names and formats that monitoring tools for Redis read.
 
-The figures are sums over all shards of the node, so every shard gives the same answer.
+The figures are sums over all shards of the node, so every shard gives the same answer. A field
+that only shows one counter is part of its declaration: see `rafterd.counters`.
 """
 
 import time
@@ -18,26 +19,12 @@ from rafter_kv.server.front_end.monitoring.client_statistics import (
     bucket_end,
 )
 from rafterd.config.schema import Config
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.counters import Counter, GroupCounter
+from rafterd.multiraft.counters import CounterId, GroupState
 from rafterd.multiraft.shared import TERM_BITS, SharedState
 from rafterd.serving.counts import CountReader, used_bytes
 from rafterd.serving.saves import save_information
 
-_TOTALS = {
-    "total_connections_received": Counter.CONNECTIONS_TOTAL,
-    "total_commands_processed": Counter.COMMANDS_TOTAL,
-    "total_net_input_bytes": Counter.CLIENT_BYTES_RECEIVED_TOTAL,
-    "total_net_output_bytes": Counter.CLIENT_BYTES_SENT_TOTAL,
-    "rejected_connections": Counter.REJECTED_TOTAL,
-    "expired_keys": Counter.EXPIRED_KEYS_TOTAL,
-    "evicted_keys": Counter.EVICTED_KEYS_TOTAL,
-    "evicted_clients": Counter.CLIENTS_EVICTED_TOTAL,
-    "keyspace_hits": Counter.KEYSPACE_HITS_TOTAL,
-    "keyspace_misses": Counter.KEYSPACE_MISSES_TOTAL,
-    "total_reads_processed": Counter.CLIENT_READS_TOTAL,
-    "total_writes_processed": Counter.CLIENT_WRITES_TOTAL,
-    "total_protocol_errors": Counter.PROTOCOL_ERRORS_TOTAL,
-}
 _PERCENTILES = (50, 99, 99.9)
 
 
@@ -54,30 +41,17 @@ def node_information(
     """
     errors = counts.errors()
     rows = sorted(counts.commands().items())
-    return {
+    sections: dict[str, dict[str, object]] = {
         "Server": _server(config, shared),
-        "Clients": {
-            "connected_clients": shared.total(Counter.CLIENTS),
-            "blocked_clients": shared.total(Counter.CLIENTS_BLOCKED),
-            "total_blocking_keys": shared.total(Counter.BLOCKING_KEYS),
-            "maxclients": config.client.connections_max * shared.shards,
-            "tracking_clients": shared.total(Counter.TRACKING_CLIENTS),
-        },
+        "Clients": {"maxclients": config.client.connections_max * shared.shards},
         "Memory": _memory(config, shared, shard),
         "Persistence": save_information(shared),
         "Stats": {
-            **{name: counts.total(counter) for name, counter in _TOTALS.items()},
-            "instantaneous_ops_per_sec": shared.total(Counter.COMMANDS_PER_SECOND),
             "instantaneous_input_kbps": _kilobytes(
                 shared, Counter.CLIENT_BYTES_RECEIVED_PER_SECOND
             ),
             "instantaneous_output_kbps": _kilobytes(shared, Counter.CLIENT_BYTES_SENT_PER_SECOND),
             "total_error_replies": sum(errors.values()),
-            "pubsub_channels": shared.total(Counter.CHANNELS),
-            "pubsub_patterns": shared.total(Counter.PATTERNS),
-            "pubsubshard_channels": shared.total(Counter.SHARD_CHANNELS),
-            "tracking_total_keys": shared.total(Counter.TRACKED_KEYS),
-            "tracking_total_items": shared.total(Counter.TRACKED_ITEMS),
         },
         "CPU": _processor_seconds(shared),
         "Commandstats": {f"cmdstat_{name}": _command_text(row) for name, row in rows},
@@ -92,6 +66,12 @@ def node_information(
         "Raft": _raft(config, shared, shard),
         "Keyspace": _keyspace(shared, shared.local_groups() if groups is None else groups),
     }
+    for counter in Counter.ALL:
+        if counter.info:
+            title, _, field = counter.info.partition(".")
+            is_reset = title == "Stats" and counter.name.endswith("_TOTAL")  # by CONFIG RESETSTAT
+            sections[title][field] = counts.total(counter) if is_reset else shared.total(counter)
+    return sections
 
 
 def _server(config: Config, shared: SharedState) -> dict[str, object]:
@@ -121,9 +101,7 @@ def _memory(config: Config, shared: SharedState, shard: int) -> dict[str, object
         "maxmemory": bytes_max,
         "maxmemory_human": _human(bytes_max),
         "maxmemory_clients": shared.get(shard, Counter.CLIENT_BUDGET_BYTES),
-        "mem_not_counted_for_evict": client_bytes,
         "mem_clients_normal": max(0, client_bytes - tracking_bytes),
-        "mem_tracking_table": tracking_bytes,
     }
 
 
@@ -133,7 +111,7 @@ def _human(size_bytes: int) -> str:
     return f"{size_bytes / 1024**power:.2f}{'BKMGT'[power]}" if power > 0 else f"{size_bytes}B"
 
 
-def _kilobytes(shared: SharedState, rate: Counter) -> str:
+def _kilobytes(shared: SharedState, rate: CounterId) -> str:
     return f"{shared.total(rate) / 1024:.2f}"
 
 
@@ -177,12 +155,6 @@ def _raft(config: Config, shared: SharedState, shard: int) -> dict[str, object]:
         "groups_local": len(local_groups),
         "groups_serving": sum(states[group] == GroupState.SERVING for group in local_groups),
         "groups_led": sum(routes[group] >> TERM_BITS == config.node.id for group in local_groups),
-        "entries_applied": shared.total(Counter.ENTRIES_APPLIED_TOTAL),
-        "transactions": shared.total(Counter.TRANSACTIONS),
-        "transactions_holding": shared.total(Counter.TRANSACTIONS_HOLDING),
-        "waiting_for_keys": shared.total(Counter.WAITING_FOR_KEYS),
-        "wal_syncs": shared.total(Counter.WAL_SYNCS_TOTAL),
-        "wal_bytes": shared.total(Counter.WAL_BYTES_TOTAL),
     }
 
 

@@ -17,7 +17,7 @@ from rafter_transport.tls import TlsError
 from rafter_transport.tls_stream import TlsStream
 from rafterd.boot import ShardBoot
 from rafterd.config.tls import TlsUpdate
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.serving.backlog import Backlog
 from rafterd.serving.connection_mover import ConnectionMover

@@ -15,7 +15,7 @@ from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, Join, WatchSettings
 from rafter_transport.payload import Channel
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.node_redirects import PIN, NodeRedirects
 from rafterd.serving.shard_queries import ShardLinks, ShardQueries

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 
 POLL_SECONDS: Final = 0.1
@@ -66,7 +66,6 @@ def save_information(shared: SharedState) -> dict[str, object]:
     """Return the fields of INFO about saves. The time advances when all shards have saved."""
     times = [shared.counter_words(shard)[Counter.SAVED_SECONDS] for shard in range(shared.shards)]
     return {
-        "rdb_changes_since_last_save": shared.total(Counter.UNSAVED_ENTRIES),
         "rdb_bgsave_in_progress": min(1, shared.total(Counter.SAVING)),
         "rdb_last_save_time": min(times),
         "rdb_last_bgsave_status": "err" if shared.total(Counter.SAVE_FAILED) else "ok",

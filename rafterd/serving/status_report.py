@@ -23,8 +23,9 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
+from rafterd.counters import Counter, GroupCounter, ShardState
 from rafterd.multiraft.condition import condition_of
-from rafterd.multiraft.counters import Condition, Counter, GroupCounter, GroupState, ShardState
+from rafterd.multiraft.counters import Condition, GroupState
 from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
 from rafterd.multiraft.shared import TERM_BITS, TERM_MASK, SharedState
 

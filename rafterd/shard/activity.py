@@ -3,7 +3,7 @@
 from typing import Final
 
 from rafter_kv.server.front_end.front_end import ClientRegistry
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 
 QUIET_SECONDS: Final = 2.0

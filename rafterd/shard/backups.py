@@ -6,9 +6,9 @@ from typing import Final
 
 from rafter_storage.file_system import FileSystem
 from rafterd.boot import ShardBoot
+from rafterd.counters import Counter
 from rafterd.integrity.checker import Checker
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.multiraft.counters import Counter
 from rafterd.serving.archive_log import ArchiveLog
 from rafterd.serving.archive_parts import ArchiveParts
 from rafterd.serving.backup_images import FREE_BYTES_MIN, BackupImages

@@ -18,7 +18,7 @@ from rafter_core.log_event import LogEvent
 from rafter_storage.errors import DiskFull
 from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
 from rafterd.boot import ShardBoot
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.shard.startup import own_directory
 
 logger = logging.getLogger(f"rafter.{__name__}")

@@ -1,8 +1,8 @@
 """The graceful stop of a shard."""
 
 from rafterd.boot import ShardBoot
+from rafterd.counters import Counter
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.multiraft.counters import Counter
 from rafterd.serving.front import ClientFront
 from rafterd.serving.listeners import ClientListeners
 

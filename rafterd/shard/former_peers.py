@@ -24,7 +24,7 @@ from rafter_transport.limits import Limits
 from rafter_transport.registry import Registry, UnknownNodeError
 from rafterd.cluster_map.messages import Publication
 from rafterd.config.schema import Config
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 
 PROOFS_MAX: Final = 15

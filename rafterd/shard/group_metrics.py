@@ -6,7 +6,7 @@ It also lets the groups pack their idle collections.
 from typing import Final
 
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafterd.multiraft.counters import Counter, GroupCounter
+from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.shard.key_counts import KeyCounts
 from rafterd.shard.memory import ShardMemory

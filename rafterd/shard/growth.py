@@ -10,7 +10,7 @@ from rafterd.cluster_map.messages import ChangeRequest, Publication
 from rafterd.cluster_map.places import Places
 from rafterd.config.joining import NEW_CLUSTER_FILE
 from rafterd.config.schema import REPLICATION_DEFAULT, Config
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.shared import SharedState
 

@@ -7,7 +7,7 @@ some of the groups.
 from collections.abc import Mapping
 from typing import Protocol
 
-from rafterd.multiraft.counters import GroupCounter
+from rafterd.counters import GroupCounter
 
 PERIOD_SECONDS = 1.0
 """The shortest time between two counts of the same group."""

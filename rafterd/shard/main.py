@@ -14,8 +14,8 @@ import uvloop
 from rafter_core.log_event import LogEvent
 from rafter_storage.errors import StorageError
 from rafterd.boot import EXIT_FAILURE, EXIT_OK, ShardBoot
+from rafterd.counters import Counter, ShardState
 from rafterd.logs import set_level
-from rafterd.multiraft.counters import Counter, ShardState
 from rafterd.shard.control import ControlError, receive_control, send_control, send_fatal
 from rafterd.shard.disk_space import is_disk_full_error, wait_for_disk_space
 from rafterd.shard.interpreter import prepare_process, set_objects_aside

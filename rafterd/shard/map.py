@@ -31,7 +31,7 @@ from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_map.sharding import Mode, Sharding
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.cluster_map.system_members import SystemMembers
-from rafterd.multiraft.counters import Counter, ShardingCounter
+from rafterd.counters import Counter, ShardingCounter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.replica_making import RecoveredReplica

@@ -27,8 +27,8 @@ from rafter_core.features import PACKED_LEVEL
 from rafter_kv.data.machine.growth import UNLIMITED
 from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
 from rafter_transport.payload import Channel, PayloadError
+from rafterd.counters import Counter
 from rafterd.kv_service.kv_group import KvService
-from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import shard_of_group

@@ -1,7 +1,7 @@
 """Publishes the state of a shard's links to each node, for the metrics."""
 
 from rafter_transport.exchanger import Exchanger
-from rafterd.multiraft.counters import PeerCounter
+from rafterd.counters import PeerCounter
 from rafterd.multiraft.shared import SharedState
 
 

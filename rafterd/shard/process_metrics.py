@@ -5,7 +5,7 @@ import resource
 import time
 
 from rafterd.config.maxmemory import safe_bytes, safe_shard_bytes
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.shard.heap import HeapTrimmer
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")

@@ -19,8 +19,9 @@ from rafter_storage.snapshot_directory import group_directory
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.layout import RebuildReplica
 from rafterd.cluster_map.places import Places
+from rafterd.counters import Counter
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.shard.repair_advice import NO_MAJORITY, NOT_UPGRADED, bad_disk_advice
 
 logger = logging.getLogger(f"rafter.{__name__}")

@@ -22,9 +22,9 @@ from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_settings.service import ShardSettings
+from rafterd.counters import Counter
 from rafterd.integrity.checker import Checker
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.events import GroupEvent, GroupStopped, LeaderChanged

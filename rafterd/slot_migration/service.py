@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from rafter_kv.slot_table import MigrationReport
-from rafterd.multiraft.counters import GroupCounter
+from rafterd.counters import GroupCounter
 from rafterd.slot_migration.driver import Driver
 
 if TYPE_CHECKING:

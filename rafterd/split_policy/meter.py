@@ -11,8 +11,8 @@ from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.slot_table import SlotTable
 from rafterd.config.schema import Config
+from rafterd.counters import Counter
 from rafterd.mailboxes import Load
-from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.engine.resources import Resources

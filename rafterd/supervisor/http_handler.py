@@ -5,7 +5,7 @@ from __future__ import annotations
 from http import HTTPStatus
 
 from rafterd.config.schema import Config
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import (
     HealthCheck,

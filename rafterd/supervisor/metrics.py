@@ -24,22 +24,31 @@ from rafter_kv.compilation import is_compiled
 from rafterd import __version__
 from rafterd.config.expiry import TLS_FILES
 from rafterd.config.schema import Config
+from rafterd.counters import Counter, GroupCounter, PeerCounter, ShardingCounter
 from rafterd.multiraft.condition import condition_of
-from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.counters import CounterTable
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.counts import CountReader
 from rafterd.supervisor.client_metrics import collect_client_metrics
 from rafterd.supervisor.health import ShardHealth
-from rafterd.supervisor.metric_tables import (
-    GROUP_GAUGES,
-    MICROSECONDS,
-    PEER_COUNTERS,
-    PEER_GAUGES,
-    SHARD_COUNTERS,
-    SHARD_GAUGES,
-    SHARDING_METRICS,
-)
+
+Row = tuple[list[str], memoryview]
+"""The values of the labels, and the counters that they stand for."""
+
+
+def _declared(table: type[CounterTable], labels: list[str], rows: list[Row]) -> Iterator[Metric]:
+    """Yield the metrics that the counters of a table declare."""
+    for counter in table.ALL:
+        if not counter.help:
+            continue
+        name, join = f"rafter_{counter.metric}", counter.join
+        kind = CounterMetricFamily if counter.name.endswith("_TOTAL") else GaugeMetricFamily
+        family = kind(name, counter.help, labels=[] if join else labels)
+        samples = [(values, words[counter]) for values, words in rows]
+        for values, value in [([], join([value for _, value in samples]))] if join else samples:
+            family.add_metric(values, value / counter.divisor)
+        yield family
 
 
 class NodeCollector(Collector):
@@ -69,9 +78,7 @@ class NodeCollector(Collector):
         )
         level.add_metric([], self._shared.feature_level)
         yield level
-        for word, (name, documentation) in SHARDING_METRICS.items():
-            kind = CounterMetricFamily if word.name.endswith("_TOTAL") else GaugeMetricFamily
-            yield kind(name, documentation, value=self._shared.sharding_words()[word])
+        yield from _declared(ShardingCounter, [], [([], self._shared.sharding_words())])
         yield from self._collect_cluster_health()
         yield self._collect_certificates()
         yield from self._collect_shard_health()
@@ -86,27 +93,6 @@ class NodeCollector(Collector):
             "0 if this node is healthy, 1 if it is much slower than its peers, 2 if it is stalled.",
             value=int(condition_of(self._shared)),
         )
-        shards = range(self._shared.shards)
-        yield GaugeMetricFamily(
-            "rafter_memory_limit_ratio",
-            "Memory in use, as a share of the tightest limit. At 1, writes are refused.",
-            value=max(self._shared.get(at, Counter.MEMORY_LIMIT_PERMILLE) for at in shards) / 1000,
-        )
-        yield GaugeMetricFamily(
-            "rafter_nodes_down",
-            "Nodes of the cluster that are not connected to this one.",
-            value=self._shared.get(0, Counter.NODES_DOWN),
-        )
-        yield GaugeMetricFamily(
-            "rafter_groups_underreplicated",
-            "Data groups with a replica that is missing, unreachable or being rebuilt.",
-            value=self._shared.get(0, Counter.GROUPS_UNDERREPLICATED),
-        )
-        yield GaugeMetricFamily(
-            "rafter_last_backup_timestamp_seconds",
-            "Unix time of the last complete backup; 0 if none is recorded.",
-            value=self._shared.get(0, Counter.LAST_BACKUP_MS) / 1000,
-        )
         now_ms, newest_ms = time.time() * 1000, self._shared.get(0, Counter.ARCHIVE_NEWEST_MS)
         yield GaugeMetricFamily(
             "rafter_archive_age_seconds",
@@ -117,11 +103,6 @@ class NodeCollector(Collector):
             "rafter_archive_late",
             "1 if an archive is older than the --age-max of its archiver.",
             value=int(0 < self._shared.get(0, Counter.ARCHIVE_DUE_MS) < now_ms),
-        )
-        yield GaugeMetricFamily(
-            "rafter_archive_log_bytes",
-            "Log that this node keeps only because it is not archived yet.",
-            value=self._shared.total(Counter.ARCHIVE_LOG_BYTES),
         )
 
     def _collect_certificates(self) -> Metric:
@@ -149,28 +130,14 @@ class NodeCollector(Collector):
         yield restarts
 
     def _collect_shards(self) -> Iterator[Metric]:
-        shards = [(shard, str(shard)) for shard in range(self._shared.shards)]
-        family: CounterMetricFamily | GaugeMetricFamily
-        for metric in SHARD_COUNTERS:
-            family = CounterMetricFamily(metric.name, metric.documentation, labels=["shard"])
-            for shard, label in shards:
-                family.add_metric([label], self._shared.get(shard, metric.counter) * metric.scale)
-            yield family
-        for metric in SHARD_GAUGES:
-            family = GaugeMetricFamily(metric.name, metric.documentation, labels=["shard"])
-            for shard, label in shards:
-                family.add_metric([label], self._shared.get(shard, metric.counter) * metric.scale)
-            yield family
+        rows = [([str(at)], self._shared.counter_words(at)) for at in range(self._shared.shards)]
+        yield from _declared(Counter, ["shard"], rows)
         syncs = SummaryMetricFamily(
             "rafter_wal_fsync_duration_seconds", "Syncs of the WAL.", labels=["shard"]
         )
-        for shard, label in shards:
-            microseconds = self._shared.get(shard, Counter.WAL_SYNC_MICROSECONDS_TOTAL)
-            syncs.add_metric(
-                [label],
-                self._shared.get(shard, Counter.WAL_SYNCS_TOTAL),
-                microseconds * MICROSECONDS,
-            )
+        for labels, words in rows:
+            seconds = words[Counter.WAL_SYNC_MICROSECONDS_TOTAL] / 1e6
+            syncs.add_metric(labels, words[Counter.WAL_SYNCS_TOTAL], seconds)
         yield syncs
 
     def _collect_groups(self) -> Iterator[Metric]:
@@ -187,27 +154,18 @@ class NodeCollector(Collector):
             is_leader.add_metric([label], int(leader == self._config.node.id))
         yield has_leader
         yield is_leader
-        for metric in GROUP_GAUGES:
-            family = GaugeMetricFamily(metric.name, metric.documentation, labels=["group"])
-            for group, label in groups:
-                family.add_metric([label], self._shared.get_group(group, metric.word))
-            yield family
+        rows = [([label], self._shared.group_words(group)) for group, label in groups]
+        yield from _declared(GroupCounter, ["group"], rows)
 
     def _collect_peers(self) -> Iterator[Metric]:
         shared = self._shared
         rows = [
-            (words, [str(shard), str(node)])
+            ([str(shard), str(node)], words)
             for shard in range(shared.shards)
             for node in shared.nodes
             if (words := shared.peer_words(shard, node)) is not None
         ]
-        family: CounterMetricFamily | GaugeMetricFamily
-        for metric in (*PEER_COUNTERS, *PEER_GAUGES):
-            kind = CounterMetricFamily if metric in PEER_COUNTERS else GaugeMetricFamily
-            family = kind(metric.name, metric.documentation, labels=["shard", "node"])
-            for words, labels in rows:
-                family.add_metric(labels, words[metric.word] * metric.scale)
-            yield family
+        return _declared(PeerCounter, ["shard", "node"], rows)
 
 
 class Exposition:

@@ -19,7 +19,7 @@ from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import DataDirectoryError
 from rafterd.config.joining import NEW_CLUSTER_FILE
 from rafterd.config.schema import Config
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")

@@ -18,7 +18,7 @@ from rafter_core.log_event import LogEvent
 from rafter_transport.ring_pair import ShardEnd
 from rafterd import logs
 from rafterd.boot import EXIT_FAILURE, ShardBoot
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.control import ControlMessage, receive_control, send_control
 from rafterd.shard.links import send_end

@@ -10,7 +10,7 @@ import msgspec
 
 from rafter_kv.server.front_end.monitoring.client_statistics import CALLS, MICROSECONDS
 from rafterd.config.schema import Config
-from rafterd.multiraft.counters import Counter, ShardingCounter
+from rafterd.counters import Counter, ShardingCounter
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.counts import CountReader
 from rafterd.supervisor.http_server import HttpResponse

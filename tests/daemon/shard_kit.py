@@ -25,7 +25,7 @@ from rafterd.boot import ShardBoot
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
-from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.engine.raft_sender import decode_items
 from rafterd.multiraft.routing.requests import Request, encode_request
 from rafterd.multiraft.shared import SharedState
@@ -256,7 +256,7 @@ class ForkedShard:
         for link in (links or {}).values():
             link.close()
 
-    def get(self, counter: Counter) -> int:
+    def get(self, counter: CounterId) -> int:
         return self.shared.get(self.shard, counter)
 
     def receive(self) -> ControlMessage | None:

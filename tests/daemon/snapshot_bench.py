@@ -19,7 +19,7 @@ from rafter_transport.express.send_machine import Ending, Outcome
 from rafter_transport.express.service import Transfer
 from rafter_transport.express.snapshot_io import Source
 from rafter_transport.payload import pack_item
-from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.settings import SnapshotSection
 from rafterd.multiraft.snapshot.express_files import ExpressFiles
 from rafterd.multiraft.snapshot.sender import SnapshotSender
@@ -157,7 +157,7 @@ class SnapshotBench(EngineBench):
         assert recovered is not None, "the group cannot be served"
         return recovered
 
-    def count(self, counter: Counter) -> int:
+    def count(self, counter: CounterId) -> int:
         return self.shared.get(0, counter)
 
     def indexes(self, group: int = 1) -> list[int]:

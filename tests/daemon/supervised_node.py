@@ -21,7 +21,8 @@ from rafter_transport.ring_pair import RingEnd, ShardEnd
 from rafterd.boot import EXIT_CONFIG, ShardBoot
 from rafterd.config.joining import JoinToken
 from rafterd.config.loading import LoadedConfig, load_config
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.counters import Counter
+from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.shard.control import ControlMessage, receive_control, send_control, send_fatal
 from rafterd.shard.links import end_from_message
 from rafterd.supervisor.node import run_node

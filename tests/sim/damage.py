@@ -9,7 +9,7 @@ from pathlib import Path
 from rafter_storage.inspection import SegmentWalk, list_log
 from rafter_storage.record import PREFIX_BYTES
 from rafterd.cluster_map.layout_changes import placement_of
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.placement import SYSTEM_GROUP, node_of, shard_of_group
 from tests.sim.nodes import SimNode, newest_map
 

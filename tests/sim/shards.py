@@ -14,8 +14,8 @@ from rafter_kv.slot_table import MOVED
 from rafter_storage.errors import CorruptionError
 from rafter_transport.handshake import LEVEL_VERSION
 from rafterd.boot import ShardBoot
+from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.multiraft.counters import Counter, ShardState
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.replica import Replica

@@ -7,7 +7,7 @@ from itertools import cycle
 
 import pytest
 
-from rafterd.multiraft.counters import GroupCounter
+from rafterd.counters import GroupCounter
 from tests.sim.idle import (
     GROUPS,
     TICK_SECONDS,

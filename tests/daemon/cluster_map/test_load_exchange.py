@@ -14,7 +14,7 @@ from rafterd.cluster_map.load_exchange import (
     SMOOTHING_SECONDS,
     LoadExchange,
 )
-from rafterd.multiraft.counters import GroupCounter
+from rafterd.counters import GroupCounter
 from rafterd.multiraft.shared import SharedState
 
 MIB = 1 << 20

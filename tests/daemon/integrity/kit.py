@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.counters import CounterId
 from rafterd.shard.services import ShardServices
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
@@ -38,7 +38,7 @@ class Trio:
     def services(self, node: int) -> ShardServices:
         return self.cluster.nodes[node].shards[0].services
 
-    def counts(self, counter: Counter) -> list[int]:
+    def counts(self, counter: CounterId) -> list[int]:
         return [each.shards[0].boot.shared.total(counter) for each in self.cluster.nodes.values()]
 
     def roles(self, group: int = 1) -> list[int]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from tests.daemon.integrity.kit import running
 
 

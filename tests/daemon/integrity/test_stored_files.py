@@ -1,7 +1,7 @@
 """Damage in files that nobody reads."""
 
 from rafter_storage.record import PREFIX_BYTES
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from tests.daemon.integrity.kit import Trio, running
 
 

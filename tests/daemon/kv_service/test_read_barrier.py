@@ -9,8 +9,8 @@ import pytest
 from rafter_kv.data.machine.steps import HELD
 from rafter_kv.data.script_requests import CALL, CLOSE
 from rafter_kv.results import OK
+from rafterd.counters import Counter
 from rafterd.kv_service.read_barrier import WAITING_MAX
-from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.routing.requests import ReplyStatus
 from tests.daemon.script_bench import NOW_MS, Command, ScriptBench, script
 from tests.daemon.service_bench import DONE, B

@@ -2,7 +2,8 @@ import os
 
 import pytest
 
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState, PeerCounter
+from rafterd.counters import Counter, GroupCounter, PeerCounter
+from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
 
@@ -10,22 +11,22 @@ from rafterd.multiraft.shared import SharedState
 def test_counters_start_at_zero_and_do_not_overlap() -> None:
     shared = SharedState(3, 5)
     for shard in range(3):
-        for counter in Counter:
+        for counter in Counter.ALL:
             assert shared.get(shard, counter) == 0
             shared.set_counter(shard, counter, 1000 * (shard + 1) + counter)
     for group in range(6):
-        for word in GroupCounter:
+        for word in GroupCounter.ALL:
             assert shared.get_group(group, word) == 0
             shared.set_group(group, word, 100_000 * (group + 1) + word)
     assert all(
         shared.get(shard, counter) == 1000 * (shard + 1) + counter
         for shard in range(3)
-        for counter in Counter
+        for counter in Counter.ALL
     )
     assert all(
         shared.get_group(group, word) == 100_000 * (group + 1) + word
         for group in range(6)
-        for word in GroupCounter
+        for word in GroupCounter.ALL
     )
 
 

@@ -12,7 +12,7 @@ from rafter_kv.server.front_end.discovery.sentinel_view import (
 )
 from rafter_kv.server.front_end.message_hub import CHANNEL
 from rafter_transport.payload import PayloadError
-from rafterd.multiraft.counters import Counter, ShardState
+from rafterd.counters import Counter, ShardState
 from rafterd.sentinel.service import ANNOUNCE_POLLS
 from tests.daemon.engine_bench import run
 from tests.daemon.serving.kit import Monitor

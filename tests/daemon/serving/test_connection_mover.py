@@ -13,8 +13,8 @@ import pytest
 from rafter_kv.password import Password
 from rafter_kv.server.connection.connection import RespConnection
 from rafterd.config.schema import Config
+from rafterd.counters import Counter, ShardState
 from rafterd.mailboxes import Mailboxes
-from rafterd.multiraft.counters import Counter, ShardState
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.resources import Resources
 from rafterd.multiraft.shared import SharedState

@@ -6,7 +6,7 @@ import pytest
 
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.monitoring.client_statistics import BUCKETS_AT, CALLS, CommandCount
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.counts import SAMPLE_SECONDS, ClientCounts, CountReader
 from tests.daemon.fakes import lone_hub

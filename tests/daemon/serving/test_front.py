@@ -21,9 +21,10 @@ from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
+from rafterd.counters import Counter, GroupCounter
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.leaders.moves import LeaderMoves
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.front import CONNECTING_SECONDS, ClientFront, client_limits

@@ -8,7 +8,7 @@ import pytest
 
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.monitoring.client_statistics import CommandCount, bucket_of
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.counts import ClientCounts
 from rafterd.serving.information import node_information

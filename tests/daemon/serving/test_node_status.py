@@ -17,7 +17,8 @@ from rafter_transport import Channel, PayloadError, Registry
 from rafter_transport.payload import pack_item, unpack
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
-from rafterd.multiraft.counters import GroupState, ShardState
+from rafterd.counters import ShardState
+from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.shared import SharedState
 from rafterd.rpc import REQUESTS_MAX
 from rafterd.serving.node_status import WAIT_SECONDS, StatusGatherer

@@ -2,7 +2,7 @@ from collections.abc import Callable
 
 import pytest
 
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import COUNTER_WORDS
 from rafterd.serving.saves import Saves
 

@@ -16,7 +16,8 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState, ShardState
+from rafterd.counters import Counter, GroupCounter, ShardState
+from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.placement import SYSTEM_GROUP, replica_id
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.status_report import (

@@ -10,7 +10,7 @@ import pytest
 
 from rafter_storage.errors import DiskFull, Poisoned, StorageError
 from rafter_storage.file_system import RealFileSystem
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.shard.disk_space import is_disk_full_error, wait_for_disk_space
 from tests.daemon.shard_kit import make_boot, make_config
 

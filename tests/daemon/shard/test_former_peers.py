@@ -7,7 +7,7 @@ from rafter_transport.handshake import Hello, Lane, validate_hello
 from rafterd.cluster_map.layout import LayoutRecord
 from rafterd.cluster_map.messages import Publication
 from rafterd.config.loading import load_config
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.former_peers import FormerPeers
 

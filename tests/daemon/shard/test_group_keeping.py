@@ -16,7 +16,8 @@ from rafterd.cluster_map.layout import LayoutRecord, Placement
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.records import NodeRecord
 from rafterd.config.schema import Config
-from rafterd.multiraft.counters import GroupCounter, GroupState
+from rafterd.counters import GroupCounter
+from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.placement import replica_id
 from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import INCARNATION, RunningServices, make_config, write_log

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from rafter_core.sessions.batch import Batch
 from rafter_storage.errors import CorruptionError, Damage
-from rafterd.multiraft.counters import Counter, GroupCounter
+from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.routing.requests import Request
 from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import RunningServices, make_config

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from rafterd.multiraft.counters import GroupCounter
+from rafterd.counters import GroupCounter
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.key_counts import COUNTS_MAX, PERIOD_SECONDS, KeyCounts
 

@@ -20,7 +20,8 @@ from rafter_core import Membership
 from rafter_kv.slots import group_by_slot, slot_of
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.boot import ShardBoot
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState, ShardState
+from rafterd.counters import Counter, ShardState
+from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.shared import COUNTER_WORDS, SharedState
 from rafterd.shard import main as shard_module
 from rafterd.shard.control import send_control

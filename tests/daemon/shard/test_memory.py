@@ -8,8 +8,9 @@ from typing import Any, cast
 import pytest
 
 from rafter_transport.payload import Channel, PayloadError
+from rafterd.counters import Counter
 from rafterd.kv_service.kv_group import KvService
-from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.eviction import Evictor
@@ -182,7 +183,9 @@ def test_an_excess_is_divided_by_size_and_a_group_that_evicts_may_grow() -> None
 
 
 @pytest.mark.parametrize("limit", [Counter.MEMORY_SAFE_BYTES, Counter.MEMORY_SHARD_SAFE_BYTES])
-def test_the_limit_of_the_machine_stops_growth_even_with_an_eviction_policy(limit: Counter) -> None:
+def test_the_limit_of_the_machine_stops_growth_even_with_an_eviction_policy(
+    limit: CounterId,
+) -> None:
     bench = Bench(0)
     bench.evicting = {1, 2}
     bench.shared.set_counter(0, limit, 100 * MIB)

@@ -1,7 +1,7 @@
 """Tests of rafterd.shard.peer_status."""
 
 from rafter_transport import Channel
-from rafterd.multiraft.counters import PeerCounter
+from rafterd.counters import PeerCounter
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.peer_status import publish_peers
 from tests.transport.support import Peer, addresses, make_hello, run

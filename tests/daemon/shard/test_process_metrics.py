@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.process_metrics import ProcessMetrics
 

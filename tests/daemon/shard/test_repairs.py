@@ -14,7 +14,7 @@ from rafter_storage.errors import StorageError
 from rafter_storage.quarantine import Quarantine
 from rafter_storage.replica_marks import ReplicaMarks
 from rafter_storage.snapshot_store import SnapshotStore
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, shard_of_group
 from rafterd.shard import repairs
 from rafterd.testing.determinism import determined_by

@@ -8,7 +8,8 @@ import pytest
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_transport import Channel
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.counters import Counter, GroupCounter
+from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.routing.requests import Request
 from rafterd.multiraft.shared import SharedState
 from tests.daemon.engine_bench import run

@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from rafterd.multiraft.counters import GroupCounter
+from rafterd.counters import GroupCounter
 from tests.daemon.slot_migration.kit import LOWER, UPPER, Shard, on_shard
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.split_policy.free_space import NoSpaceError
 from rafterd.split_policy.policy import LOAD, LOW
 from tests.daemon.split_policy.kit import MIB, Fake, World, members

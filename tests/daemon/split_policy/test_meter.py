@@ -1,6 +1,6 @@
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import slot_of
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.split_policy.reports import History
 from tests.daemon.split_policy.kit import MIB, World
 

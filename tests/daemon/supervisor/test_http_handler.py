@@ -6,7 +6,8 @@ from http import HTTPStatus
 import pytest
 
 from rafterd.config.loading import load_config
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.counters import Counter
+from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.http_handler import make_http_handler

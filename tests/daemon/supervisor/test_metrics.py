@@ -9,19 +9,18 @@ from prometheus_client.parser import text_string_to_metric_families as parse_tex
 from rafter_kv.compilation import is_compiled
 from rafterd import __version__
 from rafterd.config.loading import load_config
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState, PeerCounter
+from rafterd.counters import Counter, GroupCounter, PeerCounter
+from rafterd.multiraft.counters import CounterId, GroupState
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
-from rafterd.supervisor.metric_tables import (
-    GROUP_GAUGES,
-    PEER_COUNTERS,
-    PEER_GAUGES,
-    SHARD_COUNTERS,
-    SHARD_GAUGES,
-)
 from rafterd.supervisor.metrics import Exposition, NodeCollector
 
 OPENMETRICS = "application/openmetrics-text; version=1.0.0"
+SHARD_METRICS = [counter for counter in Counter.ALL if counter.help and not counter.join]
+
+
+def sample_name(counter: CounterId) -> str:
+    return f"rafter_{counter.metric}" + "_total" * counter.name.endswith("_TOTAL")
 
 
 @pytest.fixture
@@ -31,13 +30,13 @@ def shared() -> SharedState:
         for node in (1, 2):
             words = shared.peer_words(shard, node)
             assert words is not None
-            for place in PeerCounter:
+            for place in PeerCounter.ALL:
                 words[place] = 1000 * shard + 100 * node + place
     for shard in range(2):
-        for counter in Counter:
+        for counter in Counter.ALL:
             shared.set_counter(shard, counter, 1_000_000 * (shard + 1) + counter)
     for group in range(4):
-        for word in GroupCounter:
+        for word in GroupCounter.ALL:
             shared.set_group(group, word, 100 * group + word)
         shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
         shared.set_route(group, max(group - 1, 0), 7)
@@ -74,23 +73,26 @@ def test_shard_metrics_match_the_shared_counters(
     exposition: Exposition, shared: SharedState
 ) -> None:
     found = samples(exposition)
-    for metric in SHARD_COUNTERS:
+    for counter in SHARD_METRICS:
         for shard in range(2):
-            expected = shared.get(shard, metric.counter) * metric.scale
-            assert found[f"{metric.name}_total", str(shard)] == pytest.approx(expected)
-    for metric in SHARD_GAUGES:
-        assert found[metric.name, "1"] == pytest.approx(
-            shared.get(1, metric.counter) * metric.scale
-        )
+            expected = shared.get(shard, counter) / counter.divisor
+            assert found[sample_name(counter), str(shard)] == pytest.approx(expected)
+    assert found["rafter_keyspace_hits_total", "0"] == shared.get(0, Counter.KEYSPACE_HITS_TOTAL)
+
+
+def test_node_metrics_join_the_shards(exposition: Exposition, shared: SharedState) -> None:
+    found = samples(exposition)
+    assert found["rafter_nodes_down",] == shared.get(0, Counter.NODES_DOWN)
+    assert found["rafter_archive_log_bytes",] == shared.total(Counter.ARCHIVE_LOG_BYTES)
+    highest = shared.get(1, Counter.MEMORY_LIMIT_PERMILLE)
+    assert found["rafter_memory_limit_ratio",] == highest / 1000
 
 
 def test_peer_metrics_match_the_shared_counters(exposition: Exposition) -> None:
     found = samples(exposition)
-    for metric in PEER_COUNTERS:
-        assert found[f"{metric.name}_total", "2", "1"] == 1200 + metric.word
-    for metric in PEER_GAUGES:
-        expected = (100 + metric.word) * metric.scale
-        assert found[metric.name, "1", "0"] == pytest.approx(expected)
+    for counter in PeerCounter.ALL:
+        expected = (1200 + counter) / counter.divisor
+        assert found[sample_name(counter), "2", "1"] == pytest.approx(expected)
 
 
 def test_group_metrics_match_the_counters_and_the_leader(exposition: Exposition) -> None:
@@ -107,7 +109,8 @@ def test_syncs_are_a_summary_in_seconds(exposition: Exposition, shared: SharedSt
     found = samples(exposition)
     name = "rafter_wal_fsync_duration_seconds"
     assert found[f"{name}_count", "0"] == shared.get(0, Counter.WAL_SYNCS_TOTAL)
-    assert found[f"{name}_sum", "0"] == pytest.approx(1.000014)
+    expected = 1 + Counter.WAL_SYNC_MICROSECONDS_TOTAL / 1e6
+    assert found[f"{name}_sum", "0"] == pytest.approx(expected, abs=1e-9)
 
 
 def test_the_supervisors_view_of_its_shards_is_exported(exposition: Exposition) -> None:
@@ -131,7 +134,8 @@ def test_the_format_is_negotiated(exposition: Exposition) -> None:
 
 
 def test_names_follow_the_conventions() -> None:
-    names = [metric.name for metric in (*SHARD_COUNTERS, *SHARD_GAUGES, *GROUP_GAUGES)]
+    counters = (*Counter.ALL, *GroupCounter.ALL, *PeerCounter.ALL)
+    names = [f"rafter_{counter.metric}" for counter in counters if counter.help]
     assert len(names) == len(set(names))
     for name in names:
         assert re.fullmatch(r"rafter_[a-z_]+[a-z]", name)
@@ -139,7 +143,7 @@ def test_names_follow_the_conventions() -> None:
 
 
 def test_every_shard_counter_is_exported() -> None:
-    exported = {metric.counter for metric in (*SHARD_COUNTERS, *SHARD_GAUGES)}
+    exported = {counter for counter in Counter.ALL if counter.help}
     summary = {Counter.WAL_SYNCS_TOTAL, Counter.WAL_SYNC_MICROSECONDS_TOTAL}
     internal = {Counter.HEARTBEAT, Counter.PID, Counter.STATE}
     # Prometheus takes rates and maxima itself, and reads and writes tell nothing without Redis.
@@ -154,9 +158,8 @@ def test_every_shard_counter_is_exported() -> None:
     }
     internal |= {Counter.FORMER_PEER, Counter.HAS_JOINED}
     information |= {Counter.SAVING, Counter.SAVE_FAILED, Counter.SAVED_SECONDS}  # of BGSAVE
-    cluster = {Counter.NODES_DOWN, Counter.GROUPS_UNDERREPLICATED, Counter.LAST_BACKUP_MS}
-    cluster |= {Counter.ARCHIVE_NEWEST_MS, Counter.ARCHIVE_DUE_MS, Counter.ARCHIVE_LOG_BYTES}
-    cluster |= {Counter.CONDITION, Counter.IS_UNRESPONSIVE, Counter.MEMORY_LIMIT_PERMILLE}
+    cluster = {Counter.ARCHIVE_NEWEST_MS, Counter.ARCHIVE_DUE_MS}
+    cluster |= {Counter.CONDITION, Counter.IS_UNRESPONSIVE}
     internal |= {Counter.MEMORY_DATA_BYTES, Counter.MEMORY_CLAIMED_BYTES}
     internal |= {Counter.MEMORY_SAFE_BYTES, Counter.MEMORY_SHARD_SAFE_BYTES}
-    assert exported | cluster | summary | internal | information == set(Counter)
+    assert exported | cluster | summary | internal | information == set(Counter.ALL)

@@ -7,7 +7,7 @@ import pytest
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafterd.config.loading import load_config
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.probation import PROBATION_SECONDS, STOOD_DOWN_FILE, Probation
 

@@ -10,7 +10,7 @@ from rafter_storage.identity import Identity
 from rafterd.boot import ShardBoot
 from rafterd.config.loading import load_config
 from rafterd.config.tls import NodeTls
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.control import send_control
 from rafterd.supervisor.shard_process import (

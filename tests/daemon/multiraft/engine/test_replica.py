@@ -22,7 +22,8 @@ from rafter_core import (
 )
 from rafter_core.conf_change import encode
 from rafter_core.messages import Message
-from rafterd.multiraft.counters import GroupCounter, GroupState
+from rafterd.counters import GroupCounter
+from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.engine.replica import LOG_START, LogPosition, Replica
 from rafterd.multiraft.shared import SharedState
 from tests.daemon.engine_bench import Journal, Listener, Waiter, entry

@@ -5,7 +5,7 @@ import pytest
 from rafter_core import MessageKind
 from rafter_core.sessions.batch import unpack_payload
 from rafter_kv.results import OUT_OF_MEMORY
-from rafterd.multiraft.counters import Counter
+from rafterd.counters import Counter
 from rafterd.multiraft.routing.group_service import (
     ENTRIES_IN_FLIGHT_MAX,
     ENTRY_BYTES_MAX,

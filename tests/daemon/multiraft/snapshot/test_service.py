@@ -20,7 +20,7 @@ from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_receiver import SnapshotReceiver
 from rafter_storage.snapshot_store import SnapshotStore
 from rafter_transport.payload import pack_item
-from rafterd.multiraft.counters import Counter, GroupCounter
+from rafterd.multiraft.counters import Counter, CounterId, GroupCounter
 from rafterd.multiraft.engine.replica import LOG_START
 from rafterd.multiraft.routing.requests import Request
 from rafterd.multiraft.snapshot import express_files, taker
@@ -271,7 +271,7 @@ class Nodes:
         store = self.running[node].services.host.store
         return store.group_log(1, MEMBERSHIP).first_index()
 
-    def count(self, node: int, counter: Counter) -> int:
+    def count(self, node: int, counter: CounterId) -> int:
         self.running[node].services.publish()
         return self.running[node].shared.get(0, counter)
 

@@ -1,0 +1,245 @@
+"""The server's counters, which extend those of `rafterd.multiraft.counters`."""
+
+from enum import IntEnum
+from operator import itemgetter
+
+from rafter_kv.data.state.databases import DATABASES
+from rafterd.multiraft import counters as engine
+from rafterd.multiraft import shared
+from rafterd.multiraft.counters import CounterTable, counter
+
+_first = itemgetter(0)
+
+
+class ShardState(IntEnum):
+    """The values of Counter.STATE."""
+
+    STARTING = 0
+    SERVING = 1
+    DRAINING = 2
+
+
+class Counter(engine.Counter):
+    """The counters of one shard."""
+
+    # The process
+    HEARTBEAT = counter()
+    PID = counter()
+    STATE = counter()
+    CPU_MICROSECONDS_TOTAL = counter("CPU time of the shard process.", "cpu_seconds", divisor=1e6)
+    CPU_SYSTEM_MICROSECONDS_TOTAL = counter()
+    LOOP_LAG_MICROSECONDS_MAX = counter(
+        "Longest recent delay of the event loop.", "event_loop_lag_seconds", divisor=1e6
+    )
+
+    # Clients
+    CLIENTS = counter("Client connections open.", info="Clients.connected_clients")
+    CLIENTS_BLOCKED = counter("Clients in a blocking command.", info="Clients.blocked_clients")
+    BLOCKING_KEYS = counter("Keys with blocked clients.", info="Clients.total_blocking_keys")
+    TRACKING_CLIENTS = counter("Clients with CLIENT TRACKING on.", info="Clients.tracking_clients")
+    MONITORS = counter("Clients in MONITOR mode.")
+    CONNECTIONS_TOTAL = counter(
+        "Client connections accepted.", info="Stats.total_connections_received"
+    )
+    COMMANDS_TOTAL = counter(
+        "Commands received from clients.", info="Stats.total_commands_processed"
+    )
+    CLIENT_BYTES_RECEIVED_TOTAL = counter(
+        "Bytes received from clients.", "client_received_bytes", info="Stats.total_net_input_bytes"
+    )
+    CLIENT_BYTES_SENT_TOTAL = counter(
+        "Bytes sent to clients.", "client_sent_bytes", info="Stats.total_net_output_bytes"
+    )
+    REJECTED_TOTAL = counter("Commands and connections refused.", info="Stats.rejected_connections")
+    CLIENTS_EVICTED_TOTAL = counter(
+        "Clients disconnected because the client memory budget was exceeded.",
+        info="Stats.evicted_clients",
+    )
+    CLIENT_READS_TOTAL = counter(info="Stats.total_reads_processed")
+    CLIENT_WRITES_TOTAL = counter(info="Stats.total_writes_processed")
+    PROTOCOL_ERRORS_TOTAL = counter(
+        "Client connections closed for malformed requests.", info="Stats.total_protocol_errors"
+    )
+    CLIENT_TLS_REFUSED_TOTAL = counter("Client connections that failed with a TLS error.")
+    REPLIES_DROPPED_TOTAL = counter(
+        "Large replies that found no client memory. The read was repeated or refused."
+    )
+    COMMANDS_PER_SECOND = counter(info="Stats.instantaneous_ops_per_sec")
+    CLIENT_BYTES_RECEIVED_PER_SECOND = counter()
+    CLIENT_BYTES_SENT_PER_SECOND = counter()
+
+    # Keys
+    EXPIRED_KEYS_TOTAL = counter("Keys expired in groups led here.", info="Stats.expired_keys")
+    EVICTED_KEYS_TOTAL = counter("Keys evicted from groups led here.", info="Stats.evicted_keys")
+    KEYSPACE_HITS_TOTAL = counter(
+        "Successful key lookups in groups led here.", info="Stats.keyspace_hits"
+    )
+    KEYSPACE_MISSES_TOTAL = counter(
+        "Failed key lookups in groups led here.", info="Stats.keyspace_misses"
+    )
+    FOLLOWER_READS_TOTAL = counter("Read commands answered by a follower on this shard.")
+    KEYED_PER_SECOND = counter(
+        "Recent commands on keys, also in transactions and scripts; estimated from samples.",
+        "keyed_commands_per_second",
+    )
+    CROSS_GROUP_PER_SECOND = counter(
+        "Recent commands in cross-group operations; estimated from samples.",
+        "cross_group_commands_per_second",
+    )
+    TRANSACTIONS = counter(
+        "Cross-group transactions in flight for this shard's clients.", info="Raft.transactions"
+    )
+    TRANSACTIONS_HOLDING = counter(
+        "Transactions that hold locks in groups led here.", info="Raft.transactions_holding"
+    )
+    WAITING_FOR_KEYS = counter(
+        "Batches that wait for locked keys in groups led here.", info="Raft.waiting_for_keys"
+    )
+
+    # Pub/Sub and client-side caching
+    CHANNELS = counter("Channels with subscribers.", info="Stats.pubsub_channels")
+    PATTERNS = counter("Channel patterns with subscribers.", info="Stats.pubsub_patterns")
+    SHARD_CHANNELS = counter("Shard channels with subscribers.", info="Stats.pubsubshard_channels")
+    MESSAGES_DROPPED_TOTAL = counter(
+        "Pub/Sub messages dropped because a link or the backlog of a shard was full."
+    )
+    SUBSCRIBERS_CUT_TOTAL = counter("Subscribers disconnected for reading too slowly.")
+    TRACKED_KEYS = counter(
+        "Keys tracked for client-side caching.", info="Stats.tracking_total_keys"
+    )
+    TRACKED_ITEMS = counter(
+        "Pairs of a tracked key and a client.", info="Stats.tracking_total_items"
+    )
+
+    # Memory
+    MEMORY_BYTES = counter("Resident memory of the process.")
+    MEMORY_BYTES_MAX = counter()
+    MEMORY_GROWTH_BYTES = counter(
+        "Memory growth of the process since startup, excluding mapped files."
+    )
+    MEMORY_USED_BYTES = counter(
+        "Memory in use, without that of clients; node.maxmemory limits the sum over all shards."
+    )
+    MEMORY_DATA_BYTES = counter()
+    MEMORY_CLAIMED_BYTES = counter()
+    """What groups have added or reserved since their data was last counted."""
+    MEMORY_SAFE_BYTES = counter()
+    """The limit of the node that follows from its machine or cgroup; 0 if unknown."""
+    MEMORY_SHARD_SAFE_BYTES = counter()
+    """The limit of the shard that follows from its address space; 0 for none."""
+    MEMORY_LIMIT_PERMILLE = counter(
+        "Memory in use, as a share of the tightest limit. At 1, writes are refused.",
+        "memory_limit_ratio",
+        divisor=1000,
+        join=max,
+    )
+    MEMORY_CLIENTS_BYTES = counter(
+        "Memory for requests, replies, transactions, subscriptions and tracked keys.",
+        "client_memory_bytes",
+        info="Memory.mem_not_counted_for_evict",
+    )
+    CLIENT_BUDGET_BYTES = counter(
+        "Limit on the sum of rafter_client_memory_bytes over all shards.",
+        "client_memory_limit_bytes",
+    )
+    TRACKING_BYTES = counter(
+        "The part of rafter_client_memory_bytes for tracked keys.", info="Memory.mem_tracking_table"
+    )
+
+    # Groups
+    PROPOSALS_PENDING = counter("Proposals in flight.", "raft_proposals_pending")
+    SESSIONS = counter("Sessions held by state machines.")
+    GROUPS_ASLEEP = counter("Idle groups that have stopped their heartbeats.")
+    REPAIRS_TOTAL = counter("Replicas rebuilt from peers.")
+    REPAIRS_PENDING = counter("Replicas that are damaged or being rebuilt.")
+    REPAIRS_BLOCKED = counter("Damaged replicas that cannot be rebuilt; the log says why.")
+    CHECKS_TOTAL = counter("Integrity checks completed.")
+    CHECKS_FAILED_TOTAL = counter("Integrity checks that found a fault.")
+    CHECKSUM_FAILURES_TOTAL = counter("Damaged logs and snapshots that integrity checks found.")
+    INTEGRITY_ALARMS = counter(
+        "Groups here that failed a check and have no healthy majority to rebuild from."
+    )
+
+    # Saves, backups and archives
+    UNSAVED_ENTRIES = counter(
+        "Log entries in no snapshot.", info="Persistence.rdb_changes_since_last_save"
+    )
+    SAVING = counter()
+    SAVE_FAILED = counter()
+    SAVED_SECONDS = counter()
+    """Unix time of the shard's last successful SAVE or BGSAVE, or of the node's start."""
+    LAST_BACKUP_MS = counter(
+        "Unix time of the last complete backup; 0 if none is recorded.",
+        "last_backup_timestamp_seconds",
+        divisor=1000,
+        join=_first,
+    )
+    ARCHIVE_NEWEST_MS = counter()
+    """The Unix time from which the age of the most recent archive counts; 0 without any."""
+    ARCHIVE_DUE_MS = counter()
+    """The Unix time from which an archive is late; 0 for never."""
+    ARCHIVE_LOG_BYTES = counter(
+        "Log that this node keeps only because it is not archived yet.", join=sum
+    )
+
+    # The cluster
+    SETTINGS_VERSION = counter("Applied version of users and settings.")
+    NODES_DOWN = counter("Nodes of the cluster that are not connected to this one.", join=_first)
+    GROUPS_UNDERREPLICATED = counter(
+        "Data groups with a replica that is missing, unreachable or being rebuilt.", join=_first
+    )
+    FORMER_PEER = counter()
+    """Shard 0: a node that has called as a member, although this cluster has never grown."""
+    HAS_JOINED = counter()
+    """Shard 0: 1 unless the node has a join token and is still being admitted or replaced."""
+
+
+class GroupCounter(engine.GroupCounter):
+    """The counters of one group on this node."""
+
+    KEYS = counter("Keys in the replica.")
+    EXPIRES = counter()
+    KEYS_OF_DATABASE = counter(width=DATABASES)
+    """One counter for each database."""
+    EXPIRES_OF_DATABASE = counter(width=DATABASES)
+    """The same for the keys with an expiry time."""
+    DATA_BYTES = counter()
+    MIGRATION_PERCENT = counter()
+    """The progress of a slot migration, at the leader of its source; otherwise 0."""
+
+
+class ShardingCounter(CounterTable):
+    """The counters about the cluster's slots, from the committed map: the same on all nodes."""
+
+    EPOCH = counter("Version of the slot table.", "slot_table_epoch")
+    ACTIVE_GROUPS = counter("Groups that own slots.", "groups_with_slots")
+    IS_AUTOMATIC = counter("1 if sharding is automatic.", "sharding_automatic")
+    IS_RUNNING = counter("1 while slots are moving.", "resharding")
+    COMPLETED_TOTAL = counter("Completed slot migrations.", "migrations_completed")
+    ABORTED_TOTAL = counter("Failed or cancelled migrations.", "migrations_aborted")
+    MOVED_BYTES_TOTAL = counter("Bytes of completed migrations.", "migrated_bytes")
+
+
+class PeerCounter(CounterTable):
+    """The counters of one shard about its links to one node. The node may be its own."""
+
+    FRAMES_SENT_TOTAL = counter("Frames sent to a node.", "link_frames_sent")
+    BYTES_SENT_TOTAL = counter("Bytes sent to a node.", "link_sent_bytes")
+    FRAMES_RECEIVED_TOTAL = counter("Frames received from a node.", "link_frames_received")
+    BYTES_RECEIVED_TOTAL = counter("Bytes received from a node.", "link_received_bytes")
+    REFUSED_TOTAL = counter(
+        "Messages for a node refused because the link was down or full.", "link_refused"
+    )
+    LINKS_UP = counter("Open links to a node's shards.")
+    PENDING_BYTES = counter("Bytes queued for a node.", "link_pending_bytes")
+    ROUND_TRIP_MICROSECONDS = counter(
+        "Highest TCP round-trip time of the links to a node; 0 if unknown.",
+        "link_round_trip_seconds",
+        divisor=1e6,
+    )
+
+
+assert Counter.SIZE <= shared.COUNTER_WORDS, "raise COUNTER_WORDS"
+assert GroupCounter.SIZE <= shared.GROUP_WORDS, "raise GROUP_WORDS"
+assert ShardingCounter.SIZE <= shared.SHARDING_WORDS, "raise SHARDING_WORDS"
+assert PeerCounter.SIZE <= shared.PEER_WORDS, "raise PEER_WORDS"
