@@ -44,11 +44,11 @@ from rafterd.config.size_limits import compatible_request_bytes
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.multiraft.counters import Counter
-from rafterd.multiraft.leaders.moves import LeaderMoves
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.client_budget import ClientBudget
 from rafterd.serving.counts import ClientCounts
 from rafterd.serving.information import node_information
+from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.node_status import StatusGatherer
 from rafterd.serving.node_users import NodeUsers
 from rafterd.serving.node_watch import NodeWatch

@@ -31,11 +31,11 @@ from rafterd.multiraft.host.events import GroupEvent, GroupStopped, LeaderChange
 from rafterd.multiraft.host.interfaces import Surroundings
 from rafterd.multiraft.host.replica_making import Unservable
 from rafterd.multiraft.leaders.leader_exchange import LeaderExchange
-from rafterd.multiraft.leaders.moves import LeaderMoves
 from rafterd.multiraft.placement import SYSTEM_GROUP, groups_of_shard
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.sentinel.service import SentinelService
 from rafterd.serving.front import ClientFront
+from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.listeners import ClientListeners
 from rafterd.serving.node_status import StatusGatherer
 from rafterd.shard.activity import Activity

@@ -25,9 +25,9 @@ from rafterd.counters import Counter, GroupCounter
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.multiraft.counters import GroupState
-from rafterd.multiraft.leaders.moves import LeaderMoves
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.front import CONNECTING_SECONDS, ClientFront, client_limits
+from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.node_status import StatusGatherer
 from rafterd.serving.part_requests import PartRequests
 from tests.daemon.fakes import FakeScheduler, lone_hub

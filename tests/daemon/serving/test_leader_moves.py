@@ -10,8 +10,8 @@ import pytest
 
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
-from rafterd.multiraft.leaders.moves import MOVES_MAX, POLLS_MAX, LeaderMoves
 from rafterd.multiraft.shared import SharedState
+from rafterd.serving.leader_moves import MOVES_MAX, POLLS_MAX, LeaderMoves
 from tests.daemon.shard_kit import make_config
 from tests.kv.fake_front_end import FakeFrontEnd
 
