@@ -126,7 +126,8 @@ def test_the_feature_level_is_exported(exposition: Exposition, shared: SharedSta
         assert samples(exposition)["rafter_feature_level",] == level
 
 
-def test_the_format_is_negotiated(exposition: Exposition) -> None:
+def test_the_format_is_negotiated(exposition: Exposition, shared: SharedState) -> None:
+    shared.set_counter(0, Counter.ARCHIVE_NEWEST_MS, 0)  # its age would grow between two scrapes
     assert exposition.render("")[1].startswith("text/plain")
     assert exposition.render(OPENMETRICS)[1].startswith("application/openmetrics-text")
     assert exposition.render(OPENMETRICS)[0].endswith(b"# EOF\n")
