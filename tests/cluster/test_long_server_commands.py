@@ -1,6 +1,6 @@
 """Server commands take as many arguments as a request may have, and cost no leadership."""
 
-from itertools import count, islice
+from functools import lru_cache
 
 import pytest
 
@@ -40,12 +40,25 @@ VARIADIC = [
 READER = (b"ACL", b"SETUSER", b"reader", b"+@all", b"~1*", b"&1*")
 
 
+def bulks(words):
+    return request(*words).partition(b"\n")[2]
+
+
+@lru_cache(maxsize=4)
+def repetitions(text, count):
+    words = text.split()
+    if b"#" not in text:
+        return bulks(words) * count
+    return bulks([word.replace(b"#", b"%d" % number) for number in range(count) for word in words])
+
+
 def long_commands(spec, length):
+    """Yield encoded requests of up to `length` arguments."""
     for shape in SHAPES.get(spec.name.decode(), ["/ #"]):
-        head, repeated = (part.split() for part in shape.encode().split(b"/"))
-        head = spec.name.split(b"|") + head
-        words = (word.replace(b"#", b"%d" % number) for number in count() for word in repeated)
-        yield [*head, *islice(words, (length - len(head)) // len(repeated) * len(repeated))]
+        first, repeated = shape.encode().split(b"/")
+        head, width = spec.name.split(b"|") + first.split(), len(repeated.split())
+        count = (length - len(head)) // width
+        yield b"*%d\r\n" % (len(head) + count * width) + bulks(head) + repetitions(repeated, count)
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +72,7 @@ def answer(node, command):
     with RawClient(node.client_port, seconds=300) as client:
         client.command(b"ACL", b"DELUSER", b"u")
         client.command(*READER)
-        client.send(request(*command))
+        client.send(command)
         return client.line()
 
 
@@ -82,7 +95,7 @@ def test_the_longest_request_costs_no_leadership(tmp_path):
         for spec in VARIADIC:
             for command in long_commands(spec, ARGUMENTS_MAX):
                 assert b"Protocol error" not in answer(node, command)
-                assert node.metric("rafter_raft_term") == terms, command[:6]
+                assert node.metric("rafter_raft_term") == terms, command[:40]
 
 
 def test_the_keys_of_a_large_command_are_found_and_checked(node):

@@ -14,8 +14,10 @@ import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from functools import cache, partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.costs import Incremental
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.results import OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server.commands.dialogues import (
@@ -27,6 +29,7 @@ from rafter_kv.server.commands.dialogues import (
     run_as_task,
 )
 from rafter_kv.server.commands.local_command import ADMIN, quoted, server_commands
+from rafter_kv.server.commands.long_handlers import incremental
 from rafter_kv.server.commands.revocation import require_permission
 
 if TYPE_CHECKING:
@@ -139,12 +142,14 @@ def _reap(process: subprocess.Popen[bytes]) -> None:
 
 
 @local(b"REPLCONF", -1, (*ADMIN, "allow_busy"), "3.0.0", "Accepts the options that precede SYNC.")
-def _configure(_connection: ClientConnection, command: list[bytes]) -> Result:
+@incremental
+def _configure(_connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     if not len(command) % 2:
         return SYNTAX_ERROR
-    for option in command[1::2]:
+    for option in islice(command, 1, None, 2):
         if option.lower() not in _OPTIONS:
             return f"-ERR Unrecognized REPLCONF option: {quoted(option)}"
+        yield 1
     return OK
 
 

@@ -11,10 +11,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.compilation import is_compiled
+from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.commands.declare import EVERY_SHARD, VARIES, VARIES_IN_ORDER
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import wrong_arity
 from rafter_kv.server.commands.local_command import ADMIN, ANYTIME, FAST, server_commands
+from rafter_kv.server.commands.long_handlers import incremental
 from rafter_kv.server.front_end.discovery.topology import own_groups
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.version import RAFTER_VERSION, REDIS_VERSION
@@ -45,21 +47,27 @@ local: Final = server_commands(group="server")
        tips=(*VARIES, *EVERY_SHARD, "response_policy:special"), categories=("dangerous",),
        differs="Sums over the node's shards: see "
                "[INFO](redis-differences.md#info).")  # fmt: skip
-def _info(connection: ClientConnection, command: list[bytes]) -> Result:
+@incremental
+def _info(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     front_end = connection.front_end
     groups = own_groups(front_end.cluster_view()) if connection.answers_for_shard else None
-    return Verbatim(info_text(front_end, groups, command))
+    return Verbatim((yield from info_text(front_end, groups, command)))
 
 
-def info_text(front_end: FrontEnd, groups: Sequence[int] | None, command: list[bytes]) -> bytes:
+def info_text(
+    front_end: FrontEnd, groups: Sequence[int] | None, command: list[bytes]
+) -> Incremental[bytes]:
     """Return the text of INFO. Keys are counted in `groups`, or with None in all of the node."""
-    wanted = {section.lower() for section in command[1:]} or {b"default"}
-    is_all = not wanted.isdisjoint(_EVERYTHING)
     sections: dict[str, dict[str, object]] = _own_sections(front_end)
     for title, fields in front_end.server_info(groups).items():
         sections.setdefault(title, {}).update(fields)
     names = {title: title.lower().encode() for title in sections}
-    if b"default" in wanted:
+    known, wanted = {b"default", *_EVERYTHING, *names.values()}, set[bytes]()
+    for page in pages_of(command):
+        wanted |= known.intersection(map(bytes.lower, page))
+        yield len(page)
+    is_all = not wanted.isdisjoint(_EVERYTHING)
+    if len(command) == 1 or b"default" in wanted:
         wanted |= {*names.values()} - _ON_REQUEST
     texts = [
         f"# {title}\r\n" + "".join(f"{name}:{value}\r\n" for name, value in fields.items())

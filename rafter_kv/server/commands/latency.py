@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_kv.costs import Incremental
+from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.commands.declare import ALL_SUCCEEDED, EVERY_NODE, VARIES
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.server.commands.every_shard import ask_shards
@@ -111,8 +111,12 @@ def _age(seconds: int) -> str:
 
 @local(b"LATENCY|RESET", -2, ADMIN, "2.8.13", "Deletes the latency samples of events.",
        tips=(*EVERY_NODE, *ALL_SUCCEEDED))  # fmt: skip
-def _reset(connection: ClientConnection, command: list[bytes]) -> Result:
-    named = [event for event in (COMMAND, FAST_COMMAND) if event in command[2:]]
+@incremental
+def _reset(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
+    named: set[bytes] = set()
+    for page in pages_of(command):
+        named |= {COMMAND, FAST_COMMAND}.intersection(page)
+        yield len(page)
     return ask_shards(
         connection,
         [FORGET_LATENCIES, *(named or command[2:3])],

@@ -11,11 +11,12 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final, cast
 
 from rafter_core.sessions.completion import deliver
+from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.declare import EACH, ONE
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.push_encoding import encode_push
-from rafter_kv.results import unfit_subcommand
+from rafter_kv.results import finish, unfit_subcommand
 from rafter_kv.server.commands.local_command import server_commands
 from rafter_kv.server.commands.revocation import recheck
 from rafter_kv.server.front_end.client_memory import NO_ROOM
@@ -72,7 +73,7 @@ def _subscribe(connection: ClientConnection, command: list[bytes]) -> Result:
         return hub.confirm(_as_reply(connection, bytes(reply), is_silent), slot, position)
 
     connection.hold_pushes()
-    return _refuse(connection, kind, names) or _by_page(connection, names, subscribe, _concatenate)
+    return _by_page(connection, names, subscribe, _concatenate, _refuse(connection, kind, names))
 
 
 @local(b"UNSUBSCRIBE", -1, _SUBSCRIPTION, "2.0.0", "Unsubscribes from channels.", _PER_CHANNEL,
@@ -104,16 +105,23 @@ def _by_page(
     names: list[bytes],
     run: Callable[[list[bytes], Replies, int], Result],
     combine: Combine,
+    check: Incremental[str | None] | None = None,
 ) -> Result:
-    """Run a command on its names: in pages if they are many, except within a transaction."""
+    """Run a command on its names: in pages if they are many, except within a transaction.
+
+    If `check` returns an error, that is the reply instead.
+    """
     slot, position = connection.own_slot(), connection.current_position
     if len(names) <= _NAMES_PER_PAGE or connection.state.is_held:
-        return run(names, slot, position)
+        return (None if check is None else finish(check)) or run(names, slot, position)
     starts = [*range(0, len(names), _NAMES_PER_PAGE)]
     gather = Gather(slot, position, len(starts), combine, False)
 
     def run_pages() -> Work:
-        for at, start in enumerate(starts):
+        error = None if check is None else (yield from check)
+        if error is not None:
+            deliver((slot,), (position,), (error,))
+        for at, start in enumerate([] if error else starts):
             if connection.state.stage is Stage.CLOSED:
                 return
             result = run(names[start : start + _NAMES_PER_PAGE], gather, at)
@@ -157,20 +165,27 @@ def _confirm(connection: ClientConnection, kind: int, command: bytes, name: byte
     return encode_push([command.lower(), name, count], connection.protocol)
 
 
-def _refuse(connection: ClientConnection, kind: int, names: list[bytes]) -> str | None:
+def _refuse(connection: ClientConnection, kind: int, names: list[bytes]) -> Incremental[str | None]:
     """Return why a connection cannot subscribe to these names, if so."""
     limits, own = connection.front_end.limits, connection.subscriptions
-    if max(map(len, names)) > limits.key_bytes_max:
-        return f"-ERR channel exceeds the limit of {limits.key_bytes_max} bytes"
-    size_bytes = subscription_bytes(kind, len(names), sum(map(len, names)))
+    name_bytes = 0
+    for page in pages_of(names):
+        if max(map(len, page)) > limits.key_bytes_max:
+            return f"-ERR channel exceeds the limit of {limits.key_bytes_max} bytes"
+        name_bytes += sum(map(len, page))
+        yield len(page)
+    size_bytes = subscription_bytes(kind, len(names), name_bytes)
     if connection.front_end.clients.memory.refuses(connection, size_bytes):
         return NO_ROOM
     total = 0 if own is None else own.total
     if total + len(names) <= limits.subscriptions_max:
         return None
-    total += len(set(names).difference(() if own is None else own.names[kind]))
-    if total > limits.subscriptions_max:
-        return f"-ERR too many subscriptions: the limit is {limits.subscriptions_max}"
+    added: set[bytes] = set()
+    for page in pages_of(names):
+        added.update([name for name in page if own is None or name not in own.names[kind]])
+        if total + len(added) > limits.subscriptions_max:
+            return f"-ERR too many subscriptions: the limit is {limits.subscriptions_max}"
+        yield len(page)
     return None
 
 

@@ -6,6 +6,7 @@ import re
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.slices import freeing
 from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
 from rafter_kv.results import finish
 from rafter_kv.server.commands.command import CATEGORIES, categories_of, find
@@ -175,16 +176,23 @@ def parse_users(text: bytes, commands: Commands) -> dict[bytes, User]:
 
 def parse_user(name: bytes, rules: Iterable[bytes], commands: Commands) -> User:
     """Apply rules to a user without permissions. Raises RulesError."""
-    user, selectors = finish(_parsing(name, rules, commands))
+    user, allowed, selectors = finish(_parsing(name, rules, commands))
+    patterns = dict.fromkeys(user.patterns, READ_WRITE) | dict(user.limited_patterns)
     return user._replace(
-        selectors=tuple(parse_user(name, each.split(), commands) for each in selectors)
+        commands=None if allowed is None else frozenset(allowed),
+        matches_key=_key_matcher(patterns),
+        matches_channel=_matcher(user.channels),
+        selectors=tuple(parse_user(name, each.split(), commands) for each in selectors),
     )
 
 
 def _parsing(
     name: bytes, rules: Iterable[bytes], commands: Commands
-) -> Incremental[tuple[User, list[bytes]]]:
-    """Return a user without its selectors, and their rules, which take far less memory."""
+) -> Incremental[tuple[User, Iterable[bytes] | None, list[bytes]]]:
+    """Return a user that can only be shown, its allowed commands, and the rules of its selectors.
+
+    Building the rest takes long if there are very many rules.
+    """
     draft = _Draft()
     unread = iter(rules)
     for words in pages_of(unread):
@@ -195,7 +203,7 @@ def _parsing(
         for rule in remaining:
             if rule.startswith(b"("):
                 inner = yield from _selector_rules(rule, chain(remaining, unread))
-                selector, _ = yield from _parsing(name, inner, commands)
+                selector, _, _ = yield from _parsing(name, inner, commands)
                 draft.selectors.append(b" ".join(selector.permissions))
             else:
                 draft.take(rule)
@@ -210,19 +218,20 @@ def _parsing(
     if not about_commands or about_commands[0][1:] != b"@all":
         about_commands.insert(0, b"-@all")
     allowed = yield from _allowed(about_commands, commands)
-    return User(
+    user = User(
         name,
         is_on=draft.is_on,
         needs_no_password=draft.needs_no_password,
         passwords=tuple(draft.passwords),
-        commands=allowed,
         rules=(b"+@all",) if allowed is None else tuple(about_commands),
         patterns=tuple(patterns),
         limited_patterns=tuple(limited),
         channels=tuple(draft.channels),
-        matches_key=_key_matcher(draft.patterns),
-        matches_channel=_matcher(draft.channels),
-    ), draft.selectors
+    )
+    selectors, unused = draft.selectors, [draft.patterns, draft.about_commands]
+    del draft
+    yield from freeing(unused)
+    return user, allowed, selectors
 
 
 def _selector_rules(first: bytes, remaining: Iterator[bytes]) -> Incremental[list[bytes]]:
@@ -242,7 +251,7 @@ def _selector_rules(first: bytes, remaining: Iterator[bytes]) -> Incremental[lis
     return rules
 
 
-def _allowed(rules: Iterable[bytes], commands: Commands) -> Incremental[frozenset[bytes] | None]:
+def _allowed(rules: Iterable[bytes], commands: Commands) -> Incremental[Iterable[bytes] | None]:
     """Return the full names of the commands that rules allow, None for all.
 
     A command that is allowed only with a certain first argument appears as `SELECT 0`.
@@ -254,7 +263,7 @@ def _allowed(rules: Iterable[bytes], commands: Commands) -> Incremental[frozense
         head, _, argument = rule[1:].partition(b"|")
         spec = commands.get(head.upper())
         if argument and rule.startswith(b"+") and spec is not None and not spec.subcommands:
-            with_argument.setdefault(spec.name, []).append(b"%b %b" % (spec.name, argument))
+            with_argument.setdefault(spec.name, []).append(rule)
             continue
         named = _named(rule, commands)
         if rule.startswith(b"+"):
@@ -265,7 +274,8 @@ def _allowed(rules: Iterable[bytes], commands: Commands) -> Incremental[frozense
             del with_argument[each]
     if allowed == _named(b"+@all", commands):
         return None
-    return frozenset(allowed.union(*with_argument.values()))
+    limited = ((name, rule) for name, rules in with_argument.items() for rule in rules)
+    return chain(allowed, (b"%b %b" % (name, rule.partition(b"|")[2]) for name, rule in limited))
 
 
 class _Categories:
@@ -337,7 +347,7 @@ def editing_line(
     name: bytes, line: bytes, rules: Iterable[bytes], commands: Commands
 ) -> Incremental[bytes]:
     """Do as `edited_line`, incrementally."""
-    user, selectors = yield from _parsing(name, [*line.split()[2:], *rules], commands)
+    user, allowed, selectors = yield from _parsing(name, chain(line.split()[2:], rules), commands)
     parts = [b" ".join([b"user", name, *flags_of(user)])]
     limited = (key_rule(*each) for each in user.limited_patterns)
     for form, words in (
@@ -347,6 +357,9 @@ def editing_line(
         for page in pages_of(words):
             parts.append(b" ".join([form % word for word in page]))
             yield len(page)
+    unused = [*user, selectors]
+    del user, allowed, selectors, words
+    yield from freeing(unused)
     return b" ".join(parts)
 
 

@@ -15,7 +15,6 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.features import FEATURE_LEVEL, TRANSACTIONS_LEVEL
 from rafter_core.sessions.completion import deliver
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.server.commands.authentication import user_without_login
@@ -262,12 +261,9 @@ class RespConnection(ClientConnection):
         clients.statistics.reads += 1
         if commands:
             clients.commands_total += len(commands)
-            if (
-                max(len(data), parser.resumed_bytes if is_resumed else 0) > self._key_bytes_max
-                or request_bytes > VALUE_BYTES_MAX
-            ):
+            if max(len(data), parser.resumed_bytes if is_resumed else 0) > self._key_bytes_max:
                 refuse_long_keys(commands, self._key_bytes_max)
-                refuse_large_requests(commands, request_bytes, self.front_end)
+            refuse_large_requests(commands, request_bytes, self.front_end)
             if flow.unread is not None and flow.unread.is_refusing:
                 refuse_unread(self, commands, flow.unread.write_buffer_bytes_max)
             if self.queued is not None:

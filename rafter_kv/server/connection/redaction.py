@@ -62,8 +62,8 @@ def _redact_from(words: Arguments, first: int) -> Arguments:
 
 
 def _redact_after(words: Arguments, pattern: re.Pattern[bytes]) -> Arguments:
-    found = next((at for at, word in enumerate(words) if pattern.search(word)), len(words))
-    return _redact_from(words, found + 1)
+    ends = (at + 1 for at, word in enumerate(words[:_PARSED_MAX]) if pattern.search(word))
+    return _redact_from(words, next(ends, _PARSED_MAX))
 
 
 def _redact_options(command: Arguments, first: int, value_counts: Mapping[bytes, int]) -> Arguments:

@@ -488,7 +488,7 @@ class ScriptRun(ScriptCalls):
             return "+PONG" if len(command) == 1 else _WRONG_COUNT if command[2:] else command[1]
         self._fiber.spend(STEPS_PER_TURN)
         if name == b"INFO":
-            return info_text(self._environment.front_end, None, command)
+            return self._fiber.finish(info_text(self._environment.front_end, None, command))
         if name == b"WAIT":
             return wait_for_replicas(self._environment.front_end, command)
         return _NOT_ALLOWED

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
-from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
+from rafter_kv.costs import pages_of
 from rafter_kv.data.machine.steps import WATCH
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.results import OK, Result
@@ -29,7 +29,11 @@ _NO_TOKEN: Final = b"0"
 def watch_keys(connection: ClientConnection, keys: list[bytes]) -> Result:
     """Answer WATCH. The connection is held until the tokens arrive."""
     watched, database = connection.watched, connection.database
-    distinct = [*islice(dict.fromkeys(keys), KEYS_MAX + 1)]
+    distinct: dict[bytes, None] = {}
+    for page in pages_of(keys):
+        distinct.update(dict.fromkeys(page))
+        if len(distinct) > KEYS_MAX:
+            break
     keys = [key for key in distinct if watched.get((database, key), _NO_TOKEN) == _NO_TOKEN]
     if len(watched) + sum([(database, key) not in watched for key in keys]) > KEYS_MAX:
         watched[0, b""] = _NO_TOKEN

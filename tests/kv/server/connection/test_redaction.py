@@ -45,8 +45,12 @@ def test_the_database_prefix_is_removed() -> None:
 
 @pytest.mark.parametrize(
     "command",
-    [[b"HELLO", b"3", *[b"SETNAME", b"me"] * 1000], [b"COMMAND", b"GETKEYS"] * 1000],
-    ids=["options", "nested commands"],
+    [
+        [b"HELLO", b"3", *[b"SETNAME", b"me"] * 1000],
+        [b"COMMAND", b"GETKEYS"] * 1000,
+        [b"CONFIG", b"SET", *[b"timeout", b"0"] * 1000],
+    ],
+    ids=["options", "nested commands", "parameters"],
 )
 def test_only_the_beginning_of_a_long_command_is_parsed(command: list[bytes]) -> None:
     shown = without_secrets(command)
