@@ -33,3 +33,11 @@ def deliver(slots: Sequence[Completion], positions: Sequence[int], results: Sequ
         slot.waiting -= 1
         if not slot.waiting:
             slot.complete()
+
+
+def deliver_all(slot: Completion, first: int, results: list[Any]) -> None:
+    """Like `deliver`, for consecutive positions of one slot."""
+    slot.replies[first : first + len(results)] = results
+    slot.waiting -= len(results)
+    if not slot.waiting:
+        slot.complete()

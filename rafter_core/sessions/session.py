@@ -43,6 +43,7 @@ ITEM_BYTES: Final = 8
 """The overhead of one list item; see `kept_bytes`."""
 _LONG_BYTES: Final = 32768
 _SLICE_BYTES: Final = 4096
+_SLICE_RESULTS: Final = 4096
 
 
 class BatchStatus(IntEnum):
@@ -99,26 +100,29 @@ class Session:
 
     def record(self, sequence: int, results: list[Any]) -> None:
         """Keep the results of the next batch. The list is shared and must not change."""
-        self._keep(sequence, results, _size(results))
+        self._keep(sequence, results, _size(results), NOT_KEPT in results)
 
     def record_incrementally(self, sequence: int, results: list[Any]) -> Work:
         """Like `record`, in slices, for results with very many values."""
-        size_bytes = _size([result for result in results if type(result) is not list])
-        slice_bytes = 0
-        for result in results:
+        size_bytes, slice_bytes, is_cut = 0, 0, False
+        for count, result in enumerate(results, 1):
             if type(result) is list:
                 slice_bytes += kept_bytes(result)
-                if slice_bytes > _SLICE_BYTES:
-                    size_bytes, slice_bytes = size_bytes + slice_bytes, 0
-                    yield STEPS_PER_SLICE
-        self._keep(sequence, results, size_bytes + slice_bytes)
+            else:
+                size_bytes += item_bytes(result) - ITEM_BYTES
+                is_cut = is_cut or result == NOT_KEPT
+            if slice_bytes > _SLICE_BYTES or count % _SLICE_RESULTS == 0:
+                size_bytes, slice_bytes = size_bytes + slice_bytes, 0
+                yield STEPS_PER_SLICE
+        self._keep(sequence, results, size_bytes + slice_bytes, is_cut)
 
-    def _keep(self, sequence: int, results: list[Any], size_bytes: int) -> None:
+    def _keep(self, sequence: int, results: list[Any], size_bytes: int, is_cut: bool) -> None:
         assert sequence == self.last_sequence + 1, "batches of a session are applied in order"
         if size_bytes > BATCH_RESULT_BYTES_MAX:
             share = BATCH_RESULT_BYTES_MAX // len(results)
             results = [NOT_KEPT if kept_bytes([each]) > share else each for each in results]
-        if NOT_KEPT in results:
+            is_cut = NOT_KEPT in results
+        if is_cut:
             # The session is full, also on a replica that has these results from a snapshot.
             size_bytes = BATCH_RESULT_BYTES_MAX
         self.last_sequence = sequence

@@ -77,6 +77,8 @@ class Owners:
         writes = None if written is None else set(written)
         for at, slot in enumerate(outbound.slots):
             if isinstance(slot, _Answered) or self.has(slot.source):
+                if outbound.is_unit:
+                    break
                 continue
             if isinstance(slot, Replies) and not slot.needs_outcome():
                 slots.append(slot)

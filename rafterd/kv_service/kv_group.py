@@ -544,7 +544,8 @@ class KvService(GroupService):
 
     def answer_writes(self, requests: list[Request], outcomes: list[Any]) -> None:
         """Answer the requests of an entry that was just applied; long results page by page."""
-        if not long_answers.take_long_results(self.machine):
+        has_many = any(len(each.batch.commands) > BATCH_COMMANDS_MAX for each in requests)
+        if not (long_answers.take_long_results(self.machine) or has_many):
             super().answer_writes(requests, outcomes)
             return
         for request, outcome in zip(requests, outcomes, strict=True):

@@ -9,7 +9,7 @@ from rafter_core.features import (
     PROGRESS_LEVEL,
 )
 from rafter_core.sessions.batch import Batch
-from rafter_core.sessions.completion import Completion, deliver
+from rafter_core.sessions.completion import Completion, deliver, deliver_all
 from rafter_kv.data.machine.steps import FINISH, NOT_STARTED, TOO_LATE, TRANSACTION, step_of
 from rafter_kv.data.script_requests import RECALL, has_scripts
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
@@ -343,11 +343,14 @@ class KvRouter(Router):
             self.arriving.release(outbound.ticket)
         if outbound.route.detour:
             return_idle(outbound.route, self._now_seconds())
-        if not outbound.moved:
-            deliver(outbound.slots, outbound.positions, results)
+        positions = outbound.positions  # all 0 if their slot has been answered otherwise
+        if outbound.is_unit and not outbound.moved and positions[-1] > positions[0]:
+            deliver_all(outbound.slots[0], positions[0], results)
+        elif not outbound.moved:
+            deliver(outbound.slots, positions, results)
         else:
             for at in sorted({*range(len(results))} - {*outbound.moved}):
-                deliver((outbound.slots[at],), (outbound.positions[at],), (results[at],))
+                deliver((outbound.slots[at],), (positions[at],), (results[at],))
         if self.is_draining:
             self.scheduler.schedule()
 

@@ -9,6 +9,7 @@ from rafter_kv.results import PAGE, LongCommand, LongResult, PagedArray
 from rafter_kv.server.front_end.client_memory import NO_ROOM
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafterd.kv_service.reply_memory import DROPPED_BYTES_MIN, may_drop
+from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.group_service import GroupService
 from rafterd.multiraft.routing.outbound import OutboundBatch
 from rafterd.multiraft.routing.requests import Reply, ReplyStatus, Request
@@ -105,9 +106,16 @@ def answer_in_pages(
     is_last: bool = True,
     status: ReplyStatus = ReplyStatus.DONE,
 ) -> Work:
-    """Like `answer`, but send long arrays in pages, or NO_ROOM: see `reply_memory`."""
+    """Like `answer`, but send many results and long arrays in pages.
+
+    An array may become NO_ROOM: see `reply_memory`.
+    """
     done = 0
     for at, found in enumerate(results):
+        if at - done == BATCH_COMMANDS_MAX:
+            service.answer(request, status, results[done:at], start + done, is_last=False)
+            done = at
+            yield BATCH_COMMANDS_MAX
         if not isinstance(found, LongResult):
             continue
         if done < at:
@@ -134,6 +142,8 @@ def answer_in_pages(
             yield max(STEPS_PER_SLICE, len(values))
         machine.lazy_free_source(result)
     service.answer(request, status, results[done:], start + done, is_last)
+    if len(results) > BATCH_COMMANDS_MAX and not request.is_read:
+        machine.lazy_free(request.batch.commands)
 
 
 def take_long_results(machine: KeyValueMachine) -> bool:
@@ -151,6 +161,8 @@ def is_page(reply: Reply) -> bool:
 def take_page(outbound: OutboundBatch, reply: Reply) -> bool:
     """Consume a partial reply if it is a page of one result; return whether it was."""
     if not is_page(reply):
+        if reply.start == len(outbound.results) and (reply.results or reply.is_last):
+            _end_array(outbound, reply.start - 1)
         return False
     _, mark, position, values = reply.results[0]
     results = outbound.results
@@ -169,9 +181,8 @@ def take_page(outbound: OutboundBatch, reply: Reply) -> bool:
 
 def whole_results(outbound: OutboundBatch) -> list[Any]:
     """Return the results when all pages have arrived."""
-    for position in range(len(outbound.results)):
-        _end_array(outbound, position)
-    return outbound.results[: len(outbound.slots)]
+    del outbound.results[len(outbound.slots) :]
+    return outbound.results
 
 
 def _end_array(outbound: OutboundBatch, position: int) -> None:

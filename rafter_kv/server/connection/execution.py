@@ -127,13 +127,6 @@ def execute_queued(connection: ClientConnection, order: CommandOrder | None) -> 
     return PENDING
 
 
-def _freeing(commands: list[list[bytes]]) -> Work:
-    """Empty a list incrementally. Its commands stay whole, since batches may still have them."""
-    while commands:
-        del commands[-STEPS_PER_PAGE:]
-        yield STEPS_PER_PAGE // 8
-
-
 def _spec_of(command: list[bytes]) -> CommandSpec:
     spec = COMMANDS[command[0]]
     found = find_subcommand(spec, command) if spec.subcommands else spec
@@ -147,7 +140,9 @@ class _Execution(ReplySlot):
     __slots__ = (
         "_client",
         "_holds",
+        "_is_flat",
         "_is_interactive",
+        "_large",
         "_messages",
         "_own",
         "_position",
@@ -161,6 +156,8 @@ class _Execution(ReplySlot):
         self._client = connection
         self._slot, self._position = connection.own_slot(), connection.current_position
         self._own: list[int] = []  # the commands that the connection answers
+        self._large: list[int] = []  # the steps with many arguments
+        self._is_flat = True  # whether no reply is an array
         self._protocols: list[int] = []  # of the replies, if HELLO has changed it
         self._messages: dict[int, list[list[bytes]]] | None = None
         self._holds = False
@@ -199,6 +196,8 @@ class _Execution(ReplySlot):
             else:
                 command[0] = spec.name
                 steps.append(Step(database, command, self, position))
+                if len(command) > ARGUMENTS_PER_PART_MAX:
+                    self._large.append(position)
         self._selected, self._is_interactive = database, is_interactive
 
     def _is_own(self, spec: CommandSpec, is_interactive: bool) -> bool:
@@ -236,14 +235,13 @@ class _Execution(ReplySlot):
         connection, level = self._client, self._client.front_end.feature_level
         if not transaction.is_small:
             transaction.user = connection.user.packed_rules
-            names = {*self.names()}
+            names = {*(self.commands or [self.command or b""])}
             if level >= EFFECTS_LEVEL and names & MESSAGES and names & RUNNING_SCRIPTS:
                 # Only the messages that one shard sends stay in order.
                 self._messages = {}
                 transaction.messages, transaction.is_interactive = self._messages, True
-            for step in transaction.steps:
-                if len(step.command) > ARGUMENTS_PER_PART_MAX:
-                    self.shorten(step.position)
+            for position in self._large:
+                self.shorten(position)
         own = [self.requests[position] for position in self._own]
         has_reports = track_transaction(connection, transaction, own)
         if shows_scripts(connection):
@@ -310,22 +308,39 @@ class _Execution(ReplySlot):
 
     def complete(self) -> None:
         """Answer EXEC, and add its commands to the connection's statistics."""
-        connection, results = self._client, self.replies
-        is_flat = not self._own
-        for position, result in enumerate(results):
+        if len(self.requests) > STEPS_AT_ONCE_MAX:
+            self._client.front_end.slices.begin_soon(self._complete_in_slices())
+        else:
+            self._inspect(0, len(self.replies))
+            self._answer()
+
+    def _complete_in_slices(self) -> Work:
+        commands = self.requests
+        for begin in range(0, len(commands), STEPS_PER_PAGE):
+            self._inspect(begin, min(begin + STEPS_PER_PAGE, len(commands)))
+            yield STEPS_PER_PAGE // 8
+        self._answer()
+        while commands:  # they stay whole, since batches may still have them
+            del commands[-STEPS_PER_PAGE:]
+            yield STEPS_PER_PAGE // 8
+
+    def _inspect(self, begin: int, end: int) -> None:
+        results = self.replies
+        for position in range(begin, end):
+            result = results[position]
             if isinstance(result, str):
                 self.has_errors = self.has_errors or is_error(result)
             elif not (result is None or isinstance(result, (bytes, int))):
-                is_flat = False
+                self._is_flat = False
                 if self.requests[position][0] in _MOVES and result == [NO_ARRAY]:
                     results[position] = None
-        now_seconds, commands = monotonic(), self.requests
+
+    def _answer(self) -> None:
+        connection, results, now_seconds = self._client, self.replies, monotonic()
         if connection.front_end.clients.statistics.count(self, now_seconds):
             show_commands(connection, self, now_seconds)
-        if len(commands) > STEPS_AT_ONCE_MAX:
-            connection.front_end.slices.begin_soon(_freeing(commands))
         reply: Result = results
-        if not is_flat:
+        if self._own or not self._is_flat:
             protocols = self._protocols or [self.protocol] * len(results)
             reply = Encoder.of_array(len(results), results, protocols)
         deliver((self._slot,), (self._position,), (reply,))

@@ -58,7 +58,7 @@ def show_commands(connection: ClientConnection, slot: ReplySlot, now_seconds: fl
         return
     seen = {b""}
     # They arrived together and have the same latency, so report one of each kind.
-    for name, request in zip(slot.names(), requests, strict=False):
+    for name, request in zip(slot.commands or [slot.command or b""], requests, strict=False):
         if name in seen:
             continue
         seen.add(name)

@@ -47,9 +47,10 @@ _LIFETIME_MAX: Final = 1 << 32
 class GroupPart:
     """What one group does for a transaction. It may have only `watched` keys."""
 
-    __slots__ = ("_positions", "_slots", "commands", "is_foreseen", "watched")
+    __slots__ = ("_positions", "_slices", "_slots", "commands", "is_foreseen", "watched")
 
-    def __init__(self) -> None:
+    def __init__(self, slices: Slices | None = None) -> None:
+        self._slices = slices
         self.commands: list[list[bytes]] = []
         self.is_foreseen = True
         """Whether each command returns OK, whatever it finds."""
@@ -74,7 +75,19 @@ class GroupPart:
 
     def deliver(self, results: list[Result]) -> None:
         """Deliver each command's result to its position. Called once, after execution."""
-        deliver(self._slots, self._positions, results)
+        if self._slices is not None and len(results) > STEPS_AT_ONCE_MAX:
+            self._slices.begin_soon(self._delivering(results))
+        else:
+            deliver(self._slots, self._positions, results)
+
+    def _delivering(self, results: list[Result]) -> Work:
+        slots, positions = self._slots, self._positions
+        while slots:
+            begin = max(0, len(slots) - STEPS_PER_PAGE)
+            deliver(slots[begin:], positions[begin:], results[begin : len(slots)])
+            del slots[begin:]
+            del positions[begin:]
+            yield STEPS_PER_PAGE // 8
 
 
 class _Results(ReplySlot):
@@ -111,7 +124,7 @@ class Division:
         """Return the part of a group, which is added if necessary."""
         part = self.parts.get(group)
         if part is None:
-            part = self.parts[group] = GroupPart()
+            part = self.parts[group] = GroupPart(self._groups.slices)
         return part
 
     def dividing(self) -> Work:
@@ -144,7 +157,7 @@ class Division:
                 self._add_small(step, spec, at)
 
     def succeed(self) -> None:
-        """End the transaction. All parts have got their results."""
+        """End the transaction. All parts have got their results, or are delivering them."""
         results = self._results
         results.waiting -= 1
         if not results.waiting:

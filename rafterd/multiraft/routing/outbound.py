@@ -10,6 +10,8 @@ from rafter_core.sessions.completion import Completion
 
 _SHORT_BYTES_MAX: Final = 2 << 20
 _BYTES_PER_SECOND_MIN: Final = 8 << 20
+_COMMAND_BYTES: Final = 64
+"""Decoding one command takes as long as sending this many bytes."""
 
 
 class OutboundBatch:
@@ -64,6 +66,7 @@ class OutboundBatch:
         """The deadline before any extension."""
         self.is_read = batch.write_positions == []
         self.is_unit = False
+        """Whether its commands are one transaction. They then have the same slot."""
         self.is_local = False
         """Whether attempt 1 asks only for a read index, so that a follower can answer."""
         self.epoch = route.epoch
@@ -107,11 +110,11 @@ class OutboundBatch:
         return self.target is not None
 
     def note_posted(self, item: list[object], now_seconds: float) -> None:
-        """Begin to wait for the reply, but leave a request of megabytes time to arrive.
+        """Begin to wait for the reply, but leave a request of megabytes time to be decoded.
 
         Another copy would only delay it. Such a batch has the commands of one connection.
         """
-        size_bytes = 0
+        size_bytes = _COMMAND_BYTES * len(self.slots)
         for field in item:
             if isinstance(field, (bytes, LongBytes)):
                 size_bytes += len(field)
@@ -372,11 +375,15 @@ def poison_reads(outstanding: deque[OutboundBatch]) -> None:
     """
     later_writers: set[int] = set()
     for outbound in reversed(outstanding):
-        if not outbound.unresolved:
+        if outbound.is_read or not outbound.unresolved:
             _poison(outbound, later_writers, outbound.attempt)
             continue
         writes = outbound.batch.write_positions
-        is_write = set(range(len(outbound.slots))) if writes is None else set(writes)
+        if writes is None:
+            slots = outbound.slots[:1] if outbound.is_unit else outbound.slots
+            later_writers.update([id(slot.source) for slot in slots])
+            continue
+        is_write = set(writes)
         for index in range(len(outbound.slots) - 1, -1, -1):
             connection = id(outbound.slots[index].source)
             if index in is_write:

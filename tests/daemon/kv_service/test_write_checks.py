@@ -9,9 +9,10 @@ from rafter_core.sessions.batch import Batch, pack_commands
 from rafter_kv.costs import CHECKS_PER_PAGE
 from rafter_kv.data.machine.batch_rules import refuse_all
 from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER
-from rafter_kv.data.script_requests import KILL, RENEW, SCRIPT_KIND
+from rafter_kv.data.script_requests import KILL, OPEN, READ_INDEX, RENEW, SCRIPT_KIND
 from rafter_kv.results import OK
 from rafterd.kv_service import write_checks
+from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.requests import ReplyStatus
 from tests.daemon.script_bench import ScriptBench, script
 
@@ -37,6 +38,14 @@ def test_later_requests_keep_their_order() -> None:
         "read": b"%d" % (COUNT + 1),
     }
     bench.check_follower()
+
+
+def test_the_results_of_a_long_transaction_are_sent_in_pages() -> None:
+    bench = checking()
+    bench.run()
+    pages = [reply.results for _, reply in bench.answers if reply.results]
+    assert max(map(len, pages)) == BATCH_COMMANDS_MAX
+    assert [each for page in pages for each in page][1:-1] == [*range(1, COUNT + 1)]
 
 
 def test_a_second_long_transaction_waits_for_its_own_check() -> None:
@@ -80,10 +89,13 @@ def test_a_transaction_does_not_start_if_its_check_was_delayed_past_the_deadline
 def test_routers_hear_of_requests_while_their_check_waits_for_other_work() -> None:
     bench = checking()
     bench.send("write", "INCR n", origin=OTHER)
+    bench.direct("open", [OPEN, b"7", b"0", b"0", b"other"])
+    bench.direct("index", [READ_INDEX, b"1"])  # its router repeats it as an ordinary read
     bench.service.keep_time()
     assert [(name, reply.is_last) for name, reply in bench.answers] == [
         ("long", False),
         ("write", False),
+        ("open", False),
     ]
 
 
