@@ -50,6 +50,13 @@ COPIES: Final = _Meter()
 """Accumulates the cost of copying shared buckets and long strings in plain functions."""
 
 
+def keeping_result(work: Incremental[Item], results: list[Item]) -> Incremental[Item]:
+    """Also append the result to a list: catching StopIteration would build a traceback."""
+    result = yield from work
+    results.append(result)
+    return result
+
+
 def pages_of(items: Iterable[Item], cost: int = 1) -> Iterator[list[Item]]:
     """Yield items in pages that are worth one yield each, given the cost of an item."""
     iterator = iter(items)

@@ -72,6 +72,9 @@ class ScriptService(ScriptHooks):
         self._new_number = environment.front_end.lanes.new_number
         self._fiber: Fiber | None = None
         self._evaluating: tuple[Request, Evaluator] | None = None
+        # The reads of a pipeline share an evaluator, while what it was made from stays the same.
+        self._reader: Evaluator | None = None
+        self._reader_state: object = None
         self._is_ticking = False
         # The EXECUTE requests in progress, by router and ticket.
         self._executing: dict[tuple[object, int], Request] = {}
@@ -194,8 +197,13 @@ class ScriptService(ScriptHooks):
 
     def _run_read_only(self, database: int, command: Arguments, now_ms: int) -> Result:
         """Run a script as a read, at its place between the entries."""
-        fiber = Fiber(self._slices)
-        evaluator = self._evaluator(now_ms, fiber, self._may_read)
+        fiber, machine = Fiber(self._slices), self._machine
+        libraries = machine.databases.scripts.libraries
+        state: object = (now_ms, self._service.time.ahead_ms, machine.migration.table, libraries)
+        evaluator, self._reader = self._reader, None
+        if evaluator is None or state != self._reader_state:
+            evaluator = self._evaluator(now_ms, fiber, self._may_read)
+        evaluator.overlay.fiber = fiber
         results: list[Result] = []
 
         def run() -> None:
@@ -206,7 +214,11 @@ class ScriptService(ScriptHooks):
             yield from fiber.rest()
             return results[0]
 
-        return LongCommand(finish()) if fiber.begin(run) else results[0]
+        if fiber.begin(run):
+            return LongCommand(finish())
+        if self._service.is_settled and not evaluator.overlay.written_bytes:
+            self._reader, self._reader_state = evaluator, state
+        return results[0]
 
     def _may_read(self, keys: Iterable[bytes] | None) -> bool:
         """Return whether keys are free. A long read may outlast the leadership and its locks."""
@@ -260,6 +272,7 @@ class ScriptService(ScriptHooks):
         if self._fiber is not None:
             self._fiber.cancel()
         self._workspaces.clear()
+        self._reader = self._reader_state = None
         for request in [*self._executing.values()]:
             self._executed(request, LOST)
         self._environment.workspaces.pop(self._replica.group, None)

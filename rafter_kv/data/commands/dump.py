@@ -33,6 +33,7 @@ from rafter_kv.data.rdb.payload import (
     level_of,
     load,
     load_in_slices,
+    load_pairs,
 )
 from rafter_kv.data.rdb.values import Value as PlainValue
 from rafter_kv.data.rdb.values import before_redis_8
@@ -41,8 +42,11 @@ from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import existing_limit, write_limit
 from rafter_kv.data.state.table.hashing import bucket_of
 from rafter_kv.data.values.collection import Value
+from rafter_kv.data.values.columns import encode_exactly
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.long_string import LONG_BYTES
+from rafter_kv.data.values.packed_array import OF_TABLE, PACKED_BYTES_MAX, as_dense
+from rafter_kv.data.values.packed_collection import EMPTY_HASH, MEMBERS_MAX, PackedCollection
 from rafter_kv.data.values.sorted_set import SortedSet
 from rafter_kv.data.values.stream import Stream
 from rafter_kv.results import (
@@ -69,6 +73,7 @@ _BAD_DATA: Final = "-ERR Bad data format"
 _IDLE_SECONDS_MAX: Final = 1 << 31
 _WHOLE_BYTES_MAX: Final = 32 << 10
 """Shorter payloads are validated first. Part of the state machine: it decides between errors."""
+_PACKED_PAYLOAD_BYTES_MAX: Final = 8 << 10
 _PART_BYTES: Final = 16 << 10
 _PER_MEMBER: Final = "O(N) where N is the number of members of the value and their length."
 
@@ -142,7 +147,9 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     if level_of(payload) >= NEWER_PAYLOADS_LEVEL and NEWER not in options:
         return _BAD_FOOTER
     try:
-        value = yield from _loaded(payload, options.get(AHEAD, 0), has_new_options(keyspace))
+        value: Value | None = _small_hash(payload, keyspace.may_pack_densely)
+        if value is None:
+            value = yield from _loaded(payload, options.get(AHEAD, 0), has_new_options(keyspace))
     except RdbError as error:
         return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA
     # Only decompression is bound by the setting: a longer string may be moving between groups.
@@ -161,6 +168,18 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     if deadline_ms:
         keyspace.set_deadline(key, deadline_ms, b"")
     return OK
+
+
+def _small_hash(payload: bytes, may_be_dense: bool) -> PackedCollection | None:
+    """Return a small, valid hash in its packed form, without building it first. Raises RdbError."""
+    pairs = load_pairs(payload) if len(payload) <= _PACKED_PAYLOAD_BYTES_MAX else []
+    count = len({pairs[at] for at in range(0, len(pairs), 2)})
+    if not 0 < count <= MEMBERS_MAX or 2 * count != len(pairs):
+        return None
+    data = encode_exactly([1, *pairs])
+    if len(data) > PACKED_BYTES_MAX:
+        return None
+    return PackedCollection(EMPTY_HASH.number, as_dense(data, OF_TABLE) if may_be_dense else data)
 
 
 def _loaded(payload: bytes, ahead_ms: int, has_stream_options: bool) -> Incremental[Value]:

@@ -11,8 +11,11 @@ from rafter_kv.data.commands.declare import GROW_FAST, READ_FAST, VARIES, WRITE_
 from rafter_kv.data.commands.hash_access import read_hash, take_hash
 from rafter_kv.data.commands.long_commands import incremental, run_inline
 from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.columns import encode_exactly
 from rafter_kv.data.values.expiring_hash import DEADLINE_MAX, ExpiringHash, as_expiring
 from rafter_kv.data.values.hash_value import HashValue
+from rafter_kv.data.values.packed_array import decode
+from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.results import (
     NOT_AN_INTEGER,
     Arguments,
@@ -33,6 +36,7 @@ _EXPIRE_UNITS: Final = {
     b"HPEXPIREAT": b"PXAT",
 }
 _UNITS: Final = (b"EX", b"PX", b"EXAT", b"PXAT")
+_REWRITTEN_BYTES_MAX: Final = 1024
 _NO_FIELDS: Final = "-ERR Mandatory argument FIELDS is missing or not at the right position"
 _MISMATCH: Final = "-ERR The `numfields` parameter must match the number of arguments"
 
@@ -262,6 +266,30 @@ class _Write:
         return 1
 
 
+def _expire_packed(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """Set the deadline of one field of an idle hash, which stays packed; None in other cases."""
+    key = arguments[1]
+    value = keyspace.table.get(key)
+    if not isinstance(value, PackedCollection) or len(value.data) > _REWRITTEN_BYTES_MAX:
+        return None
+    if keyspace.on_miss is not None or 0 < keyspace.table.found_ms <= now_ms:
+        return None
+    index = keyspace.field_deadlines  # has only the hashes with deadlines
+    if index is None or (index.get(keyspace.table.bucket_of(key), key) or 0) <= now_ms:
+        return None
+    options = parse_fields(arguments, now_ms)
+    if options.deadline_ms <= now_ms or options.condition or options.end != options.first + 1:
+        return None
+    items, field = decode(value.data), arguments[options.first]
+    for at in range(1, len(items), 3):
+        name: bytes = items[at]
+        if name == field:
+            items[at + 2] = options.deadline_ms
+            keyspace.replace(key, PackedCollection(value.number, encode_exactly(items)), b"hexpire")
+            return [items[at + 1] if arguments[0] == b"HGETEX" else 1]
+    return None
+
+
 def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
     try:
         options = parse_fields(arguments, 0)
@@ -293,6 +321,9 @@ def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
          shift_times=_shift_times)  # fmt: skip
 def change(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HEXPIRE and its like, HPERSIST, HGETEX and HGETDEL: key [options] FIELDS count field…."""
+    result = _expire_packed(keyspace, arguments, now_ms)
+    if result is not None:
+        return result
     fields = take_hash(keyspace, arguments[1], (), now_ms) or HashValue()
     write = _Write(keyspace, arguments[1], fields, parse_fields(arguments, now_ms), now_ms)
     return run_inline(write.each_field(arguments))

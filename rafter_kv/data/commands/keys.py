@@ -1,7 +1,8 @@
 """Commands on keys of any type: DEL, EXISTS, KEYS, SCAN, FLUSHALL."""
 
-from typing import Final, NamedTuple
+from typing import Final
 
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.algorithms.patterns import parse_pattern
 from rafter_kv.data.command_spec import Access, Routing, Trait
@@ -25,7 +26,7 @@ from rafter_kv.data.commands.declare import (
     data_commands,
 )
 from rafter_kv.data.commands.long_commands import incremental
-from rafter_kv.data.state.key_walk import keys_of, pick_key, scan_keys
+from rafter_kv.data.state.key_walk import keys_in, pick_key, scan_keys
 from rafter_kv.data.state.keyspace import KeySpace, type_name
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.results import (
@@ -91,44 +92,54 @@ def keys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
     """KEYS pattern: all matching keys of the group."""
     pattern = yield from parse_pattern(arguments[1])
     found: list[Result] = []
-    for number in range(BUCKET_COUNT):
-        if keyspace.table.count_in(number):
-            matching = yield from pattern.select([*keys_of(keyspace, now_ms, number, number + 1)])
-            found += matching
-            yield keyspace.table.count_in(number)
+    number = keyspace.table.locate(0, 0)[0]
+    while number < BUCKET_COUNT:
+        listed: list[bytes] = []
+        cost = 0
+        while number < BUCKET_COUNT and cost < STEPS_PER_SLICE:
+            listed += keys_in(keyspace, number, now_ms)
+            cost += keyspace.table.count_in(number)
+            number = keyspace.table.locate(number + 1, 0)[0]
+        matching = yield from pattern.select(listed)
+        found += matching
+        yield cost
     return found
 
 
-class ScanOptions(NamedTuple):
+class ScanOptions:
     """The MATCH, COUNT and TYPE options of SCAN."""
 
-    keys_count: int
-    pattern: bytes
-    type_name: str
-    """In lower case; "" for all."""
+    __slots__ = ("keys_count", "pattern", "type_name")
+
+    def __init__(self) -> None:
+        self.keys_count = SCAN_COUNT_DEFAULT
+        self.pattern = b"*"
+        self.type_name = ""
+        """In lower case; "" for all."""
 
 
 def scan_options(arguments: Arguments) -> ScanOptions | str:
     """Return the options of a SCAN, or an error. The last of a repeated option wins."""
     if len(arguments) % 2:
         return SYNTAX_ERROR
-    count, pattern, kind = SCAN_COUNT_DEFAULT, b"*", ""
-    for option, value in zip(arguments[2::2], arguments[3::2], strict=True):
-        match option.upper():
+    options = ScanOptions()
+    for at in range(2, len(arguments), 2):
+        value = arguments[at + 1]
+        match arguments[at].upper():
             case b"COUNT":
                 number = parse_integer(value)
                 if number is None:
                     return NOT_AN_INTEGER
                 if number < 1:
                     return SYNTAX_ERROR
-                count = min(number, SCAN_COUNT_MAX)
+                options.keys_count = min(number, SCAN_COUNT_MAX)
             case b"MATCH":
-                pattern = value
+                options.pattern = value
             case b"TYPE":
-                kind = value.lower().decode("latin-1")
+                options.type_name = value.lower().decode("latin-1")
             case _:
                 return SYNTAX_ERROR
-    return ScanOptions(count, pattern, kind)
+    return options
 
 
 @command(b"SCAN", -2, READ, "2.8.0", "Iterates over the keys.", "O(1) for every call.",
@@ -150,11 +161,15 @@ def scan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
     if isinstance(options, str):
         return options
     page = yield from scan_keys(keyspace, position, options.keys_count, now_ms)
-    pattern = yield from parse_pattern(options.pattern)
-    matching, kind = (yield from pattern.select(page.keys)), options.type_name
+    matching = page.keys
+    if options.pattern != b"*":
+        pattern = yield from parse_pattern(options.pattern)
+        matching = yield from pattern.select(matching)
+    if not options.type_name:
+        return [b"%d" % page.position, [*matching]]
     found: list[Result] = []
     for part in pages_of(matching):
-        found += [key for key in part if not kind or keyspace.is_of(key, kind)]
+        found += [key for key in part if keyspace.is_of(key, options.type_name)]
         yield len(part) // 2
     return [b"%d" % page.position, found]
 

@@ -9,7 +9,14 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import CHANGES_PER_PAGE, COPIES, INLINE_BUDGET, PICK_COST, Incremental
+from rafter_kv.costs import (
+    CHANGES_PER_PAGE,
+    COPIES,
+    INLINE_BUDGET,
+    PICK_COST,
+    Incremental,
+    keeping_result,
+)
 from rafter_kv.data.command_spec import Operation
 from rafter_kv.data.commands.long_replies import reply_in_parts
 from rafter_kv.data.state.keyspace import KeySpace
@@ -29,19 +36,12 @@ Change: TypeAlias = Callable[[Any, Arguments, int, int], int]
 def run_inline(work: Incremental[Result]) -> Result:
     """Return the result of work or, if the budget does not suffice, the rest as a `LongCommand`."""
     results: list[Result] = []
-    rest, cost = _keeping_result(work, results), 0
+    rest, cost = keeping_result(work, results), 0
     for spent in rest:
         cost += spent
         if cost >= INLINE_BUDGET:
             return LongCommand(rest)
     return results[0]
-
-
-def _keeping_result(work: Incremental[Result], results: list[Result]) -> Incremental[Result]:
-    """Also append the result to a list: catching StopIteration would build a traceback."""
-    result = yield from work
-    results.append(result)
-    return result
 
 
 def incremental(handler: Callable[[KeySpace, Arguments, int], Incremental[Result]]) -> Operation:

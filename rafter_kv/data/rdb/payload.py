@@ -11,7 +11,8 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.errors import FooterError, RdbError
 from rafter_kv.data.rdb.expiring_hashes import redis_fields, redis_head
-from rafter_kv.data.rdb.primitives import write_length
+from rafter_kv.data.rdb.packed import unpack_listpack
+from rafter_kv.data.rdb.primitives import read_count, read_string, write_length
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.stream_writer import write_stream
 from rafter_kv.data.rdb.types import REDIS_7_2, REDIS_7_4, REDIS_NEWEST, VALKEY_9, ValueType
@@ -35,6 +36,7 @@ _VERSIONS: Final[dict[int, int]] = {
     ValueType.STREAM_4: 13,
     ValueType.STREAM_5: 14,
 }
+_PLAIN_HASHES: Final = bytes((ValueType.HASH, ValueType.HASH_LISTPACK))
 _JOINED_BYTES_MAX: Final = 1 << 20
 _VERSION_OLDEST: Final = 6
 """The version of Redis 2.6, which introduced RESTORE."""
@@ -42,7 +44,9 @@ _VERSION_OLDEST: Final = 6
 
 def version_of(payload: bytes) -> int:
     """Return the format version in the footer of a payload."""
-    return int.from_bytes(payload[-_FOOTER_BYTES:-8], "little")
+    if len(payload) < _FOOTER_BYTES:
+        return int.from_bytes(payload[:-8])
+    return payload[-_FOOTER_BYTES] | payload[1 - _FOOTER_BYTES] << 8
 
 
 def is_known(version: int) -> bool:
@@ -124,6 +128,20 @@ def load(payload: bytes) -> Value:
     return value
 
 
+def load_pairs(payload: bytes) -> list[bytes]:
+    """Return the fields and values of a hash without deadlines, unchecked; [] for another type.
+
+    Raises as `load` does.
+    """
+    if not payload or payload[0] not in _PLAIN_HASHES:
+        return []
+    _check_version(payload)
+    source = _body(payload, crc64(payload[:-8]))
+    if source.take_byte() == ValueType.HASH_LISTPACK:
+        return unpack_listpack(read_string(source))
+    return [read_string(source) for _ in range(2 * read_count(source))]
+
+
 def load_in_slices(payload: bytes, part_bytes: int) -> Generator[int, None, Iterator[Value]]:
     """Check a payload in slices; return an iterator over its value, as `read_value` does.
 
@@ -145,11 +163,15 @@ def _check_version(payload: bytes) -> None:
         raise FooterError("it is of a newer version")
 
 
-def _read(payload: bytes, checksum: int, part_bytes: int) -> Iterator[Value]:
-    body_bytes, version = len(payload) - _FOOTER_BYTES, version_of(payload)
+def _body(payload: bytes, checksum: int) -> Source:
     if checksum != int.from_bytes(payload[-8:], "little"):
         raise FooterError("its checksum is wrong")
-    source = Source(payload, size_bytes=body_bytes, inflated_bytes_max=INFLATED_BYTES_MAX)
+    body_bytes = len(payload) - _FOOTER_BYTES
+    return Source(payload, size_bytes=body_bytes, inflated_bytes_max=INFLATED_BYTES_MAX)
+
+
+def _read(payload: bytes, checksum: int, part_bytes: int) -> Iterator[Value]:
+    source, version = _body(payload, checksum), version_of(payload)
     kind = source.take_byte()
     if kind > ValueType.STREAM_3 and version <= REDIS_7_2:
         raise RdbError(unread_kind(kind))

@@ -91,11 +91,9 @@ class Deadlines:
 
     def parts(self) -> list[Sized]:
         """Return its components, to be freed incrementally."""
-        return [
-            RemovedBuckets([*self.by_bucket]),
-            RemovedBuckets([*self._heaps]),
-            self._due_buckets,
-        ]
+        if not self._due_buckets:
+            return []
+        return [RemovedBuckets(self.by_bucket), RemovedBuckets(self._heaps), self._due_buckets]
 
     def _first(self) -> tuple[int, int] | None:
         """Discard stale entries until the earliest live (deadline, bucket) is on top."""

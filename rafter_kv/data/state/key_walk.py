@@ -33,7 +33,7 @@ def keys_of(
     """Iterate over the keys at `now_ms` in a range of buckets. The key space must not change."""
     for number in range(first, end):
         if keyspace.table.count_in(number):
-            yield from _keys_in(keyspace, number, now_ms)
+            yield from keys_in(keyspace, number, now_ms)
 
 
 def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:
@@ -45,7 +45,7 @@ def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:
     for _ in range(_PICKS_MAX if count else 0):
         index = rng.below(count)
         number, index = _locate(keyspace, index)
-        key = _keys_in(keyspace, number, 0)[index]
+        key = keys_in(keyspace, number, 0)[index]
         if not keyspace.is_due(key, now_ms):
             return key
     return None
@@ -89,7 +89,7 @@ def scan_keys(
         hidden = keyspace.table.count_in(number) - size
         if not threshold and seen < count and seen + size <= count + count // 8:
             # The usual case for many keys: without hashes, which take longer than the rest.
-            found += _keys_in(keyspace, number, now_ms)
+            found += keys_in(keyspace, number, now_ms)
             seen += size
             yield size // _KEYS_PER_STEP
         elif seen >= count or (2 * seen >= count and size > STEPS_PER_SLICE):
@@ -150,7 +150,7 @@ def _visible(keyspace: KeySpace, keys: list[bytes]) -> list[bytes]:
     return [key for key in keys if not moving.has(key)]
 
 
-def _keys_in(keyspace: KeySpace, number: int, now_ms: int) -> list[bytes]:
+def keys_in(keyspace: KeySpace, number: int, now_ms: int) -> list[bytes]:
     """Return the visible keys of a bucket, in the same order on all replicas if necessary."""
     keys = _visible(keyspace, keyspace.table.keys_in(number, now_ms))
     return sorted(keys) if keyspace.repeats_reads else keys

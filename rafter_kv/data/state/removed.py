@@ -20,8 +20,16 @@ class RemovedBuckets:
     __slots__ = ("_buckets",)
 
     def __init__(self, buckets: list[Any]) -> None:
-        """Take ownership of a list, and empty it while freeing. The buckets are not modified."""
-        self._buckets = buckets
+        """Keep the buckets that hold anything. They are not modified."""
+        self._buckets: list[Any] = []
+        empty: object = None
+        for bucket in buckets:
+            if bucket is empty:  # unused buckets share one object
+                continue
+            if bucket:
+                self._buckets.append(bucket)
+            else:
+                empty = bucket
 
     def __len__(self) -> int:
         return len(self._buckets)
@@ -29,8 +37,6 @@ class RemovedBuckets:
     def allocations(self) -> list[Sized]:
         """Return the rest, and the last bucket with its collections."""
         buckets = self._buckets
-        while buckets and not buckets[-1]:
-            buckets.pop()
         if not buckets:
             return []
         found = _collections([*buckets[-1].values()] if isinstance(buckets[-1], dict) else [])

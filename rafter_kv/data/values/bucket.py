@@ -19,6 +19,9 @@ USES_MAX: Final = 16
 NO_DIGEST: Final = b""
 digest_of: Final[Callable[[bytes], bytes]] = xxh3_64_digest
 _REVERSED: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
+_KNOWN_SECTORS_MAX: Final = 2048
+_known_sectors: Final[dict[tuple[int, int, int], bytes]] = {}
+"""At most 1.5 MB. Python's hash of an array has 64 bits and a secret key."""
 
 
 def low_bits(digest: bytes) -> int:
@@ -113,10 +116,9 @@ class Bucket:
 
         The list ends with the bucket, or beyond the place of its entry number `count`.
         """
-        members = self.listed()
+        members = self._listed_for(count)
         if not self._sectors or self._depth != depth:
-            self._sectors = _sectors_of(self.keys() if members is None else members, depth)
-            self._depth = depth
+            self._sectors, self._depth = self._find_sectors(depth), depth
         sectors = self._sectors
         found: list[Any] = []
         for sector in range(first >> PLACE_BITS - 8 - depth & 255, 256):
@@ -133,6 +135,12 @@ class Bucket:
                 break
         found.sort()
         return found
+
+    def _listed_for(self, count: int) -> list[bytes] | None:  # noqa: ARG002 - overridden
+        return self.listed()
+
+    def _find_sectors(self, depth: int) -> bytes:
+        return _sectors_of(self.keys(), depth)
 
     def _resized(self, growth: int) -> None:
         self.count += growth
@@ -272,6 +280,19 @@ class PackedBucket(Bucket):
     def member_at(self, index: int) -> bytes:
         at = packed_array.skip(self.data, self.begin, 2 * index if self.has_values else index)
         return packed_array.string_at(self.data, at)
+
+    def _listed_for(self, count: int) -> list[bytes] | None:
+        return self.keys() if count > USES_MAX else None
+
+    def _find_sectors(self, depth: int) -> bytes:
+        """Use a cache: an idle collection gets a new bucket for each page of a scan."""
+        name = hash(self.data), self.count, depth
+        sectors = _known_sectors.get(name)
+        if sectors is None:
+            if len(_known_sectors) >= _KNOWN_SECTORS_MAX:
+                _known_sectors.clear()
+            sectors = _known_sectors[name] = _sectors_of(self.keys(), depth)
+        return sectors
 
     def copy(self) -> PackedBucket:
         return PackedBucket(self.data, self.has_values)

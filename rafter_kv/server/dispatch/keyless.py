@@ -53,6 +53,9 @@ def ask_groups(
     front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
 ) -> int:
     """Submit a command that names no key; return 1 if it is answered already."""
+    if slot.connection.few_keys_in is front_end and spec.name == b"KEYS":
+        _gather(front_end, spec, command, slot, position, front_end.groups)
+        return 0
     is_further_page = spec.routing is Routing.CURSOR and command[1].strip(b"0")
     if is_further_page or not slot.connection.answers_for_shard:
         return _ask(front_end, spec, command, slot, position, front_end.groups)

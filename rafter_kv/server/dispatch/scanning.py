@@ -82,6 +82,8 @@ class KeysWalk:
     """One KEYS command. It scans the slots that the groups own now, wherever they move.
 
     So it has the guarantees of SCAN. Pages are kept encoded, which takes less memory.
+
+    If the only group fits into one page, further KEYS among the waiting commands need no walk.
     """
 
     def __init__(
@@ -94,7 +96,7 @@ class KeysWalk:
         self._slot = slot
         self._position = at
         self._pages: list[Encoded] = []
-        self._count = self._in_flight = 0
+        self._count = self._in_flight = self._rounds = 0
         self._error: str | None = None
 
     def begin(self) -> None:
@@ -112,6 +114,7 @@ class KeysWalk:
 
     def _take(self, keys: list[bytes]) -> bool:
         self._count += len(keys)
+        self._rounds += 1
         if keys:
             self._pages.append(Encoded(encode(keys, 2).partition(b"\n")[2]))  # without the header
         return self._error is None
@@ -124,4 +127,8 @@ class KeysWalk:
             pages, self._pages = self._pages, []
             reply = self._error or Encoder.of_array(self._count, pages, [2] * len(pages))
             deliver((self._slot,), (self._position,), (reply,))
-            self._slot.connection.release()
+            source = self._slot.connection
+            if self._rounds == len(self._front_end.groups) == 1 and self._error is None:
+                source.few_keys_in = self._front_end
+            source.release()
+            source.few_keys_in = None

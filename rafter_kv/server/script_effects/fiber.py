@@ -11,6 +11,7 @@ from greenlet import getcurrent, greenlet
 from mypy_extensions import mypyc_attr
 
 from rafter_core.slices import STEPS_PER_TURN, Slices, Work
+from rafter_kv.costs import keeping_result
 
 PAUSE_COST: Final = 8 * STEPS_PER_TURN
 """A fiber lets the event loop run after this much work: a few milliseconds."""
@@ -170,13 +171,10 @@ class Fiber:
 
     def finish(self, work: Generator[int, None, Value]) -> Value:
         """Run incremental work to its end, with pauses."""
-        while True:
-            try:
-                cost = next(work)
-            except StopIteration as end:
-                value: Value = end.value
-                return value
+        results: list[Value] = []
+        for cost in keeping_result(work, results):
             self.spend(cost)
+        return results[0]
 
     def run_body(self) -> None:
         """Run the function; called by the greenlet."""

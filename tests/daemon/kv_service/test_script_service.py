@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rafter_core import MessageKind
-from rafter_kv.data.script_requests import CROSS_GROUP, FUNCTION_KIND, SCRIPT_KIND
+from rafter_kv.data.script_requests import CROSS_GROUP, FUNCTION_KIND, RUN, SCRIPT_KIND
 from rafter_kv.results import OK
 from rafterd.kv_service.script_service import BATCHES_MAX
 from rafterd.multiraft.routing.group_service import ENTRY_BYTES_MAX
@@ -227,3 +227,16 @@ def test_a_router_gives_up_a_script_when_a_second_leader_is_lost_with_it(
         assert (slot.replies, bench.tick()) == ([UNKNOWN_OUTCOME], [])
     else:
         assert is_open(slot)
+
+
+def test_read_only_calls_at_one_time_see_the_library_that_was_loaded_between_them() -> None:
+    bench = ScriptBench()
+    source = b"""#!lua name=lib
+        redis.register_function{%b='f', callback=function() return %d end, flags={'no-writes'}}"""
+    call = [RUN, b"", b"FCALL_RO", b"f", b"0"]
+    for version, option in enumerate((b"function_name", b"FUNCTION_NAME")):
+        load = [RUN, b"", b"FUNCTION|LOAD", b"LOAD", b"REPLACE", source % (option, version)]
+        bench.send("load", load)
+        assert bench.settle() == {"load": b"lib"}
+        bench.send("call", call, call, sequence=0)
+        assert bench.settle() == {"call": version}

@@ -86,6 +86,19 @@ local function register(...)
     registered[#registered + 1] = flags
 end
 
+-- `register` for a library that has been accepted, without the checks that it has passed then.
+local OPTIONS, next = { function_name = true, callback = true, description = true, flags = true }, next
+local function register_again(name, callback)
+    if not registered then return register() end
+    if not callback then
+        for key in next, name do
+            if not OPTIONS[key] then return register(name) end
+        end
+        name, callback = name.function_name, name.callback
+    end
+    registered[name] = callback
+end
+
 local loading_redis, function_redis, function_globals = { register_function = register }, {}, {}
 for name, value in next, redis do
     if name == 'log' or type(value) ~= 'function' and not find(name, '^REPL') then loading_redis[name] = value end
@@ -98,6 +111,11 @@ function_globals.server = function_globals.redis
 local loading_api = protect(loading_redis, missing)
 local while_loading = protect({ redis = loading_api, server = loading_api }, missing)
 local without_alias = protect({ redis = loading_api }, missing)
+local reloading_redis = {}
+for name, value in next, loading_redis do reloading_redis[name] = value end
+reloading_redis.register_function = register_again
+local reloading_api = protect(reloading_redis, missing)
+local while_reloading = protect({ redis = reloading_api, server = reloading_api }, missing)
 local while_running = protect(function_globals, missing)
 local function_environment = protect({})
 function_globals._G = function_environment
@@ -115,4 +133,14 @@ local function register_all(code, hides_alias)
     return ok, message, result
 end
 
-return function_environment, register_all
+-- Like `register_all`, before a call. The table has only the functions by name.
+local function register_all_again(code)
+    setfenv(code, function_environment)
+    see.__index, registered = while_reloading, {}
+    local ok, message = xpcall(code, handle)
+    local result = registered
+    see.__index, registered = while_running, nil
+    return ok, message, result
+end
+
+return function_environment, register_all, register_all_again

@@ -334,7 +334,7 @@ local function handle(message)
 end
 globals.__redis__err__handler = handle
 
-local _, register_all = load_module('functions', globals, redis, protect, missing, handle)
+local _, register_all, register_all_again = load_module('functions', globals, redis, protect, missing, handle)
 
 -- Entry points --------------------------------------------------------------------------------
 
@@ -371,7 +371,7 @@ function entry.run(code, name, count, ...)
         return finish(xpcall(code, handle))
     end
     globals.KEYS, globals.ARGV = nil, nil
-    local ok, failure, functions = register_all(code)
+    local ok, failure, functions = register_all_again(code)
     if not ok then return finish(ok, failure) end
     return finish(xpcall(function() return functions[name](keys, arguments) end, handle))
 end

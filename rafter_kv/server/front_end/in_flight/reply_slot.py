@@ -20,7 +20,7 @@ from rafter_core.sessions.outcome import Outcome, Status, status_of
 from rafter_kv.data.commands.scan_walks import Slots
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import Encoder
-from rafter_kv.results import OK, Result, is_error
+from rafter_kv.results import OK, PagedArray, Result, is_error
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter
 from rafter_kv.server.front_end.monitoring.slow_log import shortened
 from rafter_kv.slot_table import MOVED
@@ -48,6 +48,7 @@ class CommandSource:
     __slots__ = (
         "answers_for_shard",
         "expected_slots",
+        "few_keys_in",
         "finds_data",
         "has_large_replies",
         "is_checked",
@@ -58,6 +59,8 @@ class CommandSource:
 
     def __init__(self, answers_for_shard: bool) -> None:
         self.answers_for_shard = answers_for_shard
+        self.few_keys_in: object = None
+        """While the commands behind a KEYS are dispatched: its `Groups`, if they had few keys."""
         self.finds_data = False
         """Whether its last blocking command has got data without waiting."""
         self.has_large_replies = False
@@ -334,8 +337,9 @@ def combine_sum(results: list[Result]) -> Result:
 
 
 def combine_arrays(results: list[Result]) -> Result:
-    """Join arrays: KEYS in a transaction."""
-    return [item for result in results if isinstance(result, list) for item in result]
+    """Join arrays: KEYS without a walk."""
+    arrays = [each.whole() if isinstance(each, PagedArray) else each for each in results]
+    return [item for array in arrays if isinstance(array, list) for item in array]
 
 
 def combine_one(results: list[Result]) -> Result:

@@ -9,10 +9,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from rafter_kv.data.commands.arguments import INTEGER_MAX
-from rafter_kv.data.commands.dump import dump_
+from rafter_kv.data.commands.dump import dump_, restore
+from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.payload import dump
 from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX, KeySpace
 from rafter_kv.data.values.long_string import LongString
+from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.results import LongCommand
 from tests.differential.dumping import ABSOLUTE, OTHER, RESTORE
 from tests.kv.differential import Pair
@@ -90,3 +92,12 @@ def test_a_long_string_is_dumped_in_slices_however_it_is_kept(
     result = dump_(keyspace, [b"DUMP", b"k"], 0)
     assert isinstance(result, LongCommand)
     assert result.whole() == dump(text)
+
+
+@pytest.mark.parametrize(("second", "reply"), [(b"b", "+OK"), (b"a", "-ERR Bad data format")])
+def test_a_small_hash_is_restored_packed_unless_a_field_repeats(second: bytes, reply: str) -> None:
+    keyspace, body = KeySpace(), b"\4\2\1a\1x\1%b\1y\6\0" % second
+    payload = body + crc64(body).to_bytes(8, "little")
+    assert restore(keyspace, [b"RESTORE", b"h", b"0", payload], 1) == reply
+    assert isinstance(keyspace.table.get(b"h"), PackedCollection) == (reply == "+OK")
+    assert dump_(keyspace, [b"DUMP", b"h"], 1) == (payload if reply == "+OK" else None)

@@ -5,9 +5,12 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from rafter_kv.data.commands import field_expiry
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.state.event_sink import EventSink
+from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.server.commands.permissions import key_access
 from rafter_kv.server.front_end.acl.user import READ
@@ -46,7 +49,8 @@ def random_command(chance: random.Random) -> list[bytes]:
     return [word.encode() for word in words]
 
 
-def test_replies_and_events_are_those_of_redis(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_replies_and_events_are_those_of_redis(tmp_path: Path, is_idle: bool) -> None:
     chance, group = random.Random(1), Group()
     group.now_ms = int(time.time() * 1000)
     group.run("SET text 1")
@@ -64,6 +68,8 @@ def test_replies_and_events_are_those_of_redis(tmp_path: Path) -> None:
             command = random_command(chance)
             if not DATA_COMMANDS[command[0]].accepts(len(command)):
                 continue
+            while is_idle and group.machine.databases.first.rest():
+                pass
             found, expected = encode(group.run(command), 2), client.command(*command)
             assert are_alike(command, found, expected), (command, found, expected)
             heard, message = [], listener.command(b"PING")
@@ -104,3 +110,18 @@ def test_commands_with_many_fields_have_a_result_for_each() -> None:
     assert group.run(f"HTTL h {clause}") == [7] * 1500
     assert group.run(f"HGETDEL h {clause}") == [b"v"] * 1500
     assert group.machine.used_bytes == 0
+
+
+def test_an_idle_hash_stays_packed_when_a_field_gets_a_deadline() -> None:
+    group = Group()
+    keyspace = group.machine.databases.first
+    group.run("HSETEX h PX 9000 FIELDS 2 a 1 b 2", "PEXPIRE h 7000")
+    while keyspace.rest():
+        pass
+    assert group.run("HGETEX h PX 50 FIELDS 1 b") == [b"2"]
+    assert isinstance(keyspace.table.get(b"h"), PackedCollection)
+    assert keyspace.next_deadline_ms() == group.now_ms + 50
+    group.now_ms += 50
+    assert group.run("HPEXPIRE h 100 FIELDS 1 b") == [-2]
+    assert group.run("PTTL h") == 6950
+    group.restart_follower()

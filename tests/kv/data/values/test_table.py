@@ -119,3 +119,17 @@ def test_a_sample_has_different_members(count: int) -> None:
 def test_a_negative_sample_may_repeat_members() -> None:
     assert len([*chain(*filled(3).sample(-50, SeededRandom(5).below))]) == 50
     assert [*chain(*Table().sample(-50, SeededRandom(5).below))] == []
+
+
+def test_arrays_of_equal_size_are_each_scanned_as_their_dict_is() -> None:
+    for prefix in (b"a", b"b", b"a"):
+        table = Table()
+        for number in range(300):
+            table.put(prefix + b"%d" % number, True)
+        position = -1
+        while position:
+            packed = Table()
+            assert packed.take_array(table.as_array(1), False, 512)
+            page = packed.scan(max(position, 0), 10)
+            assert page == table.scan(max(position, 0), 10)
+            position = page[0]

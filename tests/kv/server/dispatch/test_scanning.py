@@ -130,3 +130,20 @@ def test_a_group_with_several_ranges_is_counted_once(
     with redis.Redis(port=shard.port) as client:
         assert sorted(client.keys()) == keys_of(OWN)
         assert client.dbsize() == len(keys_of(OWN))
+
+
+@pytest.mark.parametrize(("count", "walks"), [(10, 1), (3000, 3)])
+def test_pipelined_keys_walk_only_a_large_keyspace_and_see_no_later_write(
+    count: int, walks: int
+) -> None:
+    front_end = FakeFrontEnd(1)
+    for number in range(count):
+        front_end.keyspaces[1].put(b"%d" % number, b"v")
+    with serving(front_end) as server, RawClient(server.port) as client:
+        for _ in range(2):
+            front_end.submitted.clear()
+            client.send(b"KEYS a\r\nKEYS a\r\nSET a 1\r\nKEYS a\r\nDEL a\r\n")
+            replies = b"".join(client.reply() for _ in range(5))
+            assert replies == b"*0\r\n*0\r\n+OK\r\n*1\r\n$1\r\na\r\n:1\r\n"
+            asked = [command[:2] for _, command, _ in front_end.submitted]
+            assert asked.count([b"SCAN", b"0"]) == walks
