@@ -116,7 +116,7 @@ def impossible_bases(source: str, closed: dict[str, set[str]]) -> list[str]:
     Nothing is said when such a class is defined: `TypeError` comes with its first object.
     """
     # Most files cannot have such a class, and parsing them all takes seconds.
-    mentioned = re.findall(r"class \w+\([^:]*|\w+ as ", source)
+    mentioned = re.findall(r"class \w+\([^:]*|\b\w+ as ", source)
     words = {*re.findall(r"\w+", " ".join(mentioned))}
     if all(map(words.isdisjoint, closed.values())):
         return []

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import itertools
+import multiprocessing
 import sys
 from collections.abc import Sized
+from concurrent.futures import ProcessPoolExecutor
 
 import pytest
 
@@ -53,6 +55,7 @@ class Machine:
         return list(freeing(self.parts))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", FILLING)
 @pytest.mark.parametrize(
     "removal", ["DEL k", "UNLINK k", "SET k v", "RENAME small k", "FLUSHALL", "FLUSHDB", "expiry"]
@@ -69,6 +72,7 @@ def test_a_large_value_is_freed_in_small_steps(kind: str, removal: str) -> None:
     assert max(steps) <= STEPS_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "removal"),
     scaled(
@@ -77,6 +81,12 @@ def test_a_large_value_is_freed_in_small_steps(kind: str, removal: str) -> None:
     ),
 )
 def test_no_part_holds_the_members_of_others_until_its_own_end(kind: str, removal: str) -> None:
+    # Counting blocks takes time in proportion to the heap, which is large in a test run.
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as fresh:
+        _assert_freed_gradually(fresh.submit(_blocks_while_freeing, kind, removal).result())
+
+
+def _blocks_while_freeing(kind: str, removal: str) -> list[int]:
     state = Machine(*FILLING[kind])
     if kind == "stream":
         reading = b"XREADGROUP GROUP g c COUNT 100 STREAMS k >".split()
@@ -86,8 +96,7 @@ def test_no_part_holds_the_members_of_others_until_its_own_end(kind: str, remova
         state.apply(1)  # the session lets go of the last replies
         state.parts.clear()
     state.apply(1, removal.encode().split())
-    blocks = [sys.getallocatedblocks(), *(sys.getallocatedblocks() for _ in freeing(state.parts))]
-    _assert_freed_gradually(blocks)
+    return [sys.getallocatedblocks(), *(sys.getallocatedblocks() for _ in freeing(state.parts))]
 
 
 def _assert_freed_gradually(blocks: list[int]) -> None:
@@ -109,6 +118,7 @@ def test_a_few_pages_of_pending_entries_are_not_freed_at_once(removal: str) -> N
     assert sum(state.steps()) >= 5000
 
 
+@pytest.mark.slow
 def test_an_image_frees_in_small_steps_what_was_flushed_meanwhile(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
