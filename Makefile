@@ -26,7 +26,7 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: dist image soak transcripts help venv compile run cluster test test-all test-library test-conda test-containers test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: dist image soak transcripts help venv compile run cluster test test-slow test-all test-library test-conda test-containers test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
 
 # List the targets.
 help:
@@ -84,13 +84,16 @@ cluster: $(RUNNABLE) ## Start three nodes on this machine in the foreground, to 
 
 # The suite uses three workers on two cores, since many tests wait. Tests selected with ARGS run in
 # one process, so --pdb works. Tests start Python hundreds of times and need its bytecode cache.
-test test-all: export PYTHONDONTWRITEBYTECODE :=
-test: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run the test suite, without the long tests
-	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not long')
+test test-slow test-all: export PYTHONDONTWRITEBYTECODE :=
+test: $(STAMP) tools $(if $(ARGS),,$(REWRITTEN)) ## Run the quick tests, before each commit
+	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not slow and not long' --durations 5)
+
+test-slow: $(STAMP) tools programs $(REWRITTEN) ## Run the tests that CI adds to `make test`
+	$(PYTEST) --numprocesses 3 -m 'slow and not long' $(ARGS)
 
 test-all: export RAFTER_TEST_ALL := 1
 test-all: EXTRA_PACKAGES := golang-go golang-etcd-server-dev golang-gopkg-redis.v5-dev php-cli php-predis
-test-all: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run all tests, with more seeds and larger data
+test-all: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run both and the long tests, with more seeds and larger data
 	$(PYTEST) $(or $(ARGS),--numprocesses 3)
 
 # Fill pytest's cache of rewritten assertions once, not in every worker. The test run reports errors.
@@ -112,7 +115,7 @@ test-library: $(RUNNABLE)
 	  timeout 60 venv/bin/python counter.py
 
 # This Python has neither os.memfd_create nor file seals, so shards are linked by sockets.
-# A loopback address of its own lets this run beside `make test`.
+# A loopback address of its own lets this run beside the other tests.
 test-conda: export RAFTER_COMPILE := 0
 # Run a library example and a server, interpreted, on conda-forge's Python 3.14.
 test-conda: tools

@@ -31,6 +31,20 @@ pytest.register_assert_rewrite("tests.cluster", "tests.daemon", "tests.different
 # scheduled costs several times what the callback does; to read such a place, leave the ten here.
 asyncio_constants.DEBUG_STACK_DEPTH = 0  # type: ignore[misc]  # final to all but tests
 
+SLOW_DIRECTORIES = (
+    "tests/bench/",
+    "tests/cluster/",
+    "tests/compiling/",
+    "tests/crash/",
+    "tests/differential/",
+    "tests/faults/",
+    "tests/fuzz/",
+    "tests/nemesis/",
+    "tests/programs/",
+    "tests/sim/",
+)
+"""Their tests are marked `slow`, unless they are marked `quick`."""
+
 SERIAL_GROUPS = (
     ("tests/cluster/",),
     (
@@ -69,6 +83,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--program-nodes", type=int, choices=(1, 3), default=3, help="the nodes of tests/programs"
     )
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if item.nodeid.startswith(SLOW_DIRECTORIES) and not item.get_closest_marker("quick"):
+        item.add_marker(pytest.mark.slow)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

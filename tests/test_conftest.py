@@ -1,6 +1,7 @@
-"""The suite's own rules for missing programs and temporary files."""
+"""The suite's own rules for slow tests, missing programs and temporary files."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -21,7 +22,9 @@ MODULES = {
 def run_suite(directory: Path, modules: dict[str, str], **environment: str) -> str:
     """Run the modules with the settings of this suite, and return the output."""
     for name, source in modules.items():
-        (directory / f"test_{name}.py").write_text(f"import pytest\n{source}\n")
+        folder, _, stem = name.rpartition("/")
+        (directory / folder).mkdir(parents=True, exist_ok=True)
+        (directory / folder / f"test_{stem}.py").write_text(f"import pytest\n{source}\n")
     options = ["-c", str(ROOT / "pyproject.toml"), "-p", "tests.conftest", "--color=no"]
     options += ["--rootdir=.", "--confcutdir=.", "--basetemp=files"]
     options += ["--continue-on-collection-errors", "."]
@@ -33,6 +36,7 @@ def run_suite(directory: Path, modules: dict[str, str], **environment: str) -> s
     return done.stdout + done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ci", "summary"), [("", "5 skipped in"), ("true", "2 failed, 1 skipped, 2 errors in")]
 )
@@ -40,6 +44,7 @@ def test_only_ci_requires_all_programs(tmp_path: Path, ci: str, summary: str) ->
     assert summary in run_suite(tmp_path, MODULES, CI=ci, PATH="")
 
 
+@pytest.mark.slow
 def test_only_failed_tests_keep_their_files(tmp_path: Path) -> None:
     source = (
         "def test(tmp_path, module_path):\n"
@@ -50,3 +55,20 @@ def test_only_failed_tests_keep_their_files(tmp_path: Path) -> None:
     assert "1 failed, 1 passed" in run_suite(tmp_path, {"failing": source, "passing": source})
     kept = {path.name for path in (tmp_path / "files").rglob("*") if path.is_file()}
     assert kept == {"test_failing.own", "test_failing.shared"}
+
+
+@pytest.mark.slow
+def test_a_test_is_slow_by_its_marker_or_its_directory(tmp_path: Path) -> None:
+    source = (
+        "def test_plain(): pass\n"
+        "@pytest.mark.slow\ndef test_slow(): pass\n"
+        "@pytest.mark.quick\ndef test_quick(): pass\n"
+        "@pytest.mark.quick\n@pytest.mark.slow\ndef test_both(): pass"
+    )
+    modules = {"tests/kv/unit": source, "tests/cluster/real": source}
+    output = run_suite(tmp_path, modules, PYTEST_ADDOPTS="-rp -m 'not slow'")
+    assert re.findall(r"PASSED tests/(\S+)", output) == [
+        "cluster/test_real.py::test_quick",
+        "kv/test_unit.py::test_plain",
+        "kv/test_unit.py::test_quick",
+    ]

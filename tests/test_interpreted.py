@@ -14,11 +14,14 @@ ROOT = Path(__file__).parents[1]
 MARKED = re.compile(rb"mark\.interpreted")
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(not is_compiled(), reason="they run like all others")
 def test_the_tests_that_need_interpreted_modules_pass(pytestconfig: pytest.Config) -> None:
     files = [path for path in ROOT.glob("tests/**/test_*.py") if MARKED.search(path.read_bytes())]
-    markers = f"interpreted and ({pytestconfig.option.markexpr or 'interpreted'})"
+    # A compiled `make test` skips the quick ones, so they run here too.
+    is_long_left_out = "not long" in pytestconfig.option.markexpr
+    markers = "interpreted and not long" if is_long_left_out else "interpreted"
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-m", markers, *sorted(files)],
         cwd=ROOT, env=os.environ | {"RAFTER_COMPILED": "0"}, capture_output=True, text=True,

@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from rafterd.prometheus import PREFIX
 from tests.daemon.supervisor import metrics_page
 from tests.support.repository import MARKDOWN_LINK, ROOMS, ROOT, text_files
@@ -41,6 +43,7 @@ def test_links_lead_to_existing_headings() -> None:
     assert not broken, "\n".join(broken)
 
 
+@pytest.mark.slow
 def test_pages_named_in_source_and_deployment_files_exist() -> None:
     files = {*text_files(), *ROOT.glob("deploy/**/*.yaml"), *ROOT.glob("deploy/*.timer")}
     names = {path.name for path in files}

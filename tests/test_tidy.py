@@ -365,6 +365,7 @@ def test_modules_do_not_import_each_other_in_a_circle(package: str) -> None:
     assert import_cycle(sources) == []
 
 
+@pytest.mark.slow
 def test_no_class_declares_what_its_base_does() -> None:
     assert declared_again(module.read_text(encoding="utf-8") for module in modules()) == []
 

@@ -1,10 +1,20 @@
-"""What the GitHub workflows must guarantee."""
+"""What the CI script and the GitHub workflows must guarantee."""
 
+import re
 from pathlib import Path
 
+import pytest
 import yaml
 
-WORKFLOWS = Path(__file__).parents[1] / ".github/workflows"
+ROOT = Path(__file__).parents[1]
+WORKFLOWS = ROOT / ".github/workflows"
+
+
+@pytest.mark.parametrize("pipeline", [".ci/run", ".github/workflows/ci.yml"])
+def test_ci_runs_every_check_once(pipeline: str) -> None:
+    calls = re.findall(r"(?:^step|run: make) (.*)", (ROOT / pipeline).read_text(), re.MULTILINE)
+    checks = [target for target in " ".join(calls).split() if target.startswith(("lint", "test"))]
+    assert checks == ["lint", "test-library", "test", "test-slow", "test-lowest"]
 
 
 def test_no_job_needs_a_retired_runner() -> None:

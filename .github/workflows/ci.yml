@@ -26,9 +26,20 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           python: ${{ matrix.python }}
-      - run: make lint test-library test
+      - run: make lint test-library test test-slow
+  # It compiles nothing, so it need not wait for the build.
+  lowest:
+    runs-on: ubuntu-24.04
+    container:
+      image: buildpack-deps:bookworm
+      options: --init --cap-add SYS_PTRACE --shm-size 1g
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
       - run: make test-lowest
-        if: matrix.python == '3.11'
   # The library alone. This job has not run yet.
   macos:
     runs-on: macos-14

@@ -10,6 +10,8 @@ import redis
 from tests.cluster.kit import HOST, Cluster, Node
 from tests.cluster.workload import connect
 
+pytestmark = pytest.mark.quick
+
 REPLY_SECONDS = 10.0
 GROWTH_BYTES_MAX = 48 << 20
 
@@ -79,6 +81,7 @@ def _send_and_leave(port: int, data: bytes) -> None:
         stream.sendall(data)
 
 
+@pytest.mark.slow
 def test_a_value_over_the_limit_gets_an_error_and_the_server_lives(one_node: Cluster) -> None:
     client = connect(one_node[1].client_port, seconds=60)
     limit = 64 << 20

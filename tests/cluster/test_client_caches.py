@@ -6,6 +6,7 @@ import random
 import threading
 from functools import partial
 
+import pytest
 import redis
 from redis.cache import CacheConfig
 
@@ -14,6 +15,8 @@ from tests.cluster.kit import HOST, Cluster
 from tests.cluster.workload import connect
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
+
+pytestmark = pytest.mark.quick
 
 KEYS = [b"cached %d" % number for number in range(20)]
 WRITES = scaled(100, 300)
@@ -38,6 +41,7 @@ def test_redis_py_reads_from_its_cache_until_another_node_writes(three_nodes: Cl
             wait_for(partial(is_cached, value), "the value is read without a command")
 
 
+@pytest.mark.slow
 def test_a_cache_never_keeps_an_old_value(cluster: Cluster) -> None:
     """Readers on all shards, while others write on all nodes."""
     nodes = list(cluster)

@@ -35,6 +35,7 @@ def drill(directory: Path, *arguments: str) -> subprocess.CompletedProcess[bytes
     return done
 
 
+@pytest.mark.quick
 def test_the_newest_backup_is_restored_and_compared_with_what_it_records(tmp_path: Path) -> None:
     databases = Databases()
     for line in LINES:

@@ -20,6 +20,7 @@ def _ports(cluster: Cluster) -> list[int]:
     return [node.client_port for node in cluster]
 
 
+@pytest.mark.quick
 def test_writes_continue_after_the_leader_dies(tmp_path: Path) -> None:
     """tests/sim/test_sleep.py bounds the failover time."""
     with running_cluster(tmp_path, 3, shards=1, groups=3, extra=PATIENT) as cluster:
@@ -66,6 +67,7 @@ def test_one_node_finds_every_acknowledged_write_after_kill_minus_nine(tmp_path:
             assert missing_writes(cluster[1].client_port, everything) == []
 
 
+@pytest.mark.quick
 def test_a_killed_shard_is_restarted_and_loses_nothing(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, shards=2, groups=4) as cluster:
         node = cluster[1]

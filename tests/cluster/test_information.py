@@ -12,6 +12,8 @@ from tests.cluster.workload import connect
 from tests.support.redis_server import running_redis_cluster
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.quick
+
 COMMANDS = """
 SET a 1
 SET a 2 GET
@@ -103,6 +105,7 @@ def ask_everything(port: int) -> dict[str, str]:
     return kept
 
 
+@pytest.mark.slow
 def test_commands_errors_hits_and_misses_are_counted_as_redis_does(
     node: Cluster, tmp_path: Path
 ) -> None:

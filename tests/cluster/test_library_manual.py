@@ -7,8 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import rafterd
 import rafterd.testing
+
+pytestmark = pytest.mark.quick
 
 MANUAL = Path(__file__).parents[2] / "docs" / "guides" / "library.md"
 
@@ -19,6 +23,7 @@ def blocks() -> list[str]:
     )
 
 
+@pytest.mark.slow
 def test_the_first_program_runs_on_three_nodes(tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(blocks()[0], "utf-8")
     nodes = [

@@ -40,6 +40,7 @@ needs_openssl = pytest.mark.skipif(
 )
 
 
+@pytest.mark.quick
 def test_each_recipe_of_the_manual_is_run_here() -> None:
     run = RUN_HERE.findall(Path(__file__).read_text(encoding="utf-8").replace("\\n", "\n"))
     known = {example(guide, start) for guide, start in (*run, *SAMPLE_OUTPUT)}
@@ -71,6 +72,7 @@ def test_the_journalctl_commands_are_valid(tmp_path: Path) -> None:
     assert run_shell(f"{ours}\n{recipe}", tmp_path).splitlines() == ["-- No entries --"] * 2
 
 
+@pytest.mark.quick
 def test_users_from_the_acl_file_log_in_with_their_permissions(tmp_path: Path) -> None:
     users = tmp_path / "users.acl"
     users.touch(mode=0o600)
@@ -318,6 +320,7 @@ def test_a_node_joins_and_leaves(tmp_path: Path) -> None:
         assert settled(cluster, 1)
 
 
+@pytest.mark.quick
 def test_a_lost_node_is_replaced_and_the_last_node_recovers_alone(tmp_path: Path) -> None:
     replace = example("membership", "rafter-cli node replace")
     recover = example("recovery", "systemctl stop")
@@ -363,6 +366,7 @@ def test_an_entry_is_listed_before_it_is_skipped(tmp_path: Path) -> None:
         assert "RAFTER.MARK fatal" in run_shell(recipe, tmp_path)
 
 
+@pytest.mark.quick
 def test_a_new_cluster_is_automatic_with_one_group_and_is_resharded(tmp_path: Path) -> None:
     recipe = example("resharding", "rafter-cli reshard")
     with running_cluster(tmp_path, 1, groups=0) as cluster:

@@ -127,6 +127,7 @@ def test_users_reach_only_their_own_keys(rafter: RealRedis, redis: RealRedis) ->
     assert ask(rafter, *migrate) == "+OK"
 
 
+@pytest.mark.quick
 def test_keys_migrate_in_both_directions(rafter: RealRedis, redis: RealRedis) -> None:
     redis_values.make_values(redis, "")
     keys, expected = [*redis_values.keys(redis)], contents(redis.port)

@@ -10,6 +10,8 @@ import pytest
 import rafterd.objects
 from tests.support.ports import free_ports
 
+pytestmark = pytest.mark.quick
+
 ROOT = Path(__file__).parents[2]
 GUIDE = ROOT / "docs" / "guides" / "objects.md"
 

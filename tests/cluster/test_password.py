@@ -16,6 +16,8 @@ from redis.retry import Retry
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.support import warm
 
+pytestmark = pytest.mark.quick
+
 SECRET = "open-s3same"
 NO_RETRY = Retry(NoBackoff(), 0)
 

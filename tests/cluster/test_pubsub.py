@@ -19,6 +19,8 @@ from tests.cluster.status import wait_until_connected
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.quick
+
 SECONDS_MAX = 10.0
 
 
@@ -68,6 +70,7 @@ def test_a_message_is_delivered_wherever_it_is_published(cluster: Cluster, proto
         assert clients[0].pubsub_numpat() == 1
 
 
+@pytest.mark.slow
 def test_messages_after_the_confirmation_are_delivered(cluster: Cluster) -> None:
     """Each channel is new, so each subscription has to be announced first."""
     ports = shard_ports(cluster)
@@ -113,6 +116,7 @@ def test_cluster_clients_use_shard_channels(cluster: Cluster) -> None:
             assert take_sharded(subscriber)["channel"] == f"shard {number}".encode()
 
 
+@pytest.mark.slow
 def test_subscriptions_survive_the_loss_of_a_node(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, shards=1, groups=3) as cluster, ExitStack() as stack:
         wait_until_connected(cluster)

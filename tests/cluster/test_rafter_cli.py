@@ -4,9 +4,13 @@ import json
 import os
 import subprocess
 
+import pytest
+
 from tests.cluster.kit import HOST, Cluster
 from tests.support import warm
 from tests.support.ports import free_ports
+
+pytestmark = pytest.mark.quick
 
 RUN_SECONDS_MAX = 30
 
@@ -33,6 +37,7 @@ def test_values_round_trip_unchanged(cluster: Cluster) -> None:
     assert _cli(cluster.endpoints, "get", "cli:bytes").returncode == 3
 
 
+@pytest.mark.slow
 def test_incr_and_scan(cluster: Cluster) -> None:
     assert _cli(cluster.endpoints, "incr", "cli:n", "-o", "plain").stdout.strip() == b"1"
     assert _cli(cluster.endpoints, "incr", "cli:n", "41", "-o", "plain").stdout.strip() == b"42"

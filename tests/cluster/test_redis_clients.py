@@ -17,6 +17,8 @@ from tests.cluster.workload import connect
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.quick
+
 RUN_SECONDS_MAX = 60
 
 
@@ -56,6 +58,7 @@ def test_redis_py_works_at_every_node(cluster: Cluster, protocol: int) -> None:
         client.close()
 
 
+@pytest.mark.slow
 def test_keys_of_all_groups_are_found_from_any_node(cluster: Cluster) -> None:
     nodes = list(cluster)
     first, last = nodes[0], nodes[-1]
@@ -93,6 +96,7 @@ def test_a_pipeline_keeps_its_order_over_all_groups(cluster: Cluster) -> None:
     client.close()
 
 
+@pytest.mark.slow
 def test_a_pipeline_may_be_larger_than_all_buffers_before_anybody_reads(one_node: Cluster) -> None:
     """Replies of 100 MiB, and then requests of 50 MiB: client and server waited for each other."""
     client = connect(one_node[1].client_port)
@@ -157,6 +161,7 @@ def test_redis_cli_works(cluster: Cluster) -> None:
             assert done.stdout.strip() == expected, done
 
 
+@pytest.mark.slow
 def test_redis_benchmark_works(cluster: Cluster) -> None:
     program = _program("redis-benchmark")
     first, *_ = cluster

@@ -16,6 +16,8 @@ from tests.support.ports import free_ports
 from tests.support.raw_client import RawClient
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.quick
+
 FIND_MASTER = (b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", b"jobs")
 
 
@@ -28,6 +30,7 @@ def agreed_master(cluster: Cluster) -> Node | None:
     return next((node for node in cluster if states == {node.client_port}), None)
 
 
+@pytest.mark.slow
 def test_every_port_announces_a_switch_and_a_cut_off_node_sends_clients_away(
     tmp_path: Path,
 ) -> None:

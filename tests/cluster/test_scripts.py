@@ -19,6 +19,8 @@ from tests.cluster.states import stop_and_compare
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.quick
+
 GROUPS = 2
 ANSWER_SECONDS = 100.0
 SINGLE_GROUP = ("{a}1", "{a}2")
@@ -139,6 +141,7 @@ def test_a_script_that_exceeds_a_size_limit_changes_nothing_and_causes_no_electi
     assert terms(nodes) == before
 
 
+@pytest.mark.slow
 @in_any_groups
 def test_effects_and_replies_larger_than_the_value_limit_arrive_whole(
     clients: list[Any], keys: Keys
@@ -174,6 +177,7 @@ def test_subscribers_and_blocked_clients_see_the_effects_of_a_script(
         assert {each["channel"]: each["data"] for each in received} == expected
 
 
+@pytest.mark.slow
 def test_an_archive_restores_the_effects_of_scripts(
     nodes: Cluster, clients: list[Any], tmp_path: Path
 ) -> None:
@@ -198,6 +202,7 @@ def test_an_archive_restores_the_effects_of_scripts(
     assert content() == expected
 
 
+@pytest.mark.slow
 def test_at_maxmemory_scripts_may_delete_and_rename_but_not_add(tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path, 1, groups=GROUPS, extra={"node": 'maxmemory = "30mb"'}) as full,

@@ -179,6 +179,7 @@ def run_cli(cluster: Cluster, *arguments: object) -> subprocess.CompletedProcess
     return warm.run("rafter_kv.cli", *words, timeout=30)
 
 
+@pytest.mark.quick
 def test_rafter_cli_is_served_and_every_link_is_up(
     cluster: Cluster, certificates: Certificates
 ) -> None:

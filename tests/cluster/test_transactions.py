@@ -12,6 +12,8 @@ from tests.cluster.kit import Cluster, running_cluster
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.quick
+
 CLIENTS = 8
 ROUNDS = scaled(8, 25)
 
@@ -61,6 +63,7 @@ def test_a_large_transaction_is_executed_whole(cluster: Cluster) -> None:
     client.close()
 
 
+@pytest.mark.slow
 def test_clients_that_watch_a_counter_lose_no_increment(cluster: Cluster) -> None:
     ports = [node.client_port for node in cluster]
 
@@ -109,6 +112,7 @@ def test_a_watched_key_that_expires_has_changed(cluster: Cluster) -> None:
     client.close()
 
 
+@pytest.mark.slow
 def test_increments_apply_once_during_leader_changes(tmp_path: Path) -> None:
     """Only -TIMEOUT leaves an increment in doubt."""
     with running_cluster(tmp_path, 3, groups=1) as cluster:

@@ -15,6 +15,8 @@ from tests.cluster.workload import connect
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.quick
+
 ACCOUNTS = 12
 START = 100
 CLIENTS = 4
@@ -35,6 +37,7 @@ def test_a_pipeline_of_redis_py_may_use_any_keys(cluster: Cluster) -> None:
         client.close()
 
 
+@pytest.mark.slow
 def test_large_values_travel_between_groups_and_long_replies_come_back(cluster: Cluster) -> None:
     members = [b"%0100d" % number for number in range(10_000)]
     client: Any = redis.Redis("127.0.0.1", cluster[1].client_port, db=10)
@@ -63,6 +66,7 @@ def wait_for_more(counter: list[int], count: int, what: str) -> None:
         wait_for(lambda: counter[0] > seen, what)
 
 
+@pytest.mark.slow
 def test_no_money_is_lost_or_made_while_a_node_dies(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:

@@ -12,6 +12,8 @@ from tests.cluster.kit import Cluster, running_cluster
 from tests.support.raw_client import RawClient
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture(scope="module")
 def node(module_path: Path) -> Iterator[Cluster]:
@@ -131,6 +133,7 @@ def test_users_are_read_from_their_file_and_again_by_all_shards(tmp_path: Path) 
         assert has_access(b"eve", b"a") == [True, True]
 
 
+@pytest.mark.slow
 def test_users_that_clients_change_outlive_a_shard_and_the_node(tmp_path: Path) -> None:
     path = tmp_path / "users.acl"
     path.touch(0o600)

@@ -1,6 +1,6 @@
 """The image, run as the chart and the Compose file say: `make test-containers`.
 
-The name of this file keeps it out of `make test`.
+The name of this file keeps it out of the other test targets.
 """
 
 import contextlib

@@ -46,6 +46,7 @@ VARIANTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed_base", range(0, WILD_SEEDS, BATCH))
 def test_clusters_of_any_kind_stay_safe_and_recover(seed_base: int) -> None:
     for seed in range(seed_base, min(seed_base + BATCH, WILD_SEEDS)):
@@ -61,6 +62,7 @@ def test_every_option_of_the_core_is_randomized() -> None:
         assert len({getattr(config, field.name) for config in configs}) > 1, field.name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", VARIANTS)
 def test_every_variant_stays_safe_and_recovers(name: str) -> None:
     for seed in range(1000, 1004):
@@ -148,6 +150,7 @@ def test_a_seed_replays_exactly() -> None:
     assert first.posted == second.posted
 
 
+@pytest.mark.slow
 def test_chaos_is_not_idle() -> None:
     clusters = [chaos(seed, steps=200) for seed in range(5020, 5040)]
 

@@ -20,6 +20,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(values, st.integers(100, 100_000), st.booleans())
 def test_any_value_in_any_chunks_decodes_as_in_msgpack(
     value: Any, size: int, use_list: bool

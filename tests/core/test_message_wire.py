@@ -74,6 +74,7 @@ def test_messages_survive_the_round_trip(batch: list[tuple[int, Message]]) -> No
 # To draw messages takes far longer than to decode them: what is drawn is tried in every place.
 
 
+@pytest.mark.slow
 @given(fuzz.batches(), fuzz.junk)
 def test_one_altered_part_decodes_or_is_refused(
     batch: list[tuple[int, Message]], value: object

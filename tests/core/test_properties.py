@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
@@ -106,6 +107,7 @@ ACTIONS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(PROPERTY, max_examples=300)
 @given(actions=ACTIONS, pre_vote=st.booleans(), check_quorum=st.booleans())
 def test_one_leader_in_a_term_and_no_commit_undone_by_any_schedule(
@@ -195,6 +197,7 @@ KINDS = st.sampled_from([ChangeKind.ADD_VOTER, ChangeKind.REMOVE_NODE, ChangeKin
 CHANGES = st.lists(st.builds(Change, KINDS, NODES), min_size=1, max_size=6)
 
 
+@pytest.mark.slow
 @settings(PROPERTY, max_examples=200)
 @given(setup=CHANGES, changes=CHANGES, auto_leave=st.booleans())
 def test_simple_changes_one_after_the_other_equal_one_joint_change(

@@ -86,6 +86,7 @@ def recovered(files: FakeFileSystem) -> Groups:
 # ---- the enumeration -----------------------------------------------------------------------------
 
 
+@pytest.mark.quick
 def test_no_crash_state_loses_anything() -> None:
     states = scaled(200, 1000)
     found = Enumeration(states_max=states, modes_max=1)

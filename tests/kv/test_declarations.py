@@ -57,6 +57,7 @@ def test_every_declaration_is_unique_and_reaches_the_tables() -> None:
     assert sorted(name for name, _ in DECLARED) == sorted(names)
 
 
+@pytest.mark.slow
 def test_no_module_lists_the_commands_of_other_modules() -> None:
     found = [
         f"{name}:{line}"

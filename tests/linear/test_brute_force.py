@@ -105,6 +105,7 @@ def operations_of(draw: st.DrawFn, shapes: Shapes) -> list[Operation]:
     return operations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("shapes", "model"),
     [

@@ -286,6 +286,7 @@ def test_replicas_are_equal_wherever_they_have_applied_the_same() -> None:
 # ---- all of them -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sort", MODELS)
 def test_no_check_refuses_a_valid_history(sort: str) -> None:
     random = Random(sort)

@@ -76,6 +76,7 @@ def test_a_history_is_split_by_key() -> None:
     assert History([first, second, third]).by_key() == {"a": [first, third], "b": [second]}
 
 
+@pytest.mark.slow
 @given(
     operations=st.lists(
         st.builds(

@@ -19,6 +19,7 @@ def test_there_are_enough_controls() -> None:
     assert SOUND_HISTORIES_OF_A_SORT * len(MODELS) >= 500
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PLANTERS)
 def test_every_planted_anomaly_is_a_violation(name: str) -> None:
     random = Random(name)
@@ -27,6 +28,7 @@ def test_every_planted_anomaly_is_a_violation(name: str) -> None:
         assert [violation.key for violation in report.violations] == [PLANTERS[name][0]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sort", MODELS)
 def test_no_valid_history_is_refused(sort: str) -> None:
     random = Random(sort)
@@ -45,6 +47,7 @@ def test_no_valid_history_is_refused(sort: str) -> None:
     assert outcomes == {Outcome.OK, Outcome.UNKNOWN}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sort", MODELS)
 def test_the_largest_histories_recommended_are_decided(sort: str) -> None:
     for seed in range(5):

@@ -37,6 +37,7 @@ def test_a_test_finds_a_mutant_and_nothing_without_it() -> None:
     assert not acquit(mutant.judge, verdict).is_found
 
 
+@pytest.mark.slow
 def test_a_script_that_is_not_there_is_an_error() -> None:
     with pytest.raises(JudgeFailed, match="test_of_nothing"):
         run_script(Script(("tests/core/test_log.py::test_of_nothing",)), "")

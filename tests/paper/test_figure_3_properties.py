@@ -142,6 +142,7 @@ def commits_of(record: Record) -> dict[int, tuple[int, tuple[int, bytes]]]:
     return commits
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_election_safety(seed: int) -> None:
     """Figure 3, Election Safety: no term ever has two leaders."""

@@ -34,7 +34,7 @@ from tests.sim.simulation import Simulation
 @click.option("--from", "first", default=1, show_default=True, help="The first of them.")
 @click.option("--processes", default=os.cpu_count() or 1, help="How many run side by side.")
 @click.option("--seed", type=int, help="Run this one alone.")
-@click.option("--quick", "is_quick", is_flag=True, help="With fewer operations, as `make test`.")
+@click.option("--quick", "is_quick", is_flag=True, help="With fewer operations, as in CI.")
 @click.option("--small", "is_small", is_flag=True, help="With few processes and groups.")
 @click.option("--nodes", type=click.IntRange(1, 7), help="All of them begin with so many nodes.")
 @click.option("--groups", type=click.IntRange(1), help="All of them with so many groups.")

@@ -59,6 +59,7 @@ def test_a_violation_is_printed_with_the_command_that_replays_it(
     assert (result.exit_code, result.output.splitlines()[-1]) == (0, "2 seeds, 0 violations")
 
 
+@pytest.mark.quick
 def test_one_seed_can_be_traced() -> None:
     result = CliRunner().invoke(program.main, ["--seed", "14", "--quick", "--trace"])
     lines = result.output.splitlines()

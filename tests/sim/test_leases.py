@@ -105,6 +105,7 @@ def scene(seed: int, **settings: float | str) -> Iterator[Scene]:
         world.raise_violation()
 
 
+@pytest.mark.quick
 def test_a_leader_with_a_lease_answers_reads_without_the_others() -> None:
     with scene(1) as found:
         found.unplug()

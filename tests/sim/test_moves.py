@@ -24,6 +24,7 @@ def ask_node_2_to(cluster: Cluster, action: bytes) -> None:
         cluster._ask_all(cluster._make_idle_client(), 0, [intent])
 
 
+@pytest.mark.quick
 def test_a_node_whose_system_group_is_damaged_still_moves_the_groups_that_it_leads() -> None:
     with running(1) as cluster:
         cluster._upgrade()

@@ -6,6 +6,8 @@ import dataclasses
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import pytest
+
 from rafterd.multiraft.leaders.leadership import SETTLED_SECONDS
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
@@ -76,6 +78,7 @@ def test_the_second_zone_leads_until_the_first_is_back_and_then_leaders_rest() -
         assert terms(cluster) == settled
 
 
+@pytest.mark.quick
 def test_a_node_that_stops_hands_over_to_the_best_zone() -> None:
     with zoned("cba", "a,b", first_leader="none") as cluster:
         shard = cluster.nodes[3].shards[0]

@@ -307,6 +307,7 @@ def test_one_job_describes_a_bounded_number_of_groups() -> None:
 # How much stays.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("segment_bytes", "idle_entries", "idle_bytes", "busy_bytes"),
     [
@@ -358,6 +359,7 @@ def test_rewriting_an_idle_log_terminates(count: int, entries_each: int) -> None
     manager.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("payload_bytes", [30_000, 30_800, 31_500, 40_000, 130_000])
 def test_rewriting_records_of_any_size_terminates(payload_bytes: int) -> None:
     files, manager = on_fake_disk()
@@ -527,6 +529,7 @@ def step(draw: random.Random, manager: SegmentManager, models: dict[int, Model])
         del models[group]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_contents_are_those_of_a_model_over_any_churn_and_any_restart(seed: int) -> None:
     draw = random.Random(seed)

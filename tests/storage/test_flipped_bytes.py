@@ -163,6 +163,7 @@ class FlippedLog:
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_dump", scaled([True], [True, False]))
 def test_every_flipped_byte_of_a_proved_log_is_harmless_or_reported(
     tmp_path: Path, has_dump: bool
@@ -197,6 +198,7 @@ def test_header_padding_is_never_read(tmp_path: Path) -> None:
     assert log.flipped(log.tail, HEADER_USED_BYTES) == log.truth
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_of_a_killed_log_is_harmless_reported_or_cuts_the_last_job(
     tmp_path: Path,
 ) -> None:

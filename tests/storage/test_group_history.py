@@ -173,6 +173,7 @@ def test_after_lost_metadata_a_group_is_not_checked_until_it_is_reset() -> None:
     assert told.faults == ["entries from 52 do not follow the log, which ends at 50"]
 
 
+@pytest.mark.slow
 def test_terms_are_those_of_a_plain_dict() -> None:
     chance = random.Random(5)
     for _ in range(300):

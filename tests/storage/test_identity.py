@@ -229,6 +229,7 @@ def test_first_start_that_failed_at_any_step_can_be_repeated() -> None:
             assert load(path, files) == created
 
 
+@pytest.mark.slow
 def test_replaced_identity_is_the_old_or_the_new_one_after_a_crash_anywhere() -> None:
     files = FakeFileSystem()
     path = files.base / "n1"

@@ -90,6 +90,7 @@ def has_direct_io(directory: Path) -> bool:
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_direct", [False, True])
 def test_log_that_cleans_itself_survives_kills_at_any_moment(
     tmp_path: Path,

@@ -243,6 +243,7 @@ def operations_of_first_start() -> int:
     return files.operations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", CrashMode)
 def test_first_start_that_crashed_anywhere_succeeds_the_next_time(mode: CrashMode) -> None:
     go_on = once_per_disk(second_start)

@@ -78,6 +78,7 @@ def small(tmp_path: Path) -> Path:
 # ---- sound logs ------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(STEPS)
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 def test_any_valid_history_verifies_and_agrees_with_recovery(steps: list[Step]) -> None:
@@ -95,6 +96,7 @@ def test_any_valid_history_verifies_and_agrees_with_recovery(steps: list[Step]) 
         manager.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_direct", [False, True])
 @pytest.mark.parametrize("seed", range(scaled(3, 12)))
 def test_a_managers_log_verifies_at_any_time(tmp_path: Path, seed: int, *, is_direct: bool) -> None:
@@ -153,6 +155,7 @@ def expected_offset(path: Path, records: list[tuple[int, int]], offset: int) -> 
     return None
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_is_found_at_its_record_or_means_nothing(small: Path) -> None:
     sound = seen(verify(small))
     tail = segment_files(small)[-1]

@@ -168,6 +168,7 @@ def test_recovery_changes_no_file(small: SmallLog) -> None:
 # Torn tails.
 
 
+@pytest.mark.slow
 def test_tail_lost_from_any_byte_is_cut_at_its_record(small: SmallLog) -> None:
     start = small.bounds[small.whole][0]
     for cut in range(start, small.end + 1, 3):

@@ -199,11 +199,13 @@ def test_any_512_byte_pieces_of_the_last_job_may_be_missing(tmp_path: Path, fill
             jobs.check_torn(tmp_path, bytes(image))
 
 
+@pytest.mark.slow
 def test_tail_lost_from_any_byte_is_cut_at_its_record(tmp_path: Path, jobs: TwoJobs) -> None:
     for cut in range(jobs.start, jobs.end + 1):
         jobs.check_torn(tmp_path, jobs.image[:cut].ljust(SIZE, b"\0"))
 
 
+@pytest.mark.slow
 def test_file_cut_short_is_cut_at_its_record(tmp_path: Path, jobs: TwoJobs) -> None:
     for cut in range(jobs.start, jobs.end):
         kept = jobs.whole_records(jobs.image[:cut].ljust(SIZE, b"\0"))

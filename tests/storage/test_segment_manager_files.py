@@ -120,6 +120,7 @@ def test_many_rolls_begun_ahead_of_the_disk_all_arrive() -> None:
     manager.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_direct", [False, True])
 def test_records_fill_a_segment_to_its_last_byte(is_direct: bool) -> None:
     for payload_bytes in range(0, 4300 if is_direct else 160, 61 if is_direct else 1):

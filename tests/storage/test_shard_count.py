@@ -174,6 +174,7 @@ def clone(files: FakeFileSystem) -> FakeFileSystem:
     return files.crash(CrashMode.KEPT)
 
 
+@pytest.mark.slow
 def test_logs_follow_the_number_of_shards_up_and_down(tmp_path: Path) -> None:
     path = tmp_path / "n1"
     first = fill(path, REAL_FILE_SYSTEM)
@@ -274,6 +275,7 @@ def operations_of_change(filled: FakeFileSystem, shards: int) -> int:
     return files.operations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shards", [3, 1])
 def test_crash_at_any_operation_loses_nothing_and_the_next_start_succeeds(
     filled: FakeFileSystem, shards: int
@@ -316,6 +318,7 @@ def next_start(path: Path, shards: int, left: FakeFileSystem) -> Identity:
     return identity
 
 
+@pytest.mark.slow
 def test_process_killed_at_any_operation_and_then_a_power_cut_lose_nothing(
     filled: FakeFileSystem,
 ) -> None:
@@ -332,6 +335,7 @@ def test_process_killed_at_any_operation_and_then_a_power_cut_lose_nothing(
         assert read(files.crash(CrashMode.LOST)) == (identity, MODEL)
 
 
+@pytest.mark.slow
 def test_crash_of_the_second_attempt_loses_nothing_either(filled: FakeFileSystem) -> None:
     path = filled.base / "n1"
     count = operations_of_change(filled, 3)
@@ -351,6 +355,7 @@ def test_crash_of_the_second_attempt_loses_nothing_either(filled: FakeFileSystem
         assert read(files) == (identity, MODEL)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "method",
     ["open", "pwritev", "pread", "allocate", "sync_data", "sync_directory", "make_directory",

@@ -229,6 +229,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=200) | VALUES.map(msgpack.packb))
 def test_arbitrary_bodies_cause_no_crash(data: bytes) -> None:

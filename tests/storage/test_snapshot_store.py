@@ -515,6 +515,7 @@ def recovered(files: FakeFileSystem) -> set[int]:
     return set(found)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run", WORKLOADS)
 def test_crash_at_every_operation_loses_no_acknowledged_snapshot(
     run: Callable[[Workload], None],

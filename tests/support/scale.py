@@ -1,4 +1,4 @@
-"""The size of a test run: quick for `make test`, full for `make test-all`."""
+"""The size of a test run: full for `make test-all`, and quick otherwise."""
 
 import os
 from typing import TypeVar

@@ -11,6 +11,7 @@ from tests.transport import litmus
 pytestmark = pytest.mark.skipif(not is_supported(), reason="no rings on this machine")
 
 
+@pytest.mark.slow
 def test_no_wake_up_is_lost_and_no_frame_torn(capsys: pytest.CaptureFixture[str]) -> None:
     assert litmus.main(["--rounds", "20000", "--seed", "1"]) == 0
     assert capsys.readouterr().out.splitlines()[-1] == "20000 rounds, 0 lost, 0 torn"

@@ -204,6 +204,7 @@ def test_a_silent_peer_is_disconnected_on_both_incoming_and_outgoing_links(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_pulses_alone_keep_a_link_at_both_its_ends(loop_kind: str) -> None:
     async def main() -> None:

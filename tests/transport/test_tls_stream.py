@@ -154,6 +154,7 @@ class Client:
         await self.raw.close()
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("size", [1, 16384, 2_000_000])
 def test_bytes_pass_in_both_directions(loop_kind: str, size: int, authority: Authority) -> None:
@@ -226,6 +227,7 @@ def test_a_slow_handshake_is_aborted_and_reported(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_a_finished_handshake_has_no_deadline(loop_kind: str, authority: Authority) -> None:
     async def main() -> None:

@@ -99,6 +99,7 @@ def test_a_command_is_the_same_after_encoding_and_decoding(command: Command) -> 
     assert unpack_command(pack_command(command)) == command
 
 
+@pytest.mark.slow
 @given(states)
 def test_a_map_is_the_same_after_encoding_and_decoding(state: MapState) -> None:
     assert unpack_image(pack_image(state)) == state

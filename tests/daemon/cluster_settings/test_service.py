@@ -1,6 +1,8 @@
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from rafter_kv.results import OK, Result
 from rafter_storage.replica_marks import ReplicaMark, ReplicaMarks
 from rafterd.shard.startup import own_directory
@@ -41,6 +43,7 @@ def start(cluster: Cluster, *nodes: int) -> None:
         cluster.nodes[number].start()
 
 
+@pytest.mark.slow
 def test_a_founder_that_lost_both_maps_accepts_no_client_until_a_peer_sends_one() -> None:
     with scripted(shards=2) as cluster:
         assert ask(cluster, 1, "CONFIG SET requirepass x") == ["OK"]

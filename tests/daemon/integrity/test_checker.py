@@ -17,6 +17,7 @@ def test_a_divergence_is_found_and_repaired_without_an_operator(role: int) -> No
         assert trio.check() == ("ok", 0)
 
 
+@pytest.mark.slow
 def test_without_a_majority_all_replicas_stay_and_hold_an_alarm_until_they_agree() -> None:
     with running(interval_seconds=2) as trio:
         trio.plant(1, b"a")
@@ -30,6 +31,7 @@ def test_without_a_majority_all_replicas_stay_and_hold_an_alarm_until_they_agree
         assert trio.counts(Counter.INTEGRITY_ALARMS) == [0, 0, 0]
 
 
+@pytest.mark.slow
 def test_each_group_is_checked_once_per_interval_and_sleeps_again() -> None:
     with running(interval_seconds=20) as trio:
         trio.pass_time(33)

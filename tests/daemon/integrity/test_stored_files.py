@@ -1,5 +1,7 @@
 """Damage in files that nobody reads."""
 
+import pytest
+
 from rafter_storage.record import PREFIX_BYTES
 from rafterd.counters import Counter
 from tests.daemon.integrity.kit import Trio, running
@@ -12,6 +14,7 @@ def damage_log(trio: Trio, node: int) -> None:
     trio.cluster.nodes[node].disk.files.flip_bit(path, slot.offset + PREFIX_BYTES, 0)
 
 
+@pytest.mark.slow
 def test_a_replica_with_a_damaged_log_is_rebuilt() -> None:
     with running() as trio:
         damage_log(trio, 3)

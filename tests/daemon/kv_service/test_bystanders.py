@@ -165,6 +165,7 @@ def test_the_leader_gives_back_a_write_before_its_deadline_passes_behind_a_scrip
     assert bench.read("GET k") == [b"1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_first", [True, False])
 def test_a_script_that_shares_a_commit_with_an_endless_one_is_refused_in_time(is_first):
     bench = ThreeGroupBench()

@@ -230,6 +230,7 @@ def test_every_data_command_has_a_valid_template() -> None:
     assert names == set(DATA_COMMANDS), "add templates to tests/kv/command_templates.py"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["list", "set", "hash", "zset", "geo", "stream"])
 def test_packing_a_value_in_the_middle_of_a_command_changes_no_result(kind):
     """Creating or unpacking one key can pack another, which the command may have just emptied."""

@@ -32,6 +32,7 @@ PIPELINES: dict[str, Any] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PIPELINES)
 def test_a_pipeline_caught_by_a_split_or_a_merge_gets_its_usual_replies(
     tmp_path: Path, name: str

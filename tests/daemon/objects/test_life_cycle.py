@@ -13,6 +13,7 @@ from tests.daemon.objects.kit import Bank, Bank2, create
 from tests.support.waiting import until
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_group_that_is_created_during_an_upgrade_starts_with_the_common_version(nodes):
     old = await nodes.start(2, (1, 2))
@@ -31,6 +32,7 @@ async def test_a_group_that_is_created_during_an_upgrade_starts_with_the_common_
     await creating
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_waiting_calls_work_on_a_node_that_has_joined_but_is_no_member(nodes):
     one, _ = await create(nodes, Queue.machine, (1, 2))
@@ -42,6 +44,7 @@ async def test_waiting_calls_work_on_a_node_that_has_joined_but_is_no_member(nod
     assert (await getting).value == "job"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later_writes", [0, 3])
 @with_nodes
 async def test_a_watch_without_a_replica_is_told_that_a_recovery_has_lost_changes(

@@ -53,6 +53,7 @@ async def restart(nodes, node, cls):
     return await nodes.open(node, replicated(cls), how="join_group")
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_rolling_upgrade_takes_effect_with_its_last_node(nodes):
     one, _, three = await create(nodes, replicated(Bank))

@@ -158,6 +158,7 @@ def _virtual_leases(monkeypatch):
     monkeypatch.setattr(locks, "elapsed_seconds", lambda: time.monotonic())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(1, 12)))
 @pytest.mark.parametrize("clients", [DictClients, LockClients, QueueClients])
 def test_the_ready_types_are_linearizable_under_faults(clients, seed):

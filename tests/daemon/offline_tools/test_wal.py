@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from rafter_core.entries import HardState
 from rafter_storage.record import RecordKind
 from tests.daemon.offline_tools.stored_node import run, shard
@@ -201,6 +203,7 @@ def _seed(path: Path) -> str:
 # ---- for real --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_program_finds_damage_in_the_directory_of_a_node(node: Path) -> None:
     command = [sys.executable, "-m", "rafterd", "wal", "verify", str(node)]
     sound = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=False)

@@ -113,6 +113,7 @@ def state_after(files: FakeFileSystem) -> str:
     return "alone"
 
 
+@pytest.mark.slow
 def test_a_recovery_that_is_killed_at_any_operation_can_be_repeated(files: FakeFileSystem) -> None:
     whole = files.crash(CrashMode.KEPT)
     recover(whole)

@@ -56,6 +56,7 @@ def logs_on(files: FakeFileSystem) -> dict[int, tuple[HardState, list[Entry]]]:
     return contents(config, identity, files)
 
 
+@pytest.mark.slow
 def test_a_crash_at_any_operation_leaves_the_old_logs_or_the_new(files: FakeFileSystem) -> None:
     old, new = logs_on(files.crash(CrashMode.KEPT)), logs_on(files.crash(CrashMode.KEPT))
     new[1][1][2] = new[1][1][2]._replace(payload=b"")

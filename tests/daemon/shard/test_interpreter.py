@@ -67,5 +67,6 @@ def test_the_environment_can_have_the_memory_given_back() -> None:
     assert mib_given_back(MALLOC_TRIM_THRESHOLD_="131072") >= 60
 
 
+@pytest.mark.slow
 def test_long_incremental_work_triggers_no_full_garbage_collection() -> None:
     assert int(subprocess.check_output([sys.executable, "-c", MANY_TURNS])) == 0

@@ -239,6 +239,7 @@ def test_a_stopped_shard_does_not_make_up_for_the_ticks_it_missed(
     assert shard.shared.route(1)[1] == 1
 
 
+@pytest.mark.slow
 def test_a_process_without_descriptors_keeps_its_heartbeat(start: StartShard) -> None:
     """The tick opens a file each second, which fails without a free descriptor."""
 

@@ -32,6 +32,8 @@ from tests.sim.nodes import SimNode
 from tests.sim.plans import make_plan
 from tests.sim.simulation import Cluster
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:

@@ -6,6 +6,7 @@ from rafterd.counters import GroupCounter
 from tests.daemon.slot_migration.kit import LOWER, UPPER, Shard, on_shard
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_cancelled", [False, True])
 def test_the_next_leader_ends_a_migration_from_any_step(tmp_path: Path, is_cancelled: bool) -> None:
     async def interrupt(shard: Shard, entries: int) -> bool:

@@ -26,6 +26,7 @@ GIB = 1 << 30
 OVERLOAD = 1000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "cores", "minutes"), [(1, 4, 5), (1, 16, 15), (3, 4, 15), (3, 16, 25), (9, 4, 20)]
 )
@@ -40,6 +41,7 @@ def test_independent_keys_spread_over_all_shards(nodes: int, cores: int, minutes
     assert len(model.run(5, OVERLOAD)) <= nodes * cores // 32
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("client_cost", "groups"), [(12, {1}), (2, {3, 4}), (1, {4, 5, 6})])
 def test_plain_clients_get_only_the_groups_that_their_connections_can_feed(
     client_cost: float, groups: set[int]
@@ -65,6 +67,7 @@ def test_a_busy_group_stays_whole_while_its_connections_are_the_limit() -> None:
     assert model.obstacles == {"the shards that serve its connections are saturated"}
 
 
+@pytest.mark.slow
 def test_a_moderate_load_gets_only_the_groups_that_it_needs() -> None:
     model = Model(9, 16)
     model.run(5, 2.5)
@@ -72,6 +75,7 @@ def test_a_moderate_load_gets_only_the_groups_that_it_needs() -> None:
     assert len({node for node, _ in model.leaders()}) == len(model.table.groups) == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", [bullmq, celery, mix(0.2, bullmq), hot_key])
 def test_a_load_that_cannot_be_divided_stays_in_one_group(workload: Workload) -> None:
     model = Model(3, 4)
@@ -80,6 +84,7 @@ def test_a_load_that_cannot_be_divided_stays_in_one_group(workload: Workload) ->
     assert any("used together" in obstacle for obstacle in model.obstacles)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("share", "workload"), [(0.2, fixed_keys), (0.5, hot_key)])
 def test_other_slots_move_away_from_hot_keys(share: float, workload: Workload) -> None:
     model = Model(3, 4)
@@ -138,6 +143,7 @@ def test_a_load_near_the_threshold_splits_once() -> None:
     assert len(model.moves) == 1
 
 
+@pytest.mark.slow
 def test_a_daily_wave_keeps_its_groups_from_the_second_day_until_it_ends() -> None:
     model = Model(3, 4, split_seconds=1200)
     for hour in range(72):

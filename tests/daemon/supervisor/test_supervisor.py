@@ -160,6 +160,7 @@ def test_a_shard_that_fails_to_drain_makes_the_exit_code_one(start_node: StartNo
     assert node.wait() == 1
 
 
+@pytest.mark.slow
 def test_sigterm_is_repeated_and_shards_are_killed_after_the_drain_time(
     start_node: StartNode,
 ) -> None:
@@ -223,6 +224,7 @@ def test_a_shard_that_raises_is_logged_and_restarted(start_node: StartNode) -> N
     assert node.wait() == 0
 
 
+@pytest.mark.slow
 def test_a_hung_shard_is_killed_and_replaced(start_node: StartNode) -> None:
     node = start_node("still", node__watchdog_seconds=1)
     node.expect(r"0 serving .*", 2)
@@ -258,6 +260,7 @@ def test_a_node_starts_again_right_after_a_kill_of_its_supervisor(start_node: St
     again.expect(r"\d serving .*", 2)
 
 
+@pytest.mark.slow
 def test_a_second_node_on_the_same_data_directory_is_refused(start_node: StartNode) -> None:
     node = start_node("serve")
     node.expect(r"\d serving .*", 2)
@@ -334,6 +337,7 @@ def fill_queue(path: str) -> None:
         pass
 
 
+@pytest.mark.slow
 def test_a_lost_readiness_message_is_resent(tmp_path: Path, start_node: StartNode) -> None:
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:

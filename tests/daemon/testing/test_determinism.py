@@ -29,6 +29,7 @@ def first_run(seed: int) -> Result:
     return Simulation(seed, change=quick).run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [14, 20])
 def test_a_run_has_the_same_trace_again(seed: int) -> None:
     first = first_run(seed)
@@ -42,6 +43,7 @@ def test_another_seed_has_another_trace() -> None:
     assert first_run(14).digest != first_run(20).digest
 
 
+@pytest.mark.slow
 def test_the_trace_does_not_depend_on_the_hashes_of_strings() -> None:
     other = "2" if os.environ.get("PYTHONHASHSEED") == "1" else "1"
     printed = subprocess.run(

@@ -50,6 +50,7 @@ class ReadsDay(Store):
         return super().execute(name, number)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [IteratesSet, ReadsDay])
 def test_the_second_process_has_a_different_hash_order_and_date(make: Any) -> None:
     assert compared_elsewhere(make, [executed(make)]) is not None

@@ -291,6 +291,7 @@ def identities(files: FakeFileSystem) -> set[bytes]:
     return {files.contents(path) for path in found}
 
 
+@pytest.mark.slow
 @given(st.lists(NAME_ACTIONS, max_size=14), st.sampled_from(CrashMode), st.integers(0, 1 << 32))
 def test_no_crash_loses_a_durable_file_that_was_not_removed(
     actions: list[tuple[str, str, str]], mode: CrashMode, seed: int

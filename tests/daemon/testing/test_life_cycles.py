@@ -9,6 +9,7 @@ from rafterd.testing.life_cycles import simulate_life_cycles
 from tests.support.scale import scaled
 
 
+@pytest.mark.slow
 def test_no_command_reaches_another_group():
     assert simulate_life_cycles(0)["deletion"]
 

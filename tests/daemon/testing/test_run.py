@@ -15,6 +15,7 @@ def result(seed: int, *faults: Fault) -> RunResult:
     return Run(seed, Store, commands, questions, 3, faults).run()
 
 
+@pytest.mark.slow
 def test_a_seed_determines_commands_answers_and_faults() -> None:
     one, again, other = (result(seed, *ALL) for seed in (5, 5, 6))
     assert one.operations == again.operations

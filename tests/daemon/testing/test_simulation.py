@@ -35,6 +35,7 @@ def failure(make: Callable[[], Any], seed: int = 0) -> str:
     return str(caught.value)
 
 
+@pytest.mark.slow
 def test_a_correct_machine_passes_under_all_faults() -> None:
     report = simulate(Store, commands, seeds=range(3), questions=questions)
     assert report.seeds == [0, 1, 2]
@@ -52,10 +53,12 @@ def test_a_wiped_node_that_votes_is_detected(monkeypatch) -> None:
         simulate(Store, commands, seeds=range(10), faults=[Fault.DISK_LOSS, Fault.CRASH])
 
 
+@pytest.mark.slow
 def test_a_correct_durable_machine_passes() -> None:
     simulate(Notes, commands, seeds=range(2), questions=questions)
 
 
+@pytest.mark.slow
 def test_results_and_answers_travel_as_between_real_nodes() -> None:
     simulate(AnswersByNumber, commands, seeds=[0], questions=questions)
 
@@ -78,6 +81,7 @@ def test_the_other_process_of_a_simulation_loads_no_node() -> None:
     subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "what", "cause"),
     [
@@ -119,6 +123,7 @@ def test_the_report_lists_the_preceding_faults() -> None:
     assert begun[-1] == blamed[2]
 
 
+@pytest.mark.slow
 def test_a_seed_that_fails_fails_in_the_same_way_in_every_process() -> None:
     program = (
         "from rafterd.testing import simulate\n"
@@ -140,6 +145,7 @@ def test_a_seed_that_fails_fails_in_the_same_way_in_every_process() -> None:
     assert ends[0] == ends[1]
 
 
+@pytest.mark.slow
 def test_a_check_gets_the_history_and_its_failure_is_reported() -> None:
     histories: list[History] = []
     simulate(Store, commands, seeds=[1, 2], check=histories.append)
@@ -158,6 +164,7 @@ def test_a_check_gets_the_history_and_its_failure_is_reported() -> None:
         simulate(Store, commands, seeds=[1], check=complain)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [1, 5])
 def test_a_cluster_has_any_number_of_nodes(nodes: int) -> None:
     report = simulate(Store, commands, seeds=[1], nodes=nodes)
@@ -198,6 +205,7 @@ def test_an_error_in_the_command_generator_is_not_blamed_on_the_machine() -> Non
         simulate(Store, no_bytes, seeds=[1])
 
 
+@pytest.mark.slow
 def test_the_test_in_the_manual_passes_and_finds_a_fault(tmp_path: Path) -> None:
     manual = (ROOT / "docs" / "guides" / "library.md").read_text(encoding="utf-8")
     blocks = re.findall(r"^```python\n(.*?)^```$", manual, re.DOTALL | re.MULTILINE)
@@ -222,6 +230,7 @@ def lock_command(draw: random.Random) -> bytes:
     return json.dumps(["acquire", time.time(), name, owner, draw.random()]).encode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "machine", "command"),
     [

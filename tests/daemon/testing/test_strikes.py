@@ -19,6 +19,7 @@ async def idle(*_: object) -> None:
     """Ask for nothing."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_fault_kinds_are_equally_frequent_and_all_nodes_are_up_at_the_end(seed: int) -> None:
     world = World(seed)

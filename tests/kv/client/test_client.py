@@ -214,6 +214,7 @@ def test_the_next_endpoint_is_tried_when_one_refuses_connections(other: RespServ
         assert client.endpoint == other.endpoint
 
 
+@pytest.mark.slow
 def test_an_endpoint_that_hangs_leaves_time_for_the_next(other: RespServer) -> None:
     with (
         hanging_endpoint() as hanging,
@@ -434,6 +435,7 @@ def test_a_server_that_never_greets_is_unavailable_in_time() -> None:
         client.put("k", "v")
 
 
+@pytest.mark.slow
 def test_a_partly_sent_command_was_not_executed(other: RespServer) -> None:
     misbehave(other, b"HELLO", "stall", b"%0\r\n")
     with (

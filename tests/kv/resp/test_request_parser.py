@@ -89,6 +89,7 @@ _odd = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(
     st.lists(st.one_of(_good, _good, _good, _odd), max_size=12).map(b"".join),
@@ -98,6 +99,7 @@ def test_both_parsers_agree_on_any_stream_however_it_is_cut(data: bytes, places:
     assert by_guarded_parser(cut(data, places)) == by_slow_parser(data)
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(
     st.lists(_good, min_size=1, max_size=6).map(b"".join),

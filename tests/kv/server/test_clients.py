@@ -131,6 +131,7 @@ def test_redis_cli_works(server: FakeServer) -> None:
     assert cli(server, "-c", "get", "a") == "1\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [[], ["--cluster"]])
 def test_redis_benchmark_works(server: FakeServer, flags: list[str]) -> None:
     done = subprocess.run(

@@ -128,6 +128,7 @@ def test_a_sender_that_times_out_finds_the_verified_part_on_retry(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_a_transfer_follows_a_receiver_that_restarts_on_another_address(loop_kind: str) -> None:
     """The original rafter kept the first address that it had heard of a node for ever."""
@@ -156,6 +157,7 @@ def test_a_transfer_follows_a_receiver_that_restarts_on_another_address(loop_kin
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("tenth", range(0, 10, scaled(4, 1)))
 @pytest.mark.parametrize("killed", ["receiver", "sender", "link"])

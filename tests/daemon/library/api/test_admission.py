@@ -10,6 +10,7 @@ from tests.daemon.multiraft.machines import Counter, Ledger
 from tests.support.waiting import until
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["open_group", "create_group"])
 @with_nodes
 async def test_a_wiped_node_votes_only_after_it_is_replaced(nodes, how):
@@ -30,6 +31,7 @@ async def test_a_wiped_node_votes_only_after_it_is_replaced(nodes, how):
     assert not three.status().warning
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_new_nodes_without_members_do_not_bootstrap_a_second_group(nodes):
     one = await nodes.open(1, peers=[1])
@@ -43,6 +45,7 @@ async def test_new_nodes_without_members_do_not_bootstrap_a_second_group(nodes):
     assert await two.wait_for("value", lambda value: value == 8)
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_join_never_bootstraps_and_create_waits_for_all_members(nodes):
     for node in (1, 2, 3):
@@ -59,6 +62,7 @@ async def test_join_never_bootstraps_and_create_waits_for_all_members(nodes):
     await until(lambda: one.members.voters == (1, 2, 3))
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_separate_group_with_the_same_number_is_not_merged(nodes):
     one, two = await nodes.open(1, peers=[1]), await nodes.open(2, peers=[2])
@@ -79,6 +83,7 @@ async def test_a_new_replica_refuses_a_machine_that_would_skip_commands(nodes):
     assert ledger.is_closed
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_member_catches_up_from_a_leader_added_while_it_was_down(nodes):
     one, _, _ = await nodes.three()
@@ -92,6 +97,7 @@ async def test_a_member_catches_up_from_a_leader_added_while_it_was_down(nodes):
     assert three.members.voters == (1, 2, 3, 4)
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_failed_add_does_not_block_later_changes(nodes):
     one, _, _ = await nodes.three()

@@ -22,6 +22,7 @@ from tests.daemon.library.api.kit import configs, with_nodes
 from tests.daemon.multiraft.machines import Counter
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_slow_threaded_machine_costs_no_election_and_no_early_timeout(nodes):
     released = threading.Event()

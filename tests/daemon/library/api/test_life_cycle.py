@@ -75,6 +75,7 @@ async def test_the_handles_of_a_deleted_group_never_reach_the_next(nodes):
     assert (old.status().role, await new.read("value")) == ("stopped", 5)
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_request_with_the_stamp_of_another_group_is_not_served(nodes):
     one, _, _ = await nodes.three(how="create_group")
@@ -87,6 +88,7 @@ async def test_a_request_with_the_stamp_of_another_group_is_not_served(nodes):
     assert (done, await one.read("value")) == (set(), 1)
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_deletion_without_a_quorum_is_no_success_and_reaches_the_absent(nodes):
     await nodes.three(how="create_group")
@@ -99,6 +101,7 @@ async def test_a_deletion_without_a_quorum_is_no_success_and_reaches_the_absent(
     assert [await group.read("value") for group in groups] == [0, 0, 0]
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_an_export_has_the_last_write_and_its_import_outranks_empty_groups(nodes):
     one, two, _ = await nodes.three(how="create_group")
@@ -145,6 +148,7 @@ async def test_the_recovery_of_a_replica_that_missed_its_removal_stops_no_other(
     assert await one.propose(b"1") == 2
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_deleting_a_mistaken_recovery_alone_spares_the_healthy_group(nodes):
     one, two, _ = await three_of_four(nodes)
@@ -165,6 +169,7 @@ async def test_deleting_a_mistaken_recovery_alone_spares_the_healthy_group(nodes
     await one.add(3, nodes.address(3))
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_deleting_a_repeated_recovery_spares_the_recovery_of_another_replica(nodes):
     await nodes.three(how="create_group")
@@ -256,6 +261,7 @@ async def test_a_snapshot_of_another_group_with_the_number_is_refused(nodes):
     await offer(2, own_id)
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_wiped_node_answers_no_stale_read_from_its_empty_machine(nodes):
     await nodes.three()
@@ -263,6 +269,7 @@ async def test_a_wiped_node_answers_no_stale_read_from_its_empty_machine(nodes):
     assert await (await nodes.open(3)).read("value", stale=True, timeout=30) == 1
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_replica_moves_and_a_node_without_one_calls_the_group(nodes):
     one, two, _ = await three_of_four(nodes)

@@ -13,6 +13,7 @@ from tests.daemon.multiraft.machines import Counter, Digested, Ledger
 from tests.support.waiting import until
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_divergent_replica_is_reported_and_rebuilt(nodes):
     one, _, three = await nodes.three(Digested)
@@ -85,6 +86,7 @@ async def test_another_node_replaces_a_lost_one_in_all_groups(nodes):
     assert [await group.wait_for("value") for group in await joining] == [1, 5]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["open_group", "create_group"])
 @with_nodes
 async def test_one_survivor_recovers_a_group_and_an_abandoned_replica_stops(nodes, how):
@@ -107,6 +109,7 @@ async def test_one_survivor_recovers_a_group_and_an_abandoned_replica_stops(node
     assert await three.propose(b"1", timeout=30) == 4
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_create_group_opens_a_recovered_group_without_its_lost_members(nodes):
     await nodes.three(how="create_group")
@@ -123,6 +126,7 @@ async def test_create_group_opens_a_recovered_group_without_its_lost_members(nod
     assert three.members.voters == (2, 3)
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_an_import_on_one_node_reaches_all_replicas_on_disk(nodes):
     old = await nodes.open(5, partial(Ledger, nodes.path / "old"), peers=[5])

@@ -291,6 +291,7 @@ def test_a_kept_part_that_cannot_be_read_ends_the_transfer_and_is_gone(tmp_path:
 SLOW_EXPRESS = QUICK_EXPRESS._replace(bytes_per_second=16_000, tries_max=1000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loop_kind", LOOPS)
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_transfer_resumes_when_its_receiver_restarts(

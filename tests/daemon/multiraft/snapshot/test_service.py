@@ -336,6 +336,7 @@ def test_the_log_knows_while_a_snapshot_is_written(
     run(main())
 
 
+@pytest.mark.slow
 def test_a_transfer_resumes_after_the_shard_restarts(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -64,6 +64,7 @@ TEXTS = st.lists(
 ).map(b"".join)
 
 
+@pytest.mark.slow
 @settings(
     max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
@@ -78,6 +79,7 @@ def test_any_pattern_matches_what_it_matches_in_redis(
         assert set(filter(compile_pattern(pattern), texts)) == set(found), pattern
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("token", [b"a", b"?", b"[^b]"])
 @pytest.mark.parametrize("end", [b"b", b"b*"])
 def test_a_long_partial_match_is_not_retried_at_every_position(token: bytes, end: bytes) -> None:

@@ -57,6 +57,7 @@ def agree(name: bytes, ours: Result, theirs: Result) -> bool:
     return type(ours) is type(theirs) and ours == theirs
 
 
+@pytest.mark.slow
 @settings(
     max_examples=120,
     deadline=None,

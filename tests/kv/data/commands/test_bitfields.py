@@ -1,5 +1,6 @@
 """BITFIELD, beside a real redis-server."""
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -11,6 +12,7 @@ from tests.kv.data.state.kit import limited_to
 from tests.kv.differential import Pair
 
 
+@pytest.mark.slow
 @settings(max_examples=250, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMAND, min_size=5, max_size=30))
 def test_fields_answer_as_those_of_redis(pair: Pair, commands: list[tuple[bytes, ...]]) -> None:

@@ -13,6 +13,7 @@ from tests.kv.data.state.kit import limited_to
 from tests.kv.differential import Pair
 
 
+@pytest.mark.slow
 @settings(max_examples=250, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMAND, min_size=5, max_size=40))
 def test_bitmaps_answer_as_those_of_redis(pair: Pair, commands: list[tuple[bytes, ...]]) -> None:

@@ -20,6 +20,7 @@ from tests.differential.dumping import ABSOLUTE, OTHER, RESTORE
 from tests.kv.differential import Pair
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(st.one_of(RESTORE, ABSOLUTE, OTHER), min_size=5, max_size=40))
 def test_restore_answers_as_that_of_redis(pair: Pair, commands: list[tuple[bytes, ...]]) -> None:

@@ -49,6 +49,7 @@ def random_command(chance: random.Random) -> list[bytes]:
     return [word.encode() for word in words]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_idle", [False, True])
 def test_replies_and_events_are_those_of_redis(tmp_path: Path, is_idle: bool) -> None:
     chance, group = random.Random(1), Group()

@@ -16,6 +16,7 @@ from tests.kv.differential import Pair
 from tests.support.scale import scaled
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(
     # Members at one place have a test of their own.
@@ -48,6 +49,7 @@ def test_stored_scores_are_places_or_distances(pair: Pair) -> None:
     assert stored == [pytest.approx(190.4424, abs=1e-4), pytest.approx(56.4413, abs=1e-4), None]
 
 
+@pytest.mark.slow
 def test_a_large_search_matches_the_results_and_order_of_redis(pair: Pair) -> None:
     pair.clear()
     chance = Random(5)
@@ -93,6 +95,7 @@ def test_a_replicated_search_does_not_depend_on_the_math_library() -> None:
     assert found == ([b"edge"] if exact == radius else []) != group.run(*search)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [6, 7, 8, 40, 41, 300, 5000])
 @pytest.mark.parametrize("places", scaled([3], [1, 3, 20]))
 def test_count_breaks_ties_as_redis_does(pair: Pair, size: int, places: int) -> None:

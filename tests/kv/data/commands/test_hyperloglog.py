@@ -15,6 +15,7 @@ from tests.differential.hyperloglog import COMMAND, CORRUPT
 from tests.kv.differential import Pair
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMAND, min_size=5, max_size=15))
 def test_equal_commands_leave_equal_bytes(pair: Pair, commands: list[tuple[bytes, ...]]) -> None:
@@ -30,6 +31,7 @@ def test_equal_commands_leave_equal_bytes(pair: Pair, commands: list[tuple[bytes
     pair.run([[b"PFCOUNT", b"b"]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [0, 1, 100, 2000, 20_000, 100_000])
 def test_estimates_are_those_of_redis(pair: Pair, count: int) -> None:
     pair.clear()
@@ -92,6 +94,7 @@ DAMAGE = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from([EMPTY, DENSE]),
     DAMAGE,

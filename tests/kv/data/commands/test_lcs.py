@@ -1,5 +1,6 @@
 """LCS, beside a real redis-server."""
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 
 from rafter_kv.data.commands.lcs import lcs
@@ -9,6 +10,7 @@ from tests.differential.subsequences import OPTIONS, TEXT
 from tests.kv.differential import Pair
 
 
+@pytest.mark.slow
 @settings(max_examples=250, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(TEXT, TEXT, OPTIONS)
 def test_it_finds_what_redis_finds(

@@ -95,6 +95,7 @@ def checksum_and_costs(line: str) -> tuple[int, list[int]]:
     return zlib.crc32(repr(results).encode()), costs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", split(WRITES + READS + SHORT))
 def test_a_command_yields_often_and_does_what_the_released_version_does(line: str) -> None:
     """The checksums, which include the order of members, were recorded with version 0.1.0."""
@@ -201,6 +202,7 @@ def test_large_values_are_restored_in_slices(key: bytes) -> None:
     assert replica.run((b"DUMP", b"to")) == [payload]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["SUNIONSTORE to s1 s2", "SPOP s1 9000", "ZUNION 2 z1 z2"])
 def test_scripts_and_transactions_execute_them_in_slices_as_well(line: str) -> None:
     command = tuple(line.encode().split())

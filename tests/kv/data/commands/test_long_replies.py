@@ -84,6 +84,7 @@ def _value(keyspace: KeySpace, key: bytes) -> Collection:
     return value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("read", "mark", "expected"), READS, ids=lambda item: str(item)[:40])
 def test_a_long_reply_is_consistent_despite_concurrent_writes(
     read: bytes, mark: str, expected: list[Any]

@@ -14,6 +14,7 @@ from tests.differential.sets import COMMAND
 from tests.kv.differential import Pair
 
 
+@pytest.mark.slow
 @settings(max_examples=250, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMAND, min_size=5, max_size=40))
 def test_sets_answer_as_those_of_redis(pair: Pair, commands: list[tuple[bytes, ...]]) -> None:
@@ -81,6 +82,7 @@ def test_random_members_are_existing_members(pair: Pair) -> None:
     assert set(repeated) == {b"a", b"b", b"c"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sizes", [(5000, 4000, 10), (10, 5000), (3000, 2999, 2998)])
 def test_large_sets_are_combined_as_in_redis(pair: Pair, sizes: tuple[int, ...]) -> None:
     pair.clear()

@@ -6,6 +6,7 @@ from rafter_kv.data.machine.machine import KeyValueMachine
 from tests.kv.data.commands.large_values import NUMBERS, Replica, split
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     split("""

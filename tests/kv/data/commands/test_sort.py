@@ -14,6 +14,7 @@ from tests.kv.differential import Pair
 from tests.support.redis_server import running_redis
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMAND, min_size=5, max_size=20))
 def test_sort_answers_as_that_of_redis(pair: Pair, commands: list[list[bytes]]) -> None:

@@ -2,6 +2,7 @@
 
 from typing import cast
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -10,6 +11,7 @@ from tests.differential.sorted_sets import COMMAND
 from tests.kv.differential import Pair
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMAND, min_size=5, max_size=40))
 def test_sorted_sets_answer_as_those_of_redis(

@@ -52,6 +52,7 @@ def test_endless_concatenation_is_ended(monkeypatch: pytest.MonkeyPatch) -> None
     assert "allocated more than 64 MB" in str(Group(replicas=3).eval(script))
 
 
+@pytest.mark.slow
 def test_the_memory_limit_is_reached_at_the_same_step() -> None:
     script = """local t, s = {}, ('x'):rep(1e5)
         while true do local n = redis.call('incr', 'n') t[{}] = (s .. n):sub(2) .. n end"""
@@ -122,6 +123,7 @@ def test_a_stack_overflow_while_a_result_is_built_ends_the_script() -> None:
     assert Group(replicas=2).eval(script) == redis_library.TOO_DEEP
 
 
+@pytest.mark.slow
 def test_the_step_limit_may_be_reached_while_a_result_is_built() -> None:
     group = Group(replicas=2)
     group.run("RPUSH", "l", *range(400))

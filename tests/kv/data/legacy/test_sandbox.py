@@ -90,6 +90,7 @@ def test_errors_name_the_line_also_in_what_a_script_returns(group: Group) -> Non
     assert group.eval(f"local t = {{{constants}}} return math.max(#t, t[60000])") == 60_000
 
 
+@pytest.mark.slow
 def test_garbage_is_collected_and_a_full_interpreter_replaced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -102,6 +103,7 @@ def test_garbage_is_collected_and_a_full_interpreter_replaced(
     assert group.eval("return 0") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
     [

@@ -360,6 +360,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=100)
 @given(STEPS)
 def test_leader_follower_and_restored_replica_agree(

@@ -33,6 +33,7 @@ def read(data: bytes) -> RdbFile:
     return file
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", SETTINGS)
 def test_a_file_of_redis_is_read_whole(settings: str, tmp_path: Path) -> None:
     with running_redis(tmp_path) as redis:

@@ -141,6 +141,7 @@ def test_a_length_beyond_the_payload_is_refused_at_once(body: bytes) -> None:
         load(sealed(body))
 
 
+@pytest.mark.slow
 def test_the_total_size_of_decompressed_strings_is_bounded() -> None:
     size = INFLATED_BYTES_MAX // 3 - 1000
     compressed = lzf.compress(bytes(size))

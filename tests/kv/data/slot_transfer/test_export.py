@@ -11,6 +11,7 @@ from tests.kv.random_commands import name_of, random_lists
 MEMBERS = [b"%08d" % number for number in range(20_000)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("follows_all", [False, True])
 def test_the_target_gets_exactly_what_random_commands_leave_during_the_copy(
     follows_all: bool,

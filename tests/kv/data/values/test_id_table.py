@@ -1,5 +1,6 @@
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -20,6 +21,7 @@ def content(table: IdTable) -> dict[int, bytes]:
 STEP = st.tuples(st.sampled_from(["put", "pop", "fork"]), st.integers(1, 2000))
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(st.lists(STEP, max_size=30), st.randoms(use_true_random=False))
 def test_a_table_holds_what_a_dict_would(

@@ -88,6 +88,7 @@ STEP = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(STEP, min_size=3, max_size=12), st.integers(0, 9))
 def test_it_holds_what_a_python_list_would_and_a_fork_leaves_the_original_alone(

@@ -59,6 +59,7 @@ def check(value: Any, model: Any) -> None:
         assert [*map(value.order().position, entries[::7])] == [*range(0, len(entries), 7)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(1, 10)))
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_collection_matches_its_model_while_it_grows_and_shrinks(kind: Any, seed: int) -> None:

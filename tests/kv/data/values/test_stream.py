@@ -152,6 +152,7 @@ def arguments_of(line: bytes) -> tuple[bytes, ...]:
     return (name, *name.split(b"|")[1:], *rest)
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(st.lists(LINES, max_size=40), st.lists(LINES, min_size=1, max_size=40))
 def test_a_replica_restored_from_a_snapshot_behaves_like_the_others(

@@ -27,6 +27,7 @@ LOADS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("load", LOADS)
 def test_short_commands_leave_few_references_for_the_next_collection(load: str) -> None:
     machine = KeyValueMachine()

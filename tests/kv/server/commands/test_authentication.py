@@ -107,6 +107,7 @@ def test_auth_applies_to_later_commands_of_the_same_read(client: RawClient) -> N
     assert replies.endswith(b":100000\r\n+OK\r\n")
 
 
+@pytest.mark.slow
 def test_a_wrong_password_is_answered_later_each_time_and_others_do_not_wait(
     server: FakeServer, client: RawClient
 ) -> None:
@@ -163,6 +164,7 @@ def test_an_unauthenticated_client_has_a_small_buffer_limit(server: FakeServer) 
         assert client.command(b"STRLEN", b"a") == b":1000000\r\n"
 
 
+@pytest.mark.slow
 def test_an_unauthenticated_client_that_does_not_read_is_disconnected(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)

@@ -64,6 +64,7 @@ def test_a_client_that_waits_for_a_key_is_closed(server: FakeServer) -> None:
         assert is_closed(waiting)
 
 
+@pytest.mark.slow
 def test_errors_are_those_of_redis(server: FakeServer, tmp_path: Path) -> None:
     with (
         running_redis_cluster(tmp_path) as port,

@@ -61,6 +61,7 @@ def test_the_paused_commands_of_a_killed_client_are_not_executed(server: FakeSer
         assert me.command(b"EXISTS", b"key") == b":0\r\n"
 
 
+@pytest.mark.slow
 def test_errors_are_those_of_redis(server: FakeServer, tmp_path: Path) -> None:
     with (
         running_redis_cluster(tmp_path) as port,

@@ -57,6 +57,7 @@ def test_monitoring_settings_can_be_changed(server: FakeServer, client: RawClien
     )
 
 
+@pytest.mark.slow
 def test_nothing_is_changed_if_one_value_is_wrong_and_errors_are_those_of_redis(
     server: FakeServer, client: RawClient, tmp_path: Path
 ) -> None:

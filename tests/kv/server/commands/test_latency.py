@@ -67,6 +67,7 @@ def test_the_histogram_counts_calls_up_to_each_power_of_two(
     assert b"hello" in client.command(b"LATENCY", b"HISTOGRAM")
 
 
+@pytest.mark.slow
 def test_errors_and_help_are_those_of_redis(client: RawClient, tmp_path: Path) -> None:
     with running_redis_cluster(tmp_path) as port, RawClient(port) as theirs:
         for words in (

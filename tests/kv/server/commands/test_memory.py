@@ -58,6 +58,7 @@ def test_the_doctor_names_what_is_wrong(front_end: FrontEndWithMemory, client: R
     assert b"950 MiB for 600 MiB" in client.command(b"MEMORY", b"DOCTOR")
 
 
+@pytest.mark.slow
 def test_other_replies_are_those_of_redis(client: RawClient, tmp_path: Path) -> None:
     with running_redis_cluster(tmp_path) as port, RawClient(port) as theirs:
         for words in (b"PURGE", b"PURGE x", b"STATS x", b"FOO", b"USAGE", b"USAGE nope"):

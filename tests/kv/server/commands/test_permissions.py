@@ -59,6 +59,7 @@ EXEC
 """
 
 
+@pytest.mark.slow
 def test_a_user_may_do_what_redis_would_let_it(server: FakeServer, tmp_path: Path) -> None:
     with (
         running_redis_cluster(tmp_path) as port,

@@ -27,6 +27,7 @@ def test_the_role_is_that_of_info(client: RawClient) -> None:
     assert b"role:master" in client.command(b"INFO", b"replication")
 
 
+@pytest.mark.slow
 def test_errors_of_wait_are_those_of_redis(client: RawClient, tmp_path: Path) -> None:
     with running_redis_cluster(tmp_path) as port, RawClient(port) as theirs:
         for command in (b"WAIT x 0", b"WAIT 0 x", b"WAIT 0 -1", b"WAIT 0", b"ROLE x"):

@@ -33,6 +33,7 @@ def test_the_newest_commands_come_first_and_ten_unless_more_are_asked_for(
         assert client.command(b"SLOWLOG", b"LEN") == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [b"2", b"3"])
 def test_replies_are_those_of_redis(server: FakeServer, tmp_path: Path, protocol: bytes) -> None:
     replies = []

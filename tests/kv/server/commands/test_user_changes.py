@@ -22,6 +22,7 @@ def server() -> Iterator[FakeServer]:
         yield started
 
 
+@pytest.mark.slow
 def test_users_are_changed_with_the_replies_of_redis(server: FakeServer, tmp_path: Path) -> None:
     with (
         running_redis_cluster(tmp_path) as port,

@@ -83,6 +83,7 @@ def test_a_wrong_list_is_refused_with_its_line_and_without_passwords(
         parse_users(text, COMMANDS)
 
 
+@pytest.mark.slow
 def test_redis_and_rafter_read_each_others_lists(tmp_path: Path) -> None:
     rules = b"on >pw ~app:* &news* +@read +config|get -get"
     ours = described(parse_user(b"bob", rules.split(), COMMANDS))

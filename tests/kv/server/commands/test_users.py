@@ -18,6 +18,7 @@ def client() -> Iterator[RawClient]:
         yield connected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [b"2", b"3"])
 def test_replies_are_those_of_a_redis_without_users(
     client: RawClient, tmp_path: Path, protocol: bytes

@@ -140,6 +140,7 @@ def monitored(port: int) -> list[bytes]:
     return [re.sub(rb"^\+[0-9]+\.[0-9]{6} \[0 127.0.0.1:[0-9]+\]", b"", line) for line in lines]
 
 
+@pytest.mark.slow
 def test_monitors_see_what_those_of_redis_see(server: FakeServer, tmp_path: Path) -> None:
     with running_redis_cluster(tmp_path) as port:
         ours, theirs = (monitored(each) for each in (server.port, port))

@@ -117,6 +117,7 @@ def _state(keyspace: KeySpace) -> object:
     return value if value is None or isinstance(value, bytes) else collection_digest(value, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("name", COMMANDS)
 def test_thousands_of_members_do_what_the_whole_command_would(name: str, protocol: int) -> None:

@@ -76,6 +76,7 @@ class Replicas:
         return repr([x.whole() if isinstance(x, LongResult) else x for x in self._kept(state)])
 
 
+@pytest.mark.slow
 def test_random_entries_leave_leader_and_follower_equal() -> None:
     chance, adopted, total = random.Random(1), 0, 0
     for commands in random_lists(2, scaled(15, 300)):

@@ -48,6 +48,7 @@ def compare(applied: Steps, kept: Steps, undone: Steps, last: Steps) -> None:
     assert base.digests() == direct.digests()
 
 
+@pytest.mark.slow
 def test_random_commands_have_the_same_results_and_effects_and_leave_the_base() -> None:
     for commands in random_lists(1, 100):
         steps = steps_of(commands)

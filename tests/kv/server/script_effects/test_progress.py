@@ -70,6 +70,7 @@ def test_only_progress_extends_the_time_limit(
         assert setting in reply if setting else reply == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("free_bytes", [1 << 20, 1 << 30])
 def test_a_script_may_hold_and_write_more_data_while_memory_is_free(free_bytes: int) -> None:
     hold = "local t = {} for i = 1, 100 do t[i] = redis.call('getrange', 'a', 0, 2^20 + i) end"

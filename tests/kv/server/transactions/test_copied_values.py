@@ -51,6 +51,7 @@ def test_a_shard_works_on_a_bounded_amount_of_values(client: Client, line: str) 
     client.lanes.executing_bytes -= 4 * client.lanes.bytes_max
 
 
+@pytest.mark.slow
 def test_large_values_are_worked_on_in_slices(client: Client) -> None:
     client.run([b"SADD", b"a", *[b"%d" % number for number in range(20_000)]])
     turns = client.front.slice_turns

@@ -163,6 +163,7 @@ def data_of(client: Client) -> dict[tuple[int, bytes], object]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [1, 2])
 @pytest.mark.parametrize("execute", [in_script, in_multi])
 def test_random_commands_have_the_same_replies_and_data_on_one_group_and_on_four(

@@ -42,6 +42,7 @@ def test_a_copy_is_not_used_after_another_command_has_changed_its_key(change: st
         assert client.pipeline("SADD a 1", "SADD b 2", script(source, "a b"))[2] == 0
 
 
+@pytest.mark.slow
 def test_random_scripts_have_the_same_results_with_and_without_copies() -> None:
     with connected(4, 2) as without, connected(4, 3) as copying:
         for commands in random_lists(1, 60):

@@ -29,6 +29,7 @@ def read(path: Path, data: bytes) -> tuple[dict[tuple[int, bytes], object], list
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("preamble", ["yes", "no"])
 @pytest.mark.parametrize("server", CURRENT_SERVERS)
 def test_a_directory_gives_the_latest_values(server: str, preamble: str, tmp_path: Path) -> None:

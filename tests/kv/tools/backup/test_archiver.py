@@ -261,6 +261,7 @@ def test_a_change_of_leader_is_waited_for(cluster: LoggedCluster, tmp_path: Path
         assert archiver.step() is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_status_stale", [False, True])
 def test_every_restore_point_during_migrations_has_each_key_once(
     tmp_path: Path, is_status_stale: bool

@@ -70,6 +70,7 @@ def test_keys_that_change_during_the_comparison_are_not_copied(
     assert (follower.repaired, contents(target.port)) == (0, contents(source.port))
 
 
+@pytest.mark.slow
 def test_a_key_that_is_evicted_after_its_comparison_is_missed(scene: Scene) -> None:
     source, target, follower = scene
     play(source, "MSET a 1 b 2")

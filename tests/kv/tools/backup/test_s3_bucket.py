@@ -215,6 +215,7 @@ def test_a_download_that_can_never_go_on_or_has_changed_ends_with_an_error(
             read.read(1)
 
 
+@pytest.mark.slow
 def test_backups_are_taken_kept_verified_and_read_back(server: ClusterServer, port: int) -> None:
     with pytest.MonkeyPatch.context() as monkeypatch:
         settle(monkeypatch, port)
@@ -230,6 +231,7 @@ def test_backups_are_taken_kept_verified_and_read_back(server: ClusterServer, po
     assert verified.stdout.startswith(b"sound: 24 keys of 2023-11-14 22:13:20 UTC (db0: 12, ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bucket", "key", "reason"),
     [
@@ -295,6 +297,7 @@ def test_a_backup_that_may_not_be_written_is_an_error_without_secrets(
     )
 
 
+@pytest.mark.slow
 def test_a_dump_of_redis_is_imported_from_the_storage(
     server: ClusterServer, port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

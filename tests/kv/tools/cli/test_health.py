@@ -41,6 +41,7 @@ def zoned(letters: str, nodes: list[int], zones: list[str]) -> dict[str, Any]:
     return {"nodes": rows, "groups": [GROUP], "critical_nodes": nodes, "critical_zones": zones}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("status", "verdict", "codes"),
     [

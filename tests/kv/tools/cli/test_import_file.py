@@ -39,6 +39,7 @@ def ids_and_lengths(redis: RealRedis) -> dict[bytes, object]:
     return found
 
 
+@pytest.mark.slow
 def test_a_file_is_imported_whole_and_once(tmp_path: Path) -> None:
     with running_redis(tmp_path) as source, running_redis(tmp_path) as target:
         redis_values.make_values(source, "")

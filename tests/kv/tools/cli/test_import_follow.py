@@ -2,6 +2,8 @@ import re
 import signal
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.manual import ROOT
 from tests.kv.data.rdb.contents import contents, play
 from tests.kv.data.rdb.redis_values import ask
@@ -12,6 +14,7 @@ from tests.support.tools import need_tool
 from tests.support.waiting import wait_for
 
 
+@pytest.mark.slow
 def test_it_survives_a_lost_history_and_a_premature_finish(tmp_path: Path) -> None:
     program, log = need_tool("redis-server"), tmp_path / "log"
     (rules,) = re.findall(
@@ -55,6 +58,7 @@ def test_keys_of_unsupported_types_need_a_flag(tmp_path: Path) -> None:
         assert ask(target, "KEYS", "*") == [b"a"]
 
 
+@pytest.mark.slow
 def test_it_follows_a_full_source_with_one_database(tmp_path: Path) -> None:
     with (
         running_redis(tmp_path, *AT_ONCE, "--databases", "1") as source,
