@@ -146,11 +146,12 @@ def test_no_interpreted_class_has_a_base_that_is_compiled_and_closed() -> None:
     closed = {
         name: closed_classes((ROOT / path).read_text("utf-8")) for name, path in compiled.items()
     }
+    compiled_paths = {Path(each) for each in compiled.values()}
     interpreted = [
         path
         for room in ("rafterd", "rafter_*", "tests", "bench", "examples")
         for path in ROOT.glob(f"{room}/**/*.py")
-        if path.relative_to(ROOT) not in {Path(each) for each in compiled.values()}
+        if path.relative_to(ROOT) not in compiled_paths
     ]
     found = {
         str(path.relative_to(ROOT)): impossible_bases(path.read_text("utf-8"), closed)
