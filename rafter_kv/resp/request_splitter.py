@@ -1,8 +1,4 @@
-"""The fast parser: it splits complete, ordinary requests and leaves everything else.
-
-Compiled, this parses a request faster than a library call. Interpreted, it is several times as slow
-as hiredis, which `rafter_kv.resp.request_parser` uses instead.
-"""
+"""The fast parser: it splits complete, ordinary requests and leaves everything else."""
 
 from typing import Final
 

@@ -1,8 +1,7 @@
 """Parse Redis requests one byte run at a time, in pure Python, with Redis's own error texts.
 
-This parser defines what a request is. `rafter_kv.resp.request_parser` puts hiredis in front of it
-for speed, and hands it everything that is not plainly well formed, and the one request that a read
-cut in two.
+This parser defines what a request is. `rafter_kv.resp.request_parser` hands it everything that is
+not plainly well formed, and the one request that a read cut in two.
 It is incremental and linear: each byte is looked at once however the stream is cut. It follows
 processInlineBuffer and processMultibulkBuffer of Redis 7.2.4 (src/networking.c).
 """

@@ -699,7 +699,7 @@ class RespConnection(ClientConnection):
 def _chunk_length(data: bytearray) -> int:
     """Return the end of a chunk of a long read, preferably at a request boundary.
 
-    A request that is cut is left to the slow parser, and with hiredis perhaps the whole chunk.
+    A request that is cut is left to the slow parser.
     """
     if len(data) <= _CHUNK_BYTES:
         return len(data)

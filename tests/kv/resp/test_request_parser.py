@@ -124,7 +124,7 @@ def test_one_byte_at_a_time_gives_the_same_requests() -> None:
         b"",
         request(b"PING"),
         b"*2\r\n$1\r\na\r\n",
-        b"*2\r\n$1\r\naXX",  # hiredis does not look at the two bytes behind a bulk
+        b"*2\r\n$1\r\naXX",  # Redis ignores the two bytes after a bulk string
         request(b"PING")[:-2] + b"XX",
     ],
 )
