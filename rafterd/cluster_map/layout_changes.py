@@ -216,7 +216,7 @@ def _replica_removed(state: MapState, command: ReplicaRemoved) -> MapState:
     if command.replica not in before.superseded(before.leaving):
         return state
     leaving = [item for item in before.leaving if item != command.replica]
-    # `SystemMembers` adds the new replicas of the system group.
+    # `advance_system_members` adds the new replicas of the system group.
     is_settled = command.group == SYSTEM_GROUP and not leaving
     placement = msgspec.structs.replace(before, leaving=leaving, is_settled=is_settled)
     return _with_placement(state, placement)

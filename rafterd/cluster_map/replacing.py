@@ -11,11 +11,12 @@ the map shows it.
 
 from collections.abc import Callable
 
-from rafter_core.conf_change import Change, ChangeKind, ConfChange
+from rafter_core.conf_change import ChangeKind
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.records import Phase, Replacement, ReplacementProgress
-from rafterd.multiraft.engine.member_changes import ProposedChanges, Replicas, has_caught_up
+from rafterd.multiraft.engine.member_changes import Replicas, confirm, take_step, view_of
 from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.reconciler import LEARNER, NOTHING, VOTER, assign, next_step
 
 
 class NodeReplacer:
@@ -39,7 +40,6 @@ class NodeReplacer:
         self._replica_on = replica_on
         self._is_to_vote = is_to_vote
         self._report = report
-        self._changes = ProposedChanges()
         # By node and old incarnation, and by group: the term when this shard first saw it JOINING.
         self._first_terms: dict[tuple[int, int], dict[int, int]] = {}
 
@@ -58,7 +58,7 @@ class NodeReplacer:
             if item.phase is Phase.JOINING:
                 terms = self._first_terms.setdefault((item.node, item.incarnation), {})
                 terms.setdefault(replica.group, replica.node.term)
-            if self._changes.may_propose(replica) and self._step(replica, item, is_present):
+            if self._step(replica, item, is_present):
                 done.append(replica.group)
 
         self._replicas.for_each_in(item.pending, step)
@@ -73,50 +73,37 @@ class NodeReplacer:
         replacement. If the replica has applied none, maybe because a snapshot covers it, it
         proposes the change again: only the current leader can get that committed.
         """
-        node = item.node
-        is_member = node in replica.members
+        view, node = view_of(replica), item.node
+        if view is None:
+            return False
+        member, is_member = replica.id_on(node), node in replica.members
+        removed = _change_context(item, ChangeKind.REMOVE_NODE)
+        added = _change_context(item, ChangeKind.ADD_LEARNER)
         if item.phase is Phase.LEAVING:
-            if not is_member and self._has_applied(replica, item, ChangeKind.REMOVE_NODE):
+            if not is_member and removed in replica.changes:
                 return True
-            self._change(replica, item, ChangeKind.REMOVE_NODE)
-        elif not self._replica_on(replica.group, node):
+            take_step(replica, assign({member: NOTHING}), removed)
+        elif not (new := self._replica_on(replica.group, node)):
             # The group was about to leave the node when the replacement began, and has done so.
             return True
-        elif not self._has_applied(replica, item, ChangeKind.ADD_LEARNER):
-            self._add(replica, item, is_present)
+        elif added not in replica.changes:
+            first_term = self._first_terms[node, item.incarnation][replica.group]
+            if is_present and replica.node.term > first_term and node in replica.voters:
+                # An earlier leader has added it, and may have reported that: it has to stay.
+                if member in view.ready:
+                    confirm(replica, member, added)
+            elif is_member:
+                # The leader's progress of this node may be that of the old incarnation.
+                take_step(replica, assign({member: NOTHING}), removed)
+            elif is_present:
+                take_step(replica, next_step(view, {new: LEARNER}), added)
         elif is_member:
             if node in replica.voters or not self._is_to_vote(replica.group, node):
                 return True
-            if has_caught_up(replica, replica.id_on(node)):
-                self._change(replica, item, ChangeKind.ADD_VOTER)
+            promoted = _change_context(item, ChangeKind.ADD_VOTER)
+            take_step(replica, next_step(view, {member: VOTER}), promoted)
         # Otherwise the replacement has moved on, and this shard does not have the newer map yet.
         return False
-
-    def _add(self, replica: Replica, item: Replacement, is_present: bool) -> None:
-        """Advance toward the change that marks the member as the new incarnation."""
-        member = replica.id_on(item.node)
-        first_term = self._first_terms[item.node, item.incarnation][replica.group]
-        if is_present and replica.node.term > first_term and item.node in replica.voters:
-            # An earlier leader has added it, and may have reported that: the member has to stay.
-            if member == replica.node.node_id or has_caught_up(replica, member):
-                mark = _change_context(item, ChangeKind.ADD_LEARNER)
-                change = ConfChange((Change(ChangeKind.UPDATE_NODE, member),), context=mark)
-                self._changes.propose(replica, change)
-        elif item.node in replica.members:
-            # The leader's progress of this node may be that of the old incarnation.
-            self._change(replica, item, ChangeKind.REMOVE_NODE)
-        elif is_present:
-            self._change(replica, item, ChangeKind.ADD_LEARNER)
-
-    def _has_applied(self, replica: Replica, item: Replacement, kind: ChangeKind) -> bool:
-        return _change_context(item, kind) in replica.changes
-
-    def _change(self, replica: Replica, item: Replacement, kind: ChangeKind) -> None:
-        member = replica.id_on(item.node)
-        if kind is ChangeKind.ADD_LEARNER:
-            member = self._replica_on(replica.group, item.node)
-        context = _change_context(item, kind)
-        self._changes.propose(replica, ConfChange((Change(kind, member),), context=context))
 
 
 def _change_context(item: Replacement, kind: ChangeKind) -> bytes:

@@ -30,10 +30,9 @@ from rafterd.cluster_map.requests import MapRequests
 from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_map.sharding import Mode, Sharding
 from rafterd.cluster_map.system_group import SystemGroup
-from rafterd.cluster_map.system_members import SystemMembers
+from rafterd.cluster_map.system_members import advance_system_members
 from rafterd.counters import Counter, ShardingCounter
 from rafterd.multiraft.engine.engine import Engine
-from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.replica_making import RecoveredReplica
 from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of
 from rafterd.shard.growth import GrowthWatch
@@ -66,7 +65,6 @@ class ShardMap:
         registry: Registry,
         exchanger: Exchanger,
         engine: Engine,
-        hand_over: Callable[[Replica, int], None],
         now_seconds: Callable[[], float],
         call_later: Callable[..., Any],
         random_bits: Callable[[int], int],
@@ -106,7 +104,6 @@ class ShardMap:
         self._layout: LayoutRecord | None = None
         self._on_places_changed = on_places_changed
         self._on_groups_created = on_groups_created
-        self._hand_over = hand_over
         self._now_seconds = now_seconds
         self._loads = loads
         self._replacer = NodeReplacer(
@@ -115,11 +112,7 @@ class ShardMap:
             is_to_vote=self._is_to_vote,
             report=self.requests.send_to_leader,
         )
-        self._placer = GroupPlacer(
-            replicas=engine,
-            hand_over=hand_over,
-            report=self.requests.send_to_leader,
-        )
+        self._placer = GroupPlacer(replicas=engine, report=self.requests.send_to_leader)
         self._member_check = MemberCheck(
             replicas=engine.replicas,
             placement=places.placement,
@@ -134,7 +127,6 @@ class ShardMap:
         """In shard 0, start the service of the system group. The shard then has a map."""
         if generation_of(made.replica.node.node_id):  # it may not have caught up
             self._distribution.restore(self._spare.load())
-        members = SystemMembers(made.replica, self._hand_over)
         away_seconds = self._boot.config.cluster.away_seconds
         planner = Planner(
             away_seconds, self._now_seconds, self._loads, lambda: self._places.leader_zones
@@ -142,8 +134,9 @@ class ShardMap:
 
         def next_layout_change(state: MapState, present: Collection[int]) -> Command | None:
             lost = planner.presence.lost_nodes(state, present)
+            awaits_zone = planner.presence.awaits_zone(state)
             return (
-                members.poll(state, lost, keeps_voters=planner.presence.awaits_zone(state))
+                advance_system_members(made.replica, state, lost, keeps_voters=awaits_zone)
                 or resharder.next_change(state)
                 or planner.next_change(state, present)
             )

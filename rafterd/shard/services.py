@@ -190,7 +190,6 @@ class ShardServices:
             registry=host.registry,
             exchanger=self.exchanger,
             engine=self.engine,
-            hand_over=host.leadership.transfer,
             now_seconds=self._loop.time,
             call_later=self._loop.call_later,
             random_bits=environment.random_bits,

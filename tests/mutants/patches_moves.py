@@ -32,9 +32,9 @@ MUTANTS = (
         "a new replica takes the place of an old one before it has caught up",
         (
             Change(
-                "rafterd.cluster_map.placing:GroupPlacer._step",
-                "elif learners and not all(",
-                "elif False and not all(",
+                "rafterd.multiraft.reconciler:next_step",
+                "if not promoted.keys() <= view.ready:",
+                "if False:",
             ),
         ),
         Script((PLACING + "test_a_replica_that_is_down_does_not_replace_one_that_works",)),
@@ -44,9 +44,9 @@ MUTANTS = (
         "who does not lead any more tells that the members are as wanted, by what it last knew",
         (
             Change(
-                "rafterd.cluster_map.placing:GroupPlacer._step",
-                "elif mark in replica.changes:",
-                "elif True:",
+                "rafterd.multiraft.engine.member_changes:confirm",
+                "if mark in replica.changes:",
+                "if True:",
             ),
         ),
         Script(
@@ -87,9 +87,9 @@ MUTANTS = (
         "a new replica to which a snapshot is on its way counts as one that has the data",
         (
             Change(
-                "rafterd.multiraft.engine.member_changes:has_caught_up",
-                "progress is None or progress.mode is not ProgressMode.REPLICATE",
-                "progress is None",
+                "rafterd.multiraft.engine.member_changes:view_of",
+                "progress.mode is ProgressMode.REPLICATE",
+                "True",
             ),
         ),
         Script((REPLACING + "test_a_learner_that_awaits_a_snapshot_does_not_vote",)),
@@ -99,9 +99,9 @@ MUTANTS = (
         "the old replica goes in a change of its own, before the new one counts",
         (
             Change(
-                "rafterd.cluster_map.placing:GroupPlacer._step",
-                "*(Change(ChangeKind.ADD_VOTER, item) for item in learners),",
-                "",
+                "rafterd.multiraft.reconciler:next_step",
+                "return assign(pending)",
+                "return assign(dict(pending.items() - promoted.items()) or promoted)",
             ),
         ),
         Script((PLACING + "test_a_group_never_has_fewer_voters_than_before_and_after_a_move",)),
@@ -147,9 +147,9 @@ MUTANTS = (
         "a leader whose replica is to move waits until somebody else leads",
         (
             Change(
-                "rafterd.cluster_map.placing:GroupPlacer._step",
-                "self._hand_over(replica, node_of(successors[0]))",
-                "pass",
+                "rafterd.multiraft.reconciler:next_step",
+                "return Step(successor=member)",
+                "return WAIT",
             ),
         ),
         MOVES,
@@ -183,9 +183,9 @@ MUTANTS = (
         "the last voter of the system group waits for another one, which nobody makes vote",
         (
             Change(
-                "rafterd.cluster_map.system_members:SystemMembers._remove",
-                "elif available:",
-                "elif False:",
+                "rafterd.multiraft.reconciler:next_step",
+                "return assign(promoted)",
+                "return WAIT",
             ),
         ),
         Script((SYSTEM + "test_the_only_voter_leaves_when_another_votes",)),

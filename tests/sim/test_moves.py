@@ -7,10 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from rafter_core.conf_change import ChangeKind
+from rafter_core.conf_change import Change, ChangeKind
 from rafter_storage.errors import CorruptionError, Damage
-from rafterd.multiraft.engine.member_changes import propose_member_change
+from rafterd.multiraft.engine.member_changes import take_step
 from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.multiraft.reconciler import Step
 from tests.sim.idle import GROUPS, leaders, replicas, running
 from tests.sim.intents import Intent
 from tests.sim.simulation import Cluster
@@ -65,7 +66,7 @@ def test_a_group_gets_back_a_voter_that_a_leader_with_an_old_map_took(kind: Chan
         (shard,) = [each for each in shards if 1 in each.services.engine.replicas]
         engine = shard.services.engine
         replica = engine.replicas[1]
-        shard.loop.enter(lambda: propose_member_change(replica, kind, leader % 3 + 1))
+        shard.loop.enter(lambda: take_step(replica, Step((Change(kind, leader % 3 + 1),))))
         shard.loop.enter(lambda: engine.mark(replica))
         cluster.world.wait(SECONDS, lambda: len(replica.voters) == 2)
         assert len(replica.voters) == 2

@@ -24,7 +24,7 @@ from rafterd.library.api.errors import (
 from rafterd.library.api.integrity import Comparison
 from rafterd.library.api.machine import Result
 from rafterd.library.api.machine_thread import ThreadedMachine
-from rafterd.library.api.members import LEARNER, NOTHING, VOTER, by_node
+from rafterd.library.api.members import by_node
 from rafterd.library.api.operations import Operations
 from rafterd.library.api.runtime import Runtime
 from rafterd.library.api.session_machine import CHECK, COMMAND, QUERY, WANTED, SessionMachine
@@ -33,6 +33,7 @@ from rafterd.library.api.targets import Lives
 from rafterd.library.api.values import pack_value
 from rafterd.multiraft.address import Address
 from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.reconciler import LEARNER, NOTHING, VOTER
 from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
 
 logger = logging.getLogger(f"rafter.{__name__}")

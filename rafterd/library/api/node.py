@@ -18,7 +18,6 @@ from rafterd.library.api.errors import GroupFailed, NodeClosed, NotExecuted, Out
 from rafterd.library.api.events import EventStream, Notices
 from rafterd.library.api.group import Group
 from rafterd.library.api.machine import MakeMachine
-from rafterd.library.api.members import LEARNER
 from rafterd.library.api.metrics import METRICS
 from rafterd.library.api.operations import Operations
 from rafterd.library.api.replicas import Opening
@@ -32,6 +31,7 @@ from rafterd.library.catalog.records import GroupRecord
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.component_configs import peer_tls
+from rafterd.multiraft.reconciler import LEARNER
 
 
 class Node:

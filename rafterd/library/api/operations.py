@@ -18,7 +18,7 @@ from rafter_storage.snapshot_directory import group_directory
 from rafterd.library.api.admission import listed, other_members
 from rafterd.library.api.calls import PATIENCE_SECONDS_MAX, ByteBudget, Call, value_of
 from rafterd.library.api.errors import GroupFailed, NotExecuted, OutcomeUnknown
-from rafterd.library.api.members import NOTHING, VOTER, by_node, is_as_wanted, unpack_members
+from rafterd.library.api.members import by_node, unpack_members
 from rafterd.library.api.replicas import NOT_OPEN, Opening
 from rafterd.library.api.runtime import Runtime
 from rafterd.library.api.session_machine import ROLE, WANT, WANTED
@@ -33,6 +33,7 @@ from rafterd.library.catalog.records import (
     founded_record,
 )
 from rafterd.multiraft.placement import nodes_of, replica_on
+from rafterd.multiraft.reconciler import NOTHING, VOTER, has_role
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -214,7 +215,7 @@ class Operations:
         while True:
             known = self._require_record().view
             members = await self._ask_members()
-            if is_as_wanted(by_node(members), node, role):
+            if has_role(by_node(members), node, role):
                 break
             await runtime.next_look()
         record = self._require_record()
@@ -223,7 +224,7 @@ class Operations:
             view = View(known.index + 1 if known else 0, members.voters, members.learners)
             self._gossip.put(group, record.with_view(view))
             runtime.review([group])
-        while not is_as_wanted(by_node(runtime.members_of(group)), node, role):
+        while not has_role(by_node(runtime.members_of(group)), node, role):
             await runtime.next_look()  # this replica is about to hear of it
             self._require_record()
         runtime.admission.inform(group)  # a recovery of the removed replica is judged by the view
@@ -347,7 +348,7 @@ class Operations:
         while True:
             self._gossip.trust(node)
             role, members = await self._role_of(node)
-            if role == NOTHING or is_as_wanted(members, self._running_on(node), role):
+            if role == NOTHING or has_role(members, self._running_on(node), role):
                 return
             await self._runtime.next_look()
 

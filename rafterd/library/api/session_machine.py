@@ -39,8 +39,8 @@ from rafter_core.sessions.session import BatchStatus, Session, Sessions
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError, Damage
 from rafterd.library.api.machine import Capture, DurableMachine, Machine, is_capture
-from rafterd.library.api.members import NOTHING, VOTER
 from rafterd.library.api.values import ValueRefused, pack_value, unpack_value
+from rafterd.multiraft.reconciler import NOTHING, VOTER
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

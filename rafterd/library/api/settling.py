@@ -1,19 +1,23 @@
-"""Brings the groups that this node leads to their requested members."""
+"""Brings the groups that this node leads to their requested members.
+
+The requested roles are in the group's state, and each node reports which replica it runs. So any
+leader continues a change.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
-from rafter_core.conf_change import ChangeKind
-from rafterd.library.api.members import LEARNER, next_changes
+from rafter_core import Membership
 from rafterd.library.api.session_machine import FOUND, SessionMachine
 from rafterd.library.catalog.gossip import Gossip
-from rafterd.multiraft.engine.member_changes import has_caught_up, propose_member_change
+from rafterd.multiraft.engine.member_changes import take_step, view_of
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.group_host import GroupHost
-from rafterd.multiraft.placement import node_of
+from rafterd.multiraft.placement import node_of, replica_on
+from rafterd.multiraft.reconciler import LEARNER, NOTHING, VOTER, WAIT, has_role, next_step
 
 
 class Settler:
@@ -51,7 +55,7 @@ class Settler:
         if not replica.is_leader:
             return
         if machine.initial_members:
-            self._change_members(replica, machine.roles())
+            self._change_members(replica, machine)
             return
         self.add(group)
         if group not in self._logging_members:
@@ -59,24 +63,50 @@ class Settler:
             outcome = self._submit(group, [FOUND, machine.configured_members])
             outcome.add_done_callback(lambda _: self._logging_members.discard(group))
 
-    def _may_vote(self, replica: Replica, member: int) -> bool:
-        machine, report = replica.machine, self._gossip.reports(replica.group).get(node_of(member))
-        assert isinstance(machine, SessionMachine), "a node has no others"
-        program = None if report is None else report.program
-        return has_caught_up(replica, member) and machine.accepts(program)
+    def _may_vote(self, machine: SessionMachine, member: int) -> bool:
+        report = self._gossip.reports(machine.group).get(node_of(member))
+        return machine.accepts(None if report is None else report.program)
 
-    def _change_members(self, replica: Replica, roles: dict[int, str]) -> None:
-        members, running = replica.node.membership, self._running(replica.group)
+    def _change_members(self, replica: Replica, machine: SessionMachine) -> None:
+        """Change the first node that can change now: one that is down delays no other."""
+        group, roles, running = replica.group, machine.roles(), self._running(replica.group)
+        view = view_of(replica)
+        if view is None:
+            self.add(group)
+            return
         unapproved = [*filter(self._gossip.has_other_disk, running)]
         for node, role in roles.items():
             if role == LEARNER and node not in replica.members:
                 running.setdefault(node, node)  # it may be down
-        for kind, member in next_changes(members, roles, running, unapproved):
-            self.add(replica.group)
-            if member == replica.node.node_id:
-                self._host.leadership.hand_over_one(replica)
-            elif kind is not ChangeKind.ADD_VOTER or self._may_vote(replica, member):
-                if member not in members.nodes:
+        for member, role in unmet_roles(view.members, roles, running, unapproved):
+            self.add(group)
+            if role == VOTER and member in view.ready and not self._may_vote(machine, member):
+                continue
+            step = next_step(view, {member: role}) or WAIT
+            if step.successor:
+                self._host.leadership.hand_over_one(replica)  # which knows who is willing to lead
+            elif step.changes:
+                if member not in view.members.nodes:
                     self._gossip.trust(node_of(member))
-                propose_member_change(replica, kind, member)
+                take_step(replica, step)
                 return
+
+
+def unmet_roles(
+    members: Membership,
+    roles: Mapping[int, str],
+    running: Mapping[int, int],
+    unapproved: Collection[int],
+) -> Iterator[tuple[int, str]]:
+    """Yield a Raft ID and its wanted role for each node that needs a change.
+
+    `running` has the replica on each node that can be reached. The replicas on `unapproved` nodes
+    do not displace a member. The last voter stays.
+    """
+    for node, role in roles.items():
+        present = replica_on(members.nodes, node)
+        member = present or running.get(node, 0)
+        is_displaced = running.get(node, member) != member and node not in unapproved
+        wanted = NOTHING if is_displaced else role
+        if member and members.voters != (member,) and not has_role(members, member, wanted):
+            yield member, wanted

@@ -1,17 +1,19 @@
-"""The steps that change the members of a group. For its leader, on the shard's event loop."""
+"""Connects `rafterd.multiraft.reconciler` to the leader of a group. For its event loop."""
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from rafter_core import ProposalDropped
+from rafter_core import ProposalDropped, TransferRefused
 from rafter_core.conf_change import Change, ChangeKind, ConfChange
 from rafter_core.log_event import LogEvent
 from rafter_core.progress import ProgressMode
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import node_of
+from rafterd.multiraft.reconciler import Step, View
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -26,51 +28,48 @@ class Replicas(Protocol):
         """Call `action` with the replicas of these groups, and process the output of the groups."""
 
 
-class ProposedChanges:
-    """The membership changes that a shard has proposed as the leader: one at a time in a group."""
-
-    def __init__(self) -> None:
-        # By group: term and index of the last one.
-        self._last: dict[int, tuple[int, int]] = {}
-
-    def may_propose(self, replica: Replica) -> bool:
-        """Whether the replica leads its group, and has applied all membership changes."""
-        node = replica.node
-        term, index = self._last.get(replica.group, (0, 0))
-        is_changing = node.membership.is_joint or (term == node.term and node.applied < index)
-        return replica.is_leader and not is_changing
-
-    def propose(self, replica: Replica, change: ConfChange) -> None:
-        """Propose a change, if the group currently accepts one."""
-        index = propose_change(replica, change)
-        if index is not None:
-            self._last[replica.group] = (replica.node.term, index)
-
-
-def propose_member_change(
-    replica: Replica, kind: ChangeKind, node: int, context: bytes = b""
-) -> int | None:
-    """Propose the change of one member, by its id in raft; see `propose_change`."""
-    return propose_change(replica, ConfChange((Change(kind, node),), context=context))
-
-
-def propose_change(replica: Replica, change: ConfChange) -> int | None:
-    """Propose a change, and return its index; None if the group currently accepts none."""
-    group = replica.group
-    text = ", ".join(f"{kind.name} {node_of(member)}" for kind, member in change.changes)
-    try:
-        index = replica.node.propose_conf_change(change)
-    except ProposalDropped as error:
-        logger.debug(LogEvent("membership change put off", group=group, change=text, reason=error))
+def view_of(replica: Replica) -> View | None:
+    """Return the state of a group; None unless the replica leads, and no change is in flight."""
+    if not replica.is_leader:
         return None
-    logger.info(LogEvent("membership change proposed", group=group, change=text, index=index))
-    return index
+    status = replica.node.status()
+    if status.membership.is_joint or status.applied < status.pending_change_index:
+        return None
+    ready = {
+        member
+        for member, progress in status.progress.items()
+        if progress.mode is ProgressMode.REPLICATE
+        and progress.recent_active
+        and status.last_index - progress.match <= LAG_ENTRIES_MAX
+    }
+    return View(status.membership, status.node_id, ready | {status.node_id})
 
 
-def has_caught_up(replica: Replica, node: int) -> bool:
-    """Return whether a learner has nearly all entries; `node` is its id in raft."""
-    progress = replica.node.status().progress.get(node)
-    if progress is None or progress.mode is not ProgressMode.REPLICATE:
-        return False
-    missing = replica.node.last_index - progress.match
-    return progress.recent_active and missing <= LAG_ENTRIES_MAX
+def take_step(replica: Replica, step: Step | None, mark: bytes = b"") -> None:
+    """Start a step, if the group currently accepts it.
+
+    Once the change is applied, `mark` is in `Replica.changes`.
+    """
+    if step is not None and step.successor:
+        with contextlib.suppress(TransferRefused):
+            replica.node.transfer_leadership(step.successor)
+    elif step is not None and step.changes:
+        text = ", ".join(f"{kind.name} {node_of(member)}" for kind, member in step.changes)
+        fields = {"group": replica.group, "change": text}
+        try:
+            index = replica.node.propose_conf_change(ConfChange(step.changes, context=mark))
+        except ProposalDropped as error:
+            logger.debug(LogEvent("membership change put off", **fields, reason=error))
+        else:
+            logger.info(LogEvent("membership change proposed", **fields, index=index))
+
+
+def confirm(replica: Replica, member: int, mark: bytes) -> bool:
+    """Return whether the replica has applied a mark. If not, propose it in an empty change.
+
+    A deposed leader cannot commit the mark, so it never reports an outdated membership.
+    """
+    if mark in replica.changes:
+        return True
+    take_step(replica, Step((Change(ChangeKind.UPDATE_NODE, member),)), mark)
+    return False

@@ -231,10 +231,6 @@ class Leadership:
         """Transfer one group, if this node leads it, to its best follower, if one can lead."""
         self._engine.for_each_of((replica,), self._hand_over)
 
-    def transfer(self, replica: Replica, node: int) -> None:
-        """As the leader, transfer leadership to another member if possible."""
-        _transfer(replica, node)
-
     def has_successors(self) -> bool:
         """Whether this node leads a group that another node could lead."""
         return any(

@@ -26,12 +26,7 @@ class Member:
             1, raw, Journal(), HardState(), SharedState(1, 1).group_words(1), lambda *_: None
         )
         self.reports: list[object] = []
-        self.placer = GroupPlacer(
-            replicas=self, hand_over=self._hand_over, report=self.reports.append
-        )
-
-    def _hand_over(self, replica: Replica, node: int) -> None:
-        replica.node.transfer_leadership(replica.id_on(node))
+        self.placer = GroupPlacer(replicas=self, report=self.reports.append)
 
     def for_each_in(self, groups: Iterable[int], action: Callable[[Replica], None]) -> None:
         if self.replica.group in groups:

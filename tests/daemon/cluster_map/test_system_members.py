@@ -10,7 +10,7 @@ import pytest
 from rafter_core import Membership
 from rafterd.cluster_map.layout import ForgetNode, LabelNode, Stage, StageNode
 from rafterd.cluster_map.records import GroupRecord, MapState, NodeRecord
-from rafterd.cluster_map.system_members import SystemMembers
+from rafterd.cluster_map.system_members import advance_system_members
 from tests.daemon.cluster_map.kit import do
 from tests.daemon.cluster_map.placed_group import Cluster
 from tests.kv.replica_placement.kit import can_survive, random_zones, survives, zones_of
@@ -37,9 +37,7 @@ class System:
     ) -> list[ForgetNode]:
         found = []
         for _ in range(rounds):
-            leader = self.cluster.leader
-            members = SystemMembers(leader, _transfer)
-            forgotten = members.poll(state, lost)
+            forgotten = advance_system_members(self.cluster.leader, state, lost)
             found += [] if forgotten is None else [forgotten]
             for member in self.cluster.members.values():
                 member.replica.node.tick()
@@ -49,10 +47,6 @@ class System:
     @property
     def membership(self) -> Membership:
         return self.cluster.leader.node.membership
-
-
-def _transfer(replica: object, node: int) -> None:
-    replica.node.transfer_leadership(node)  # type: ignore[attr-defined]
 
 
 @pytest.mark.parametrize(

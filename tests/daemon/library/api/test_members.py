@@ -10,10 +10,10 @@ import pytest
 from rafter_core import Membership, ProposalDropped
 from rafter_core.conf_change import ChangeKind
 from rafter_core.progress import ProgressMode
-from rafterd.library.api.members import LEARNER, NOTHING, VOTER, is_as_wanted, next_changes
 from rafterd.library.api.session_machine import SessionMachine, Wanted
-from rafterd.library.api.settling import Settler
+from rafterd.library.api.settling import Settler, unmet_roles
 from rafterd.multiraft.placement import replica_id
+from rafterd.multiraft.reconciler import LEARNER, NOTHING, VOTER, View, has_role, next_step
 from tests.daemon.multiraft.machines import Counter
 
 
@@ -28,7 +28,7 @@ from tests.daemon.multiraft.machines import Counter
     ],
 )
 def test_a_change_is_over_when_it_is_in_force(members: Any, role: str, expected: bool) -> None:
-    assert is_as_wanted(members, 4, role) is expected
+    assert has_role(members, 4, role) is expected
 
 
 ALL_VOTE = dict.fromkeys((1, 2, 3), VOTER)
@@ -36,7 +36,9 @@ NEW_3 = replica_id(3, 7)
 
 
 def changes(members, roles, running, unapproved=()):
-    return [*next_changes(members, ALL_VOTE | roles, running, unapproved)]
+    view = View(members, 1, {*members.nodes})
+    unmet = unmet_roles(members, ALL_VOTE | roles, running, unapproved)
+    return [change for member, role in unmet for change in next_step(view, {member: role}).changes]
 
 
 def test_a_new_node_is_a_learner_before_it_votes():
@@ -58,7 +60,7 @@ def test_a_new_replica_displaces_the_old_one_only_after_approval():
 
 
 def test_the_last_voter_is_never_removed():
-    assert changes(Membership((1,)), {1: NOTHING}, {1: 1}) == []
+    assert [*unmet_roles(Membership((1,)), {1: NOTHING}, {1: 1}, ())] == []
 
 
 @pytest.mark.parametrize(
@@ -70,8 +72,15 @@ def test_the_leader_retries_a_dropped_change_and_promotes_only_after_catch_up(
 ):
     machine = SessionMachine(1, Counter(), (1, 2, 3), Mock())
     machine.initial_members, machine.wanted[4] = b"1,2,3", Wanted("host:1", role)
-    node = Mock(membership=Membership((1, 2, 3), learners=(4,)), last_index=1000)
-    node.status().progress = {4: Mock(mode=ProgressMode.REPLICATE, match=match)}
+    node = Mock()
+    node.status.return_value = Mock(
+        node_id=1,
+        membership=Membership((1, 2, 3), learners=(4,)),
+        last_index=1000,
+        applied=1000,
+        pending_change_index=0,
+        progress={4: Mock(mode=ProgressMode.REPLICATE, match=match)},
+    )
     node.propose_conf_change.side_effect = ProposalDropped("one is in flight")
     replica, host = Mock(group=1, machine=machine, node=node, is_leader=is_leader), Mock()
     host.engine.for_each_in = lambda groups, step: [step(replica) for _ in groups]

@@ -10,12 +10,11 @@ from typing import Any
 import pytest
 
 from rafter_core import Membership
-from rafter_core.conf_change import ChangeKind
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_storage.errors import CorruptionError, Damage
 from rafterd.multiraft.counters import GroupCounter, GroupState
-from rafterd.multiraft.engine.member_changes import propose_member_change
+from rafterd.multiraft.engine.member_changes import take_step
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.events import (
     GroupEvent,
@@ -25,6 +24,7 @@ from rafterd.multiraft.host.events import (
     SnapshotTaken,
 )
 from rafterd.multiraft.host.replica_making import Unservable
+from rafterd.multiraft.reconciler import LEARNER, assign
 from rafterd.multiraft.routing.requests import Request
 from tests.daemon.engine_bench import Value, run
 from tests.daemon.shard_kit import SET, RunningServices, damage, make_config, segment_of, write_log
@@ -59,7 +59,8 @@ async def looking(running: RunningServices, call: Coroutine[Any, Any, Value]) ->
 async def add_learner(running: RunningServices) -> Replica:
     """Make node 2 a learner of group 1, have a snapshot taken behind that, return the replica."""
     replica = running.services.engine.replicas[1]
-    index = propose_member_change(replica, ChangeKind.ADD_LEARNER, 2)
+    take_step(replica, assign({2: LEARNER}))
+    index = replica.node.last_index
     running.services.engine.mark(replica)
     await until(lambda: replica.node.applied == index)
     running.services.host.snapshots.request(1)
