@@ -55,4 +55,5 @@ CHAINS_LEVEL: Final = 4  # blocking commands share a batch with the commands beh
 ARCHIVE_LEASES_LEVEL: Final = 4  # the cluster's settings have the records of archives
 STAMPS_LEVEL: Final = 4  # requests of library nodes name the identity of their group
 DENSE_ARRAYS_LEVEL: Final = 4  # packed collections may hold their numbers in binary
+ESCAPED_TYPES_LEVEL: Final = 4  # pages may have type codes from 7 on, after an escape
 LARGE_REQUESTS_LEVEL: Final = 4  # values above 16 MiB, and transactions above 65,536 commands

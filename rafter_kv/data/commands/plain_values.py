@@ -3,58 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial
 from itertools import chain
-from typing import Final
+from typing import Any, Final
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import Incremental, pages_of
-from rafter_kv.data.commands.plain_streams import keep_stream, plain_stream
+from rafter_kv.costs import Incremental
 from rafter_kv.data.rdb import values as plain
 from rafter_kv.data.rdb.errors import RdbError
-from rafter_kv.data.state.keyspace import type_name
-from rafter_kv.data.values.collection import Collection, Value
-from rafter_kv.data.values.expiring_hash import DEADLINE_MAX, ExpiringHash, as_expiring
-from rafter_kv.data.values.hash_value import HashValue
-from rafter_kv.data.values.list_value import ListValue
-from rafter_kv.data.values.long_string import BLOCK_BYTES, LongString
-from rafter_kv.data.values.set_value import SetValue
-from rafter_kv.data.values.sorted_set import SortedSet
-from rafter_kv.data.values.stream import Stream
-from rafter_kv.results import CommandError
+from rafter_kv.data.types.basic import SORTED_SET, build_sorted_set, in_range
+from rafter_kv.data.types.registry import BY_CLASS
+from rafter_kv.data.values.collection import Value
 
 _INVALID: Final = "it has no members, or one of them twice"
-_KINDS: Final[dict[str, Callable[[], Collection]]] = {
-    "hash": HashValue, "list": ListValue, "set": SetValue, "zset": SortedSet,
-}  # fmt: skip
 
 
 def plain_value(value: Value) -> plain.Value:
-    """Return a copy of a value as plain data."""
-    match value:
-        case bytes():
-            return value
-        case LongString():
-            return value.whole()
-        case HashValue():
-            return _plain_hash(value, dict(value.table.items()))
-        case SortedSet():
-            return plain.SortedSetData(dict(value.table.items()))
-        case ListValue():
-            return plain.ListData(value.range(0, len(value)))
-        case SetValue():
-            return plain.SetData(list(value.table.members()))
-        case Stream():
-            return plain_stream(value)
-        case _:
-            raise CommandError(f"-ERR values of type {type_name(value)} cannot be dumped")
+    """Return a copy of an unpacked value as plain data."""
+    whole: plain.Value = BY_CLASS[type(value)].whole(value)
+    return whole
 
 
-def _plain_hash(value: HashValue, fields: dict[bytes, bytes]) -> plain.HashData:
-    if not isinstance(value, ExpiringHash):
-        return plain.HashData(fields)
-    deadlines = {field: value.deadline_ms(field) for field in fields}
-    return plain.HashData(fields, {field: ms for field, ms in deadlines.items() if ms})
+def plain_parts(value: Value) -> Iterator[plain.Value]:
+    """Return copies of some hundred members each, or of some kilobytes of a string."""
+    return BY_CLASS[type(value)].parts(value)
 
 
 def with_moved_deadlines(data: plain.Value, by_ms: int) -> plain.Value:
@@ -62,48 +32,8 @@ def with_moved_deadlines(data: plain.Value, by_ms: int) -> plain.Value:
     if not by_ms or not isinstance(data, plain.HashData):
         return data
     return plain.HashData(
-        data.fields, {field: _in_range(ms + by_ms) for field, ms in data.deadlines.items()}
+        data.fields, {field: in_range(ms + by_ms) for field, ms in data.deadlines.items()}
     )
-
-
-def _with_deadlines(fields: HashValue, deadlines: dict[bytes, int]) -> HashValue:
-    if not deadlines:
-        return fields
-    expiring = as_expiring(fields)
-    for field, deadline_ms in deadlines.items():
-        expiring.set_deadline(field, _in_range(deadline_ms))
-    return expiring
-
-
-def _in_range(deadline_ms: int) -> int:
-    return min(max(1, deadline_ms), DEADLINE_MAX)
-
-
-def plain_parts(value: Value) -> Iterator[plain.Value] | None:
-    """Return copies of some hundred members each, or of some kilobytes of a string.
-
-    Returns None if the value cannot be split.
-    """
-    match value:
-        case bytes():
-            return _blocks(value)
-        case LongString():
-            return iter(value.blocks())
-        case HashValue():
-            return map(partial(_plain_hash, value), map(dict, pages_of(value.table.items())))
-        case SortedSet():
-            return map(plain.SortedSetData, map(dict, pages_of(value.table.items())))
-        case ListValue():
-            return map(plain.ListData, pages_of(value.between(0, len(value))))
-        case SetValue():
-            return map(plain.SetData, pages_of(value.table.members()))
-        case _:
-            return None
-
-
-def _blocks(text: bytes) -> Iterator[bytes]:
-    for at in range(0, len(text), BLOCK_BYTES):
-        yield text[at : at + BLOCK_BYTES]
 
 
 def keep_parts(parts: Iterator[plain.Value], *, is_converted: bool = False) -> Incremental[Value]:
@@ -114,47 +44,23 @@ def keep_parts(parts: Iterator[plain.Value], *, is_converted: bool = False) -> I
     first = next(parts, None)
     if first is None:
         raise RdbError(_INVALID)
-    if isinstance(first, bytes):
-        return first
-    if isinstance(first, plain.StreamData):
-        return (yield from keep_stream(chain((first,), _streams(parts))))
-    value: Collection = _KINDS[plain.type_name(first)]()
-    count = 0
-    for part in chain((first,), parts):
-        if isinstance(part, plain.HashData) and isinstance(value, HashValue):
-            for field, text in part.fields.items():
-                value.put(field, text)
-            value, count = _with_deadlines(value, part.deadlines), count + len(part.fields)
-        else:
-            count += _add_members(value, part)
-        yield STEPS_PER_SLICE
-    if isinstance(value, SortedSet):
-        value.is_compact = not is_converted
-        yield from value.adopt(value.table)
-        value.settle_zeros()
-    if not 0 < count == len(value):
+    data_type = BY_CLASS[type(first)]
+    lengths: list[int] = []
+    counted = _counted(data_type.length, first, parts, lengths)
+    work: Incremental[Value]
+    if is_converted and data_type is SORTED_SET:
+        work = build_sorted_set(counted, True)
+    else:
+        work = data_type.build(counted)
+    value = yield from work
+    if len(value) != sum(lengths) or not (len(value) or data_type.may_be_empty):
         raise RdbError(_INVALID)
     return value
 
 
-def _add_members(value: Collection, part: plain.Value) -> int:
-    """Return how many members a part has. A sorted set gets them only in its table."""
-    if isinstance(part, plain.SortedSetData) and isinstance(value, SortedSet):
-        for member, score in part.scores.items():
-            value.table.put(member, score)
-        return len(part.scores)
-    if isinstance(part, plain.SetData) and isinstance(value, SetValue):
-        for member in part.members:
-            value.add(member)
-        return len(part.members)
-    assert isinstance(part, plain.ListData), "all parts are of one type"
-    assert isinstance(value, ListValue), "all parts are of one type"
-    for element in part.elements:
-        value.push(element, at_left=False)
-    return len(part.elements)
-
-
-def _streams(parts: Iterator[plain.Value]) -> Iterator[plain.StreamData]:
-    for part in parts:
-        assert isinstance(part, plain.StreamData), "all parts are of one type"
+def _counted(
+    length: Callable[[Any], int], first: object, others: Iterator[object], lengths: list[int]
+) -> Iterator[Any]:
+    for part in chain((first,), others):
+        lengths.append(length(part))
         yield part

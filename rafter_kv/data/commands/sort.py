@@ -15,11 +15,11 @@ from rafter_kv.data.algorithms.doubles import DIGITS_MAX, parse_double
 from rafter_kv.data.command_spec import Access, Stores, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import GROW, MOVABLE, READ, data_commands
-from rafter_kv.data.commands.expansion import EXPANDED_BYTES_MAX, check_expansion
 from rafter_kv.data.commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data.commands.sorted_set_encoding import convert
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Collection
+from rafter_kv.data.values.expansion import EXPANDED_BYTES_MAX, check_expansion
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.list_value import ListValue
 from rafter_kv.data.values.long_sort import KEYS_AT_ONCE_MAX, SORTED_AT_ONCE_MAX, Selection

@@ -13,7 +13,6 @@ from typing import Final
 from rafter_core.sessions.batch import Batch
 from rafter_kv.costs import CHECKS_PER_PAGE, Incremental, ends_page
 from rafter_kv.data.command_spec import Trait
-from rafter_kv.data.commands.expansion import EXPANDED_BYTES_MAX
 from rafter_kv.data.commands.feeds import DELIVER
 from rafter_kv.data.commands.newer_payloads import permitted
 from rafter_kv.data.commands.sort import MAX_BYTES, stores_lookups
@@ -24,6 +23,7 @@ from rafter_kv.data.machine.growth_bound import MAY_EXPAND, MAY_REPLY_MUCH
 from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, OTHER, TOGETHER, TRANSACTION, step_of
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, Databases, count_names, split_database
 from rafter_kv.data.state.feed_set import Feed, FeedSet
+from rafter_kv.data.values.expansion import EXPANDED_BYTES_MAX
 from rafter_kv.results import OUT_OF_MEMORY, Arguments, CommandError, printable
 
 STREAM_REPEATS_MAX: Final = 16

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from rafter_kv.data.state.event_classes import events_of
+from rafter_kv.data.types.registry import events_of
 
 Publish = Callable[[bytes, bytes], None]
 """Takes a channel and a message."""

@@ -14,7 +14,8 @@ from rafter_kv.data.rdb.primitives import read_integer, read_length, read_string
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.types import Record, ValueType
 from rafter_kv.data.rdb.value_reader import PART_BYTES, check_dialect, read_value, unread_kind
-from rafter_kv.data.rdb.values import Value, is_empty
+from rafter_kv.data.rdb.values import Value
+from rafter_kv.data.types.registry import is_empty
 
 _MAGIC: Final = re.compile(rb"(?:REDIS|VALKEY)([0-9]+)")
 _MAGIC_BYTES: Final = 9

@@ -15,8 +15,8 @@ from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.spool import Spool, spooled
 from rafter_kv.data.rdb.stream_writer import write_stream
 from rafter_kv.data.rdb.types import REDIS_7_0, VALKEY_9, Record, ValueType
-from rafter_kv.data.rdb.value_writer import write_value
 from rafter_kv.data.rdb.values import HashData, StreamData, Value, before_redis_8
+from rafter_kv.data.types.registry import write_value
 from rafter_kv.results import finish
 
 _BUFFER_BYTES: Final = 64 << 10

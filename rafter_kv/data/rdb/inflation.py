@@ -8,7 +8,8 @@ from rafter_kv.data.rdb.payload import INFLATED_BYTES_MAX
 from rafter_kv.data.rdb.primitives import read_count, read_double_text, read_length, read_string
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.types import ValueType
-from rafter_kv.data.rdb.value_reader import STREAMS
+from rafter_kv.data.types.registry import BY_RDB_TYPE
+from rafter_kv.data.types.streams import STREAM
 from rafter_kv.results import CommandError
 
 NODE_BYTES_MAX: Final = 1 << 20
@@ -19,11 +20,12 @@ _TOO_DENSE: Final = (
     "dump it with rdbcompression off, or add the members in several commands"
 )
 _UNCOUNTED: Final = (ValueType.HASH_ZIPMAP, ValueType.SET_INTSET)
+_STREAMS: Final = STREAM.rdb_types
 _QUICKLISTS: Final = (ValueType.QUICKLIST, ValueType.QUICKLIST_2)
 _COUNT_OFFSETS: Final[dict[int, int]] = {
     kind: 8 if "ZIPLIST" in kind.name or kind == ValueType.QUICKLIST else 4
     for kind in ValueType
-    if kind.name.endswith(("ZIPLIST", "LISTPACK")) or kind in _QUICKLISTS or kind in STREAMS
+    if kind.name.endswith(("ZIPLIST", "LISTPACK")) or kind in _QUICKLISTS or kind in _STREAMS
 }
 """Where a node has its number of elements: all ones for 65,535 or more."""
 _MEMBER_LAYOUTS: Final[dict[int, str]] = {
@@ -85,10 +87,14 @@ class Inflation:
                     count -= 1
                     yield len(layout)
             elif kind in _COUNT_OFFSETS or kind in _UNCOUNTED:
-                for _ in range(read_count(source) if kind in _QUICKLISTS or kind in STREAMS else 1):
+                has_nodes = kind in _QUICKLISTS or kind in _STREAMS
+                for _ in range(read_count(source) if has_nodes else 1):
                     self._skip_node(kind)
-                if kind in STREAMS:
+                if kind in _STREAMS:
                     self._overhead_bytes += _GROUP_GROWTH_MAX * (len(self._payload) - source.offset)
+            elif kind in BY_RDB_TYPE:  # without a layout here, assume the worst
+                self._overhead_bytes += _ITEM_BYTES_MAX * len(self._payload)
+                return
         except RdbError:
             pass  # RESTORE reports it
         self._last_compressed = -1
@@ -106,7 +112,7 @@ class Inflation:
 
     def _skip_node(self, kind: int) -> None:
         is_plain = kind == ValueType.QUICKLIST_2 and read_length(self._source) == 1
-        if kind in STREAMS:
+        if kind in _STREAMS:
             self._skip_string(0)
         before_bytes, at = self.size_bytes, _COUNT_OFFSETS.get(kind, 0)
         length, head = self._skip_string(0 if is_plain else _HEAD_BYTES)
@@ -116,7 +122,7 @@ class Inflation:
                 raise CommandError(_TOO_DENSE)
             count = length // 2
         self._overhead_bytes += _ITEM_BYTES_MAX * count
-        if kind in STREAMS:  # each entry may repeat the field names of the first
+        if kind in _STREAMS:  # each entry may repeat the field names of the first
             self._overhead_bytes += length * (count // _ENTRY_ITEMS_MIN)
 
     def _skip_string(self, head_bytes: int) -> tuple[int, bytes]:

@@ -20,8 +20,9 @@ from rafter_kv.data.state.key_frames import chunked_parts
 from rafter_kv.data.state.slot_state import KeyObserver
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, bucket_of
 from rafter_kv.data.state.table.records import keys_in
+from rafter_kv.data.types.data_type import STRING_KIND
+from rafter_kv.data.types.registry import NUMBERS
 from rafter_kv.data.values.collection import PART_BYTES, Collection
-from rafter_kv.data.values.kinds import NUMBERS, STRING_KIND
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.packed_collection import PackedCollection, pack
 

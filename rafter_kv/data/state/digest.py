@@ -4,22 +4,19 @@ It covers content, never representation: replicas may have built their state fro
 snapshots, and with different versions. Nodes compare it, so a change needs a new feature level.
 """
 
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterable
 from typing import Any, Final
 
 import msgspec
 from xxhash import xxh3_64, xxh3_64_intdigest
 
-from rafter_core.long_bytes import views_of
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.removed import dropped
 from rafter_kv.data.state.table.frozen_keys import REPLICA_CHECK, FrozenKeys
-from rafter_kv.data.values.collection import Collection, Value
-from rafter_kv.data.values.entry_chunk import pack_fields
-from rafter_kv.data.values.kinds import EXPIRING_HASH, NUMBERS
-from rafter_kv.data.values.long_string import LongString
+from rafter_kv.data.types.basic import STRING
+from rafter_kv.data.types.registry import BY_CLASS
+from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.packed_collection import PackedCollection
-from rafter_kv.data.values.stream import Stream
 
 STEP_BYTES: Final = 4096
 """Hashing this many bytes counts as one step, as a key or a member does."""
@@ -91,61 +88,19 @@ class StateDigest:
 def _value_digest(value: Value, seed: int) -> Generator[int, None, int]:
     if isinstance(value, bytes) and len(value) <= STEP_BYTES:
         return xxh3_64_intdigest(value, seed)
-    if isinstance(value, (bytes, LongString)):
+    if isinstance(value, PackedCollection):
+        value = value.unpack()
+    data_type = BY_CLASS[type(value)]
+    records: Iterable[Any] = data_type.digest(value)
+    if data_type is STRING:
         digest = xxh3_64(seed=seed)
-        for block in views_of(value) if isinstance(value, bytes) else value.blocks():
+        for block in records:
             digest.update(block)
             yield len(block) // STEP_BYTES
         return digest.intdigest()
-    total = seed = xxh3_64_intdigest(value.type_name.encode(), seed ^ 1)
-    for member in _members(value):
-        packed = _encode(member)
+    total = seed = xxh3_64_intdigest(data_type.name.encode(), seed ^ 1)
+    for record in records:
+        packed = _encode(record)
         total += xxh3_64_intdigest(packed, seed)
         yield 1 + len(packed) // STEP_BYTES
     return total
-
-
-def _members(value: Collection) -> Iterator[Any]:
-    """Yield the content of a collection as records whose order does not matter."""
-    kind = value.type_name
-    if kind == "stream":
-        stream = value.unpack() if isinstance(value, PackedCollection) else value
-        assert isinstance(stream, Stream)
-        yield from _stream_members(stream)
-        return
-    items = (item for part in value.image_parts() for item in part)
-    if kind == "list":
-        yield from enumerate(items)
-        return
-    next(items)  # the number of buckets
-    if kind == "set":
-        yield from items
-        return
-    number = value.number if isinstance(value, PackedCollection) else NUMBERS[type(value)]
-    for name in items:
-        content = next(items)
-        deadline_ms = next(items) if number == EXPIRING_HASH else 0
-        if deadline_ms:
-            yield name, content, deadline_ms
-        else:
-            yield name, content + 0.0 if kind == "zset" else content  # -0 depends on the encoding
-
-
-def _stream_members(stream: Stream) -> Iterator[Any]:
-    yield hex(stream.last_id)
-    for entry_id, fields in stream.entries.items():
-        yield "entry", hex(entry_id), pack_fields(fields)
-    for name, group in stream.groups.items():
-        yield "group", name, hex(group.last_id)
-        for consumer in group.consumers.members():
-            yield "consumer", name, consumer
-        for entry_id, pending in group.pending.items():
-            yield "pending", name, hex(entry_id), pending[0], pending[2]
-        for at, (_, entry_id) in enumerate(
-            () if group.released is None else group.released.items()
-        ):
-            yield "released", name, at, hex(entry_id)
-    if stream.producers is not None:
-        yield "producers", stream.producers.duration_seconds, stream.producers.count_max
-        for producer, request, entry_id in stream.producers.records():
-            yield "request", producer, request, hex(entry_id)

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
 from rafter_kv.data.algorithms.patterns import compile_pattern, literal_prefix
-from rafter_kv.data.state.event_classes import events_of
 from rafter_kv.data.state.feed_definition import FeedDefinition, unpack_definition
+from rafter_kv.data.types.registry import events_of
 from rafter_kv.slot_table import SlotTable, unpack_table
 from rafter_kv.slots import slot_of
 

@@ -9,8 +9,8 @@ from rafter_core.long_bytes import bytes_header, views_of
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.state.giving_way import give_way
 from rafter_kv.data.state.image_frames import CHUNK_BYTES, Body, FrameKind
+from rafter_kv.data.types.registry import NUMBERS
 from rafter_kv.data.values.collection import Collection, Value
-from rafter_kv.data.values.kinds import NUMBERS
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.packed_array import as_plain
 from rafter_kv.data.values.packed_collection import PackedCollection

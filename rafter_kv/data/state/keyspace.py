@@ -29,10 +29,10 @@ from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.data.state.table.key_table import KEEP, KeyTable
 from rafter_kv.data.state.table.records import keys_in
 from rafter_kv.data.state.unpacked_keys import TINY_BYTES, UnpackedKeys
+from rafter_kv.data.types.data_type import EXPIRING_HASH
 from rafter_kv.data.values.collection import Collection, Value
-from rafter_kv.data.values.kinds import EXPIRING_HASH
 from rafter_kv.data.values.long_string import LONG_BYTES, LongString
-from rafter_kv.data.values.packed_collection import PackedCollection, pack
+from rafter_kv.data.values.packed_collection import PackedCollection, pack, type_of
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 
 Text: TypeAlias = bytes | LongString
@@ -69,7 +69,7 @@ _EPOCH: Final = _Epoch()
 
 def type_name(value: Value) -> str:
     """Return a value's type, as TYPE reports it."""
-    return "string" if isinstance(value, bytes) else value.type_name
+    return "string" if isinstance(value, bytes) else type_of(value).name
 
 
 def _text(value: Value | None) -> Text | None:

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgpack
 
-from rafter_kv.data.values.kinds import KINDS, STRING_KIND
+from rafter_kv.data.types.data_type import STRING_KIND
+from rafter_kv.data.types.registry import KINDS
 from rafter_kv.slot_table import SlotTable, unpack_table
 from rafter_kv.slots import SLOT_COUNT, slot_of
 

@@ -57,8 +57,8 @@ from rafter_kv.data.state.table.frozen_keys import FrozenKeys
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.data.state.table.records import decode, select_slots
 from rafter_kv.data.state.transactions import Transactions
+from rafter_kv.data.types.registry import KINDS, NUMBERS
 from rafter_kv.data.values.collection import Collection
-from rafter_kv.data.values.kinds import KINDS, NUMBERS
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.packed_array import as_plain
 from rafter_kv.data.values.packed_collection import PackedCollection, pack

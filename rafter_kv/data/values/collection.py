@@ -43,11 +43,6 @@ class Collection:
         raise NotImplementedError
 
     @property
-    def type_name(self) -> str:
-        """The name that TYPE reports."""
-        raise NotImplementedError
-
-    @property
     def is_to_stay(self) -> bool:
         """Whether its key survives a change: while it has members, and always for a stream."""
         return len(self) > 0
@@ -122,6 +117,7 @@ class Collection:
     def take_part(self, part: list[Any]) -> None:
         """Load the next list of `image_parts` into an initially empty collection.
 
+        Any one of the lists can also be loaded alone, as a restore does, except for a stream.
         Raises ValueError or TypeError for a malformed part.
         """
         raise NotImplementedError

@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sized
+from collections.abc import Iterator
 from typing import Any, Final
 
-from rafter_kv.data.values.collection import (
-    PACKED_MEMBERS_MAX,
-    Collection,
-    is_packed_part,
-    packed_memory,
-)
-from rafter_kv.data.values.packed_array import OF_TABLE, string_bytes
-from rafter_kv.data.values.table import Table
+from rafter_kv.data.values.collection import PACKED_MEMBERS_MAX, packed_memory
+from rafter_kv.data.values.packed_array import string_bytes
+from rafter_kv.data.values.table import TableCollection
 
 _COLUMN_BYTES: Final = 13
 """The overhead of a member in columns."""
@@ -21,22 +16,10 @@ FIELD_BYTES: Final = 170
 """The memory overhead per field."""
 
 
-class HashValue(Collection):
+class HashValue(TableCollection):
     """Fields and values, both bytes. Read through `table`, and write only through these methods."""
 
-    __slots__ = ("_bytes", "table")
-
-    def __init__(self, table: Table | None = None) -> None:
-        super().__init__()
-        self.table = Table() if table is None else table
-        self._bytes = 0
-
-    def __len__(self) -> int:
-        return len(self.table)
-
-    @property
-    def type_name(self) -> str:
-        return "hash"
+    __slots__ = ()
 
     @property
     def size_bytes(self) -> int:
@@ -50,29 +33,11 @@ class HashValue(Collection):
             packed_memory(self._bytes, _COLUMN_BYTES * len(self.table)) + self.table.overhead_bytes
         )
 
-    @property
-    def is_packable(self) -> bool:
-        return self.table.fits_array(self._bytes, PACKED_MEMBERS_MAX)
-
-    @property
-    def is_in_place(self) -> bool:
-        return self.table.array is not None
-
-    @property
-    def needs_rest(self) -> bool:
-        return not self.table.has_columns or self.is_packable
-
-    def as_array(self) -> bytes | None:
-        return self.table.as_array(1) if len(self.table) else None
-
     def take_array(self, data: bytes) -> bool:
         bucket = self.table.take_array(data, True, PACKED_MEMBERS_MAX)
         if bucket is not None:
             self._bytes = string_bytes(data, bucket.begin, 2 * bucket.count, 0)
         return bucket is not None
-
-    def compact(self) -> None:
-        self.table.compact(self._bytes, OF_TABLE)
 
     def get(self, field: bytes) -> bytes | None:
         """Return the value of a field, None if it is not there."""
@@ -128,15 +93,3 @@ class HashValue(Collection):
                 raise TypeError("fields and their values are bytes")
             self.table.restore(field, value)
             self._bytes += len(field) + len(value)
-
-    def packed_parts(self) -> Iterator[list[Any]]:
-        return self.table.packed_parts(self._bytes) or self.image_parts()
-
-    def take_packed_part(self, part: list[Any]) -> None:
-        if is_packed_part(part):
-            self._bytes += self.table.take_packed_part(part)
-        else:
-            self.take_part(part)
-
-    def allocations(self) -> list[Sized]:
-        return self.table.allocations()

@@ -140,10 +140,6 @@ class ListValue(Collection):
         return self._count
 
     @property
-    def type_name(self) -> str:
-        return "list"
-
-    @property
     def size_bytes(self) -> int:
         return EMPTY_BYTES + ELEMENT_BYTES * self._count + self._bytes
 

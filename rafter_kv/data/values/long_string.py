@@ -35,10 +35,6 @@ class LongString(Collection):
         return self._length
 
     @property
-    def type_name(self) -> str:
-        return "string"
-
-    @property
     def size_bytes(self) -> int:
         return self._length
 

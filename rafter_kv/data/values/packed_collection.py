@@ -10,28 +10,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.data.values.collection import PACKED_MEMBERS_MAX, Collection
+from rafter_kv.data.types.data_type import EXPIRING_HASH, DataType
+from rafter_kv.data.types.registry import BY_CLASS, BY_CODE, KINDS, NUMBERS
+from rafter_kv.data.values.collection import PACKED_MEMBERS_MAX, Collection, Value
 from rafter_kv.data.values.columns import encode_exactly
 from rafter_kv.data.values.hash_value import HashValue
-from rafter_kv.data.values.kinds import EXPIRING_HASH, KINDS, NAMES, NUMBERS
-from rafter_kv.data.values.list_value import ListValue
-from rafter_kv.data.values.packed_array import (
-    OF_LIST,
-    OF_SCORES,
-    OF_TABLE,
-    as_dense,
-    as_plain,
-    decode,
-    encode,
-)
-from rafter_kv.data.values.set_value import SetValue
-from rafter_kv.data.values.sorted_set import SortedSet
+from rafter_kv.data.values.packed_array import as_dense, as_plain, decode, encode
 
 MEMBERS_MAX: Final = PACKED_MEMBERS_MAX
 _OBJECT_BYTES: Final = 130
-_FORMS: Final[dict[object, int]] = {
-    HashValue: OF_TABLE, SetValue: OF_TABLE, SortedSet: OF_SCORES, ListValue: OF_LIST,
-}  # fmt: skip
 
 
 class PackedCollection(Collection):
@@ -47,10 +34,6 @@ class PackedCollection(Collection):
 
     def __len__(self) -> int:
         return len(self.unpack())
-
-    @property
-    def type_name(self) -> str:
-        return NAMES[self.number]
 
     @property
     def size_bytes(self) -> int:
@@ -76,6 +59,11 @@ class PackedCollection(Collection):
         return [self.data]
 
 
+def type_of(value: Value) -> DataType[Any, Any]:
+    """Return the record of a stored value's type."""
+    return BY_CODE[value.number] if isinstance(value, PackedCollection) else BY_CLASS[type(value)]
+
+
 def pack(value: Collection, may_be_dense: bool = False) -> PackedCollection | None:
     """Return a small collection packed, None for a large one. Older nodes read no dense array."""
     number = NUMBERS.get(type(value))
@@ -83,7 +71,7 @@ def pack(value: Collection, may_be_dense: bool = False) -> PackedCollection | No
         return None
     array = value.as_array()
     if array is not None:
-        form = _FORMS.get(type(value), 0) if may_be_dense else 0
+        form = BY_CODE[number].dense_form if may_be_dense and number != EXPIRING_HASH else 0
         return PackedCollection(number, as_dense(array, form) if form else as_plain(array))
     parts = value.image_parts()
     data = encode_exactly(next(parts))

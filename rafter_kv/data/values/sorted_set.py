@@ -18,7 +18,6 @@ from rafter_kv.data.values.collection import (
     LISTPACK_MEMBER_BYTES_MAX,
     LISTPACK_MEMBERS_MAX,
     PACKED_MEMBERS_MAX,
-    Collection,
     is_packed_part,
     packed_memory,
 )
@@ -27,7 +26,7 @@ from rafter_kv.data.values.entry_order import ORDER_PART, EntryOrder, Order
 from rafter_kv.data.values.long_sort import sort_in_slices
 from rafter_kv.data.values.packed_array import OF_SCORES, string_bytes
 from rafter_kv.data.values.packed_order import IndexedOrder, PackedOrder, indexed
-from rafter_kv.data.values.table import Table
+from rafter_kv.data.values.table import Table, TableCollection
 from rafter_kv.results import PAGE_VALUES, draining
 
 _COLUMN_BYTES: Final = 30
@@ -72,33 +71,23 @@ class _Outside:
         return score > self._high or (score == self._high and member > self._last)
 
 
-class SortedSet(Collection):
+class SortedSet(TableCollection):
     """Members, which are bytes, with scores, which are never NaN.
 
-    Read through `table` and `order`, and write only through these methods.
+    Read through `table` (member -> score) and `order`, and write only through these methods.
     """
 
-    __slots__ = ("_bytes", "_changes", "_index", "_order", "is_compact", "table")
+    __slots__ = ("_changes", "_index", "_order", "is_compact")
 
     def __init__(self, table: Table | None = None) -> None:
-        super().__init__()
-        self.table = Table() if table is None else table
-        """Member -> score."""
+        super().__init__(table)
         self.is_compact = True
         """Whether Redis would keep it as a listpack, which stores a score of -0 as 0. That ends for
         good with a member beyond the limits of a listpack, or when SORT converts the set."""
-        self._bytes = 0
         self._order: EntryOrder | None = None
         self._index: IndexedOrder | None = None
         # Since the order was last used.
         self._changes = 0
-
-    def __len__(self) -> int:
-        return len(self.table)
-
-    @property
-    def type_name(self) -> str:
-        return "zset"
 
     @property
     def size_bytes(self) -> int:
@@ -121,10 +110,6 @@ class SortedSet(Collection):
     @property
     def is_packable(self) -> bool:
         return self.table.fits_array(self._bytes, LISTPACK_MEMBERS_MAX)
-
-    @property
-    def is_in_place(self) -> bool:
-        return self.table.array is not None
 
     @property
     def needs_rest(self) -> bool:

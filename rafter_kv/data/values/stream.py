@@ -76,10 +76,6 @@ class Stream(Collection):
         return len(self.entries)
 
     @property
-    def type_name(self) -> str:
-        return "stream"
-
-    @property
     def is_to_stay(self) -> bool:
         return True
 

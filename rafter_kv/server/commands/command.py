@@ -9,6 +9,7 @@ from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
 from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.data.command_spec import CommandSpec
 from rafter_kv.data.commands.declare import VARIES_IN_ORDER
+from rafter_kv.data.types.registry import TYPES
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import SYNTAX_ERROR
 from rafter_kv.server.commands.local_command import ANYTIME, REGISTRY, server_commands
@@ -21,19 +22,18 @@ if TYPE_CHECKING:
 Commands: TypeAlias = Mapping[bytes, CommandSpec]
 """Commands by their names in upper case."""
 
-CATEGORIES: Final = (
+_CATEGORIES: Final = (
     "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap",
     "hyperloglog", "geo", "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous",
     "connection", "transaction", "scripting",
 )  # fmt: skip
-"""All ACL categories, in Redis's order."""
+"""The ACL categories of Redis, in its order."""
 _CATEGORY_OF_GROUP: Final = {
     "generic": "keyspace",
-    "sorted-set": "sortedset",
     "transactions": "transaction",
     "pubsub": "",  # the flag tells it
 }
-"""The categories of groups whose names differ."""
+"""The categories of groups whose names differ, besides those of data types."""
 _CATEGORIES_OF_FLAGS: Final = {
     "readonly": ("read",),
     "write": ("write",),
@@ -108,16 +108,22 @@ def _name(spec: CommandSpec) -> bytes:
     return spec.name.lower()
 
 
+def all_categories() -> list[str]:
+    """Return the ACL categories of Redis, and then those of further data types."""
+    return [*dict.fromkeys([*_CATEGORIES, *(each.category for each in TYPES.values())])]
+
+
 def categories_of(spec: CommandSpec) -> list[str]:
     """Return the categories of ACLs that a command belongs to."""
     if spec.subcommands and not spec.flags:
         return ["slow"]  # the subcommands have their own
-    found = {*(spec.categories or (_CATEGORY_OF_GROUP.get(spec.group, spec.group),))}
+    of_groups = _CATEGORY_OF_GROUP | {each.group: each.category for each in TYPES.values()}
+    found = {*(spec.categories or (of_groups.get(spec.group, spec.group),))}
     found.add("fast" if "fast" in spec.flags else "slow")
     for flag in spec.flags:
         if flag != "readonly" or spec.group != "scripting":
             found.update(_CATEGORIES_OF_FLAGS.get(flag, ()))
-    return [category for category in CATEGORIES if category in found]
+    return [category for category in all_categories() if category in found]
 
 
 def _key_specifications(spec: CommandSpec) -> Result:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_core.slices import freeing
 from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
 from rafter_kv.results import finish
-from rafter_kv.server.commands.command import CATEGORIES, categories_of, find
+from rafter_kv.server.commands.command import all_categories, categories_of, find
 from rafter_kv.server.front_end.acl.pattern_index import PatternIndex
 from rafter_kv.server.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of, key_rule
 
@@ -289,7 +289,7 @@ class _Categories:
         """Return the full names of the commands by category, including `all`."""
         if commands is not self._commands:
             self._commands = commands
-            self._names = {category: set() for category in ("all", *CATEGORIES)}
+            self._names = {category: set() for category in ("all", *all_categories())}
             for spec in commands.values():
                 for part in (spec, *spec.subcommands):
                     for category in ("all", *categories_of(part)):

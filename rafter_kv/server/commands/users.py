@@ -10,7 +10,7 @@ from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import NOT_AN_INTEGER, OK, unfit_subcommand, wrong_arity
-from rafter_kv.server.commands.command import CATEGORIES, categories_of, find
+from rafter_kv.server.commands.command import all_categories, categories_of, find
 from rafter_kv.server.commands.every_shard import ask_shards
 from rafter_kv.server.commands.listed_users import ListedUsers
 from rafter_kv.server.commands.local_command import (
@@ -153,9 +153,9 @@ def _list_categories(_connection: ClientConnection, command: list[bytes]) -> Res
     if len(command) > 3:
         return unfit_subcommand("ACL", command[1])
     if len(command) == 2:
-        return [category.encode() for category in CATEGORIES]
+        return [category.encode() for category in all_categories()]
     category = command[2].lower().decode("utf-8", "replace")
-    if category not in CATEGORIES:
+    if category not in all_categories():
         return f"-ERR Unknown category '{quoted(command[2])}'"
     specs = [part for spec in REGISTRY.values() for part in (spec, *spec.subcommands)]
     return [spec.name.lower() for spec in specs if category in categories_of(spec)]

@@ -41,9 +41,9 @@ from rafter_kv.data.state.scripts import ScriptStore
 from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.data.state.string_limit import BAD_BIT_OFFSET, STRING_BYTES_DEFAULT
 from rafter_kv.data.state.table.scratch_table import SCRATCH_KEYS_MAX, ScratchTable
+from rafter_kv.data.types.data_type import EXPIRING_HASH
 from rafter_kv.data.values.collection import Collection, Value
 from rafter_kv.data.values.hash_value import HashValue
-from rafter_kv.data.values.kinds import EXPIRING_HASH
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import UNSORTED_MAX, SortedSet

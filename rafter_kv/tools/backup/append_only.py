@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from rafter_kv.data.commands.newer_payloads import RESTORING, permitted
-from rafter_kv.data.commands.plain_streams import plain_parts_of_stream
 from rafter_kv.data.commands.plain_values import keep_parts, plain_parts, plain_value
 from rafter_kv.data.machine.effects import begin_command
 from rafter_kv.data.rdb.errors import RdbError
@@ -26,7 +25,6 @@ from rafter_kv.data.rdb.values import Value
 from rafter_kv.data.state.databases import DATABASE_NUMBERS, DATABASES, Databases
 from rafter_kv.data.values import collection
 from rafter_kv.data.values.long_string import LongString
-from rafter_kv.data.values.stream import Stream
 from rafter_kv.results import LongCommand, finish, is_error
 from rafter_kv.tools.backup.propagated import spec_of, translated
 
@@ -195,11 +193,8 @@ def _not_replayable(what: str) -> RdbError:
 
 
 def _parts(value: collection.Value) -> Iterator[Value]:
-    if isinstance(value, bytes | LongString) or len(value) <= _WHOLE_MEMBERS_MAX:
-        return iter([plain_value(value)])
-    if isinstance(value, Stream):
-        return plain_parts_of_stream(value)
-    return plain_parts(value) or iter([plain_value(value)])
+    is_whole = isinstance(value, bytes | LongString) or len(value) <= _WHOLE_MEMBERS_MAX
+    return iter([plain_value(value)]) if is_whole else plain_parts(value)
 
 
 def _committed(file: BinaryIO, end: int) -> Iterator[list[bytes]]:

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, TypeAlias
 
 from rafter_core.sessions.served_machine import SnapshotError
-from rafter_kv.data.commands.plain_streams import plain_stream
 from rafter_kv.data.commands.plain_values import plain_value, with_moved_deadlines
 from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.values import StreamData, StreamEntry, Value
@@ -15,16 +14,16 @@ from rafter_kv.data.state.feed_set import FeedSet
 from rafter_kv.data.state.image_frames import FrameKind
 from rafter_kv.data.state.snapshots import read_frames
 from rafter_kv.data.state.table.records import decode, kinds_in
+from rafter_kv.data.types.basic import STRING
+from rafter_kv.data.types.registry import BY_CODE, KINDS
+from rafter_kv.data.types.streams import plain_stream
 from rafter_kv.data.values.collection import Value as StoredValue
 from rafter_kv.data.values.entry_chunk import unpack_fields
-from rafter_kv.data.values.kinds import KINDS, NAMES
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.data.values.stream import ENTRIES, Stream
 from rafter_kv.tools.backup.blocks import BackupError
 
 Commands: TypeAlias = list[tuple[bytes, ...]]
-
-_STRING: Final = "string"
 
 
 class SnapshotCounts:
@@ -48,14 +47,14 @@ class SnapshotCounts:
             if kind == FrameKind.KEYS:
                 count = len(fields[0]) // 3
                 self.by_database[database] += count
-                self.by_type[_STRING] += count
+                self.by_type[STRING.name] += count
             elif kind == FrameKind.PAGES:
                 for number, count in Counter(kinds_in(b"".join(fields[2]))).items():
                     self.by_database[database] += count
-                    self.by_type[NAMES.get(number, _STRING)] += count
+                    self.by_type[BY_CODE[number].name] += count
             elif kind in (FrameKind.COLLECTION, FrameKind.PACKED):
                 self.by_database[database] += 1
-                self.by_type[NAMES[fields[0]]] += 1
+                self.by_type[BY_CODE[fields[0]].name] += 1
             elif kind == FrameKind.DATABASE:
                 (database,) = fields
             elif kind == FrameKind.SCRIPTS:

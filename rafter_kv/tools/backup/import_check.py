@@ -12,7 +12,7 @@ from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
 from rafter_kv.data.rdb.errors import RdbError, RdbFileError
 from rafter_kv.data.rdb.file_reader import ARRAYS, MODULE_KEYS, NAMED_KEYS_MAX, Entry
-from rafter_kv.data.rdb.values import HashData, ListData, SetData, SortedSetData, StreamData, Value
+from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
 
@@ -74,22 +74,9 @@ def _longest_text(entry: Entry, database: int) -> int:
             f"it has keys in database {database}, and rafter has 0 to {DATABASES - 1}; "
             "choose others with --db and --to-db"
         )
-    lengths = map(_longest_member, chain([entry.value], entry.more))
+    strings = BY_CLASS[type(entry.value)].strings
+    lengths = (max(map(len, strings(part)), default=0) for part in chain([entry.value], entry.more))
     return sum(lengths) if isinstance(entry.value, bytes) else max(lengths)
-
-
-def _longest_member(value: Value) -> int:
-    members: Iterable[bytes]
-    match value:
-        case bytes():
-            members = [value]
-        case ListData(members) | SetData(members) | SortedSetData(members):
-            pass
-        case HashData(fields):
-            members = chain(fields, fields.values())
-        case StreamData(entries):
-            members = chain.from_iterable(entry.fields for entry in entries)
-    return max(map(len, members), default=0)
 
 
 def name_omissions(dump: Dump) -> None:

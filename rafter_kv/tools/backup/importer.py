@@ -26,15 +26,8 @@ from rafter_kv.client.connection import (
     UnknownOutcome,
 )
 from rafter_kv.data.rdb.file_reader import Entry
-from rafter_kv.data.rdb.values import (
-    HashData,
-    ListData,
-    SetData,
-    SortedSetData,
-    StreamData,
-    Value,
-    before_redis_8,
-)
+from rafter_kv.data.rdb.values import HashData, StreamData, Value, before_redis_8
+from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.tools.backup.import_commands import (
     BATCH_BYTES_MAX,
     BATCH_COMMANDS_MAX,
@@ -264,11 +257,13 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
 
     if not replace and call(b"EXISTS", key):
         return None
-    expected = 0
+    data_type, expected = BY_CLASS[type(entry.value)], 0
 
     def counted(part: Value) -> Value:
         nonlocal expected
-        expected += _lasting_length(part)[1]
+        expected += data_type.length(part) - len(
+            part.deadlines if isinstance(part, HashData) else ()
+        )
         return fitted(client, part)
 
     parts = map(counted, parts)
@@ -277,7 +272,7 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
         is_stream = isinstance(entry.value, StreamData)
         for some in [parts] if is_stream else (iter([part]) for part in parts):
             execute(client, (for_key(name, each) for each in commands_of(name, some)))
-        length = call(_lasting_length(entry.value)[0], name, read_only=True)
+        length = call(data_type.length_command, name, read_only=True)
         if isinstance(length, int) and length < expected:
             raise ServerError("ERR the value was evicted while it was written; raise maxmemory")
         if entry.expires_ms is not None:
@@ -312,22 +307,6 @@ def fitted(client: Client, value: Value) -> Value:
     """Return a value without the state that a cluster below feature level 4 cannot hold."""
     older = before_redis_8(value)
     return value if older is value or has_stream_options(client) else older
-
-
-def _lasting_length(value: Value) -> tuple[bytes, int]:
-    """Return the command for the length of a value, and its length without expiring fields."""
-    match value:
-        case ListData(elements):
-            return b"LLEN", len(elements)
-        case SetData(members):
-            return b"SCARD", len(members)
-        case SortedSetData(scores):
-            return b"ZCARD", len(scores)
-        case HashData(fields, deadlines):
-            return b"HLEN", len(fields) - len(deadlines)
-        case StreamData(entries):
-            return b"XLEN", len(entries)
-    return b"STRLEN", len(value)
 
 
 def execute(client: Client, commands: Iterable[Command]) -> None:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError, Unavailable
 from rafter_kv.data.rdb.payload import load
-from rafter_kv.data.rdb.values import HashData, SetData, StreamData
+from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.tools.backup.all_groups import milliseconds
 from rafter_kv.tools.backup.exact_writer import checked, patiently
 from rafter_kv.tools.backup.import_commands import Command
@@ -97,11 +99,7 @@ def _copies(replies: list[Any], base_ms: int) -> list[Copy]:
 
 
 def are_equal(one: Copy, other: Copy, now_ms: int) -> bool:
-    """Return whether two copies are the same to an application. Raises RdbError.
-
-    Of consumer groups, only the position and the pending entries count: Redis does not propagate
-    all else, and large streams would be copied again at the cutover.
-    """
+    """Return whether two copies are the same to an application. Raises RdbError."""
     is_timely = abs((one.expires_ms or 0) - (other.expires_ms or 0)) <= TOLERANCE_MS
     if is_timely and (one.payload or b"")[:-10] == (other.payload or b"")[:-10]:
         return True  # but for the version in the footer
@@ -112,20 +110,7 @@ def are_equal(one: Copy, other: Copy, now_ms: int) -> bool:
 def _content(copy: Copy, at_ms: int) -> object:
     if copy.payload is None or (copy.expires_ms is not None and copy.expires_ms <= at_ms):
         return None
-    match value := load(copy.payload):
-        case SetData(members):
-            return set(members)
-        case HashData(fields, deadlines):
-            living = (field for field in fields if deadlines.get(field, at_ms) >= at_ms)
-            return {field: (fields[field], deadlines.get(field)) for field in living} or None
-        case StreamData():
-            groups = {
-                group.name: (
-                    group.last_id,
-                    [each._replace(delivered_ms=0) for each in group.pending],
-                )
-                for group in value.groups
-            }
-            return value.entries, value.last_id, groups
-        case _:
-            return value
+    value = load(copy.payload)
+    data_type = BY_CLASS[type(value)]
+    records = {*map(msgspec.msgpack.encode, data_type.content(iter([value]), at_ms))}
+    return (data_type.name, records) if records else None

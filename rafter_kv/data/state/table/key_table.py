@@ -34,8 +34,8 @@ from rafter_kv.data.state.table.records import (
     slot_at,
     value_at,
 )
+from rafter_kv.data.types.data_type import ESCAPE, STRING_KIND
 from rafter_kv.data.values.collection import Collection, Value
-from rafter_kv.data.values.kinds import STRING_KIND
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.slots import slot_of
@@ -182,6 +182,8 @@ class KeyTable:
             kind, data = STRING_KIND, value
         elif isinstance(value, PackedCollection):
             kind, data = value.number, value.data
+            if kind >= ESCAPE:
+                kind, data = ESCAPE, bytes((kind,)) + data
         else:
             return False
         if not fits(key, kind, data, deadline_ms):

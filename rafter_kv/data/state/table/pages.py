@@ -27,7 +27,7 @@ from rafter_kv.data.state.table.records import (
     split_by_code,
     with_data,
 )
-from rafter_kv.data.values.kinds import STRING_KIND
+from rafter_kv.data.types.data_type import STRING_KIND
 from rafter_kv.data.values.untracked import untracked
 
 PAGE_BYTES_MAX: Final = 16 << 10

@@ -4,13 +4,14 @@ A record has these fields; integers are little-endian:
 
     code        2 bytes     bits 18 to 33 of the key's hash
     size        12 bits     of the whole record
-    kind        3 bits      STRING_KIND, or a number of `rafter_kv.data.values.kinds`
+    kind        3 bits      the code of the data type, or ESCAPE (from feature level 4 on)
     expires     1 bit
     slot        2 bytes
     key size    1 byte
     deadline    6 bytes     in milliseconds; only if it expires
     key
-    data                    a string, or `PackedCollection.data`
+    data                    a string, or `PackedCollection.data`; with ESCAPE, after a byte with
+                            the code
 
 Snapshots and slot migrations contain pages from feature level 3 on, so the format must not change.
 Functions take a page and the offset of a record. A deadline of 0 stands for none.
@@ -20,8 +21,9 @@ from collections.abc import Callable
 from struct import Struct
 from typing import Final
 
+from rafter_kv.data.types.data_type import ESCAPE, EXPIRING_HASH, STRING_KIND
+from rafter_kv.data.types.registry import KINDS
 from rafter_kv.data.values.collection import Value
-from rafter_kv.data.values.kinds import EXPIRING_HASH, STRING_KIND
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.slots import SLOT_COUNT
 
@@ -80,7 +82,7 @@ def code_at(page: bytes, at: int) -> int:
 
 
 def kind_at(page: bytes, at: int) -> int:
-    """Return the type of the value."""
+    """Return the code of the value's type, or ESCAPE."""
     return page[at + 3] >> 4 & 7
 
 
@@ -110,7 +112,9 @@ def key_at(page: bytes, at: int) -> bytes:
 def value_at(page: bytes, at: int) -> Value:
     """Return a string or a new `PackedCollection`."""
     data, kind = page[_key_offset(page, at) + page[at + 6] : end_of(page, at)], kind_at(page, at)
-    return data if kind == STRING_KIND else PackedCollection(kind, data)
+    if kind == STRING_KIND:
+        return data
+    return PackedCollection(data[0], data[1:]) if kind == ESCAPE else PackedCollection(kind, data)
 
 
 def with_data(page: bytes, at: int, data: bytes) -> bytes | None:
@@ -134,11 +138,18 @@ def checked_end_of(page: bytes, at: int) -> int:
     if (
         at + _HEADER_BYTES > len(page)
         or not _key_offset(page, at) + page[at + 6] <= end_of(page, at) <= len(page)
-        or kind_at(page, at) >= EXPIRING_HASH
+        or (kind_at(page, at) >= EXPIRING_HASH and not _escaped_kind(page, at))
         or slot_at(page, at) >= SLOT_COUNT
     ):
         raise ValueError(f"the record at byte {at} of a page is malformed")
     return end_of(page, at)
+
+
+def _escaped_kind(page: bytes, at: int) -> int:
+    """Return the code of a registered type that follows ESCAPE, or 0."""
+    begin = _key_offset(page, at) + page[at + 6]
+    kind = page[begin] if kind_at(page, at) == ESCAPE and begin < end_of(page, at) else 0
+    return kind if kind >= ESCAPE and kind in KINDS else 0
 
 
 def earliest_ms(page: bytes) -> int:
@@ -187,8 +198,8 @@ def keys_in(page: bytes) -> list[bytes]:
 
 
 def kinds_in(page: bytes) -> list[int]:
-    """Return the type of each record. Raises ValueError for a malformed page."""
-    return [kind_at(page, at) for at in offsets(page)]
+    """Return the type code of each record. Raises ValueError for a malformed page."""
+    return [_escaped_kind(page, at) or kind_at(page, at) for at in offsets(page)]
 
 
 def decode(page: bytes) -> list[tuple[bytes, Value, int]]:

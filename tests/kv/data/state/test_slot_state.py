@@ -1,5 +1,5 @@
 from rafter_kv.data.state.slot_state import MovingSlots, SlotState
-from rafter_kv.data.values.kinds import STRING_KIND
+from rafter_kv.data.types.data_type import STRING_KIND
 from rafter_kv.slot_table import initial_table
 
 

@@ -20,7 +20,7 @@ from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.snapshots import ImageReader, PreparedSnapshot, read_frames, write_image
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.long_string import LongString
-from rafter_kv.data.values.packed_collection import PackedCollection
+from rafter_kv.data.values.packed_collection import PackedCollection, type_of
 from tests.kv.data.state.kit import stored_values
 from tests.kv.server.script_effects.kit import State
 
@@ -271,7 +271,7 @@ def test_small_collections_are_packed_when_they_are_read() -> None:
     reader.read([image(keyspace, Sessions())])
     (found,) = stored_values(reader.databases.first).values()
     assert isinstance(found, PackedCollection)
-    assert found.unpack().type_name == "hash"
+    assert type_of(found.unpack()).name == "hash"
 
 
 def test_the_image_thread_can_pause_within_a_bucket(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,9 +7,9 @@ import msgpack
 import pytest
 
 from rafter_kv.data.state.seeded_random import SeededRandom
+from rafter_kv.data.types.registry import NUMBERS
 from rafter_kv.data.values.expiring_hash import ExpiringHash
 from rafter_kv.data.values.hash_value import HashValue
-from rafter_kv.data.values.kinds import NUMBERS
 from rafter_kv.data.values.list_value import ListValue
 from rafter_kv.data.values.packed_array import as_plain, is_dense
 from rafter_kv.data.values.packed_collection import PackedCollection, pack

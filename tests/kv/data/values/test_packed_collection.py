@@ -3,7 +3,7 @@ import tracemalloc
 import pytest
 
 from rafter_kv.data.values.hash_value import HashValue
-from rafter_kv.data.values.packed_collection import MEMBERS_MAX, pack
+from rafter_kv.data.values.packed_collection import MEMBERS_MAX, pack, type_of
 
 
 def hash_of(count: int, size_bytes: int = 8) -> HashValue:
@@ -17,7 +17,7 @@ def test_a_packed_collection_answers_like_the_unpacked_one() -> None:
     fields = hash_of(100)
     packed = pack(fields)
     assert packed is not None
-    assert (len(packed), packed.type_name) == (100, "hash")
+    assert (len(packed), type_of(packed).name) == (100, "hash")
     assert list(packed.image_parts()) == list(fields.image_parts())
     unpacked = packed.unpack()
     assert isinstance(unpacked, HashValue)

@@ -2,9 +2,9 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_kv.data.commands.plain_streams import keep_stream, plain_stream
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.values import Consumer, ConsumerGroup, PendingEntry, StreamData, StreamEntry
+from rafter_kv.data.types.streams import keep_stream, plain_stream
 from rafter_kv.results import finish
 
 

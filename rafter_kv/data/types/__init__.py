@@ -1,0 +1,1 @@
+"""One record per data type, and the registry of these records."""
