@@ -2,4 +2,5 @@
 
 from rafter_kv.tools.cli.commands import main
 
-main()
+if __name__ == "__main__":
+    main()
