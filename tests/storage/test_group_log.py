@@ -474,9 +474,8 @@ class LogStore(RuleBasedStateMachine):
             self.manager.close()
 
 
-TestLogStore = LogStore.TestCase
+TestLogStore = pytest.mark.slow(LogStore.TestCase)
 TestLogStore.settings = settings(max_examples=100, stateful_step_count=25, deadline=None)
-TestLogStore.pytestmark = [pytest.mark.slow]
 
 
 def test_segment_boundaries_are_invisible_to_readers(tmp_path: Path) -> None:
