@@ -272,7 +272,7 @@ def _expire_packed(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Res
     value = keyspace.table.get(key)
     if not isinstance(value, PackedCollection) or len(value.data) > _REWRITTEN_BYTES_MAX:
         return None
-    if keyspace.on_miss is not None or 0 < keyspace.table.found_ms <= now_ms:
+    if 0 < keyspace.table.found_ms <= now_ms:
         return None
     index = keyspace.field_deadlines  # has only the hashes with deadlines
     if index is None or (index.get(keyspace.table.bucket_of(key), key) or 0) <= now_ms:

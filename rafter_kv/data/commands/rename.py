@@ -113,10 +113,10 @@ def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def swapdb(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """SWAPDB index1 index2."""
     numbers: list[int] = []
-    for text, place in zip(arguments[1:], ("first", "second"), strict=True):
-        number = parse_integer(text)
+    for at in (1, 2):
+        number = parse_integer(arguments[at])
         if number is None or not -(1 << 31) <= number < 1 << 31:
-            return f"-ERR invalid {place} DB index"
+            return f"-ERR invalid {'first' if at == 1 else 'second'} DB index"
         numbers.append(number)
     if not all(0 <= number < DATABASES for number in numbers):
         return _OUT_OF_RANGE

@@ -72,6 +72,7 @@ class Databases(LimitedStrings):
     __slots__ = (
         "_empty",
         "_others",
+        "_used",
         "feeds",
         "first",
         "keep_image",
@@ -91,6 +92,7 @@ class Databases(LimitedStrings):
         self._empty: KeySpace | None = None
         self.first = KeySpace() if first is None else first
         self.first.databases = self
+        self._used: Sequence[KeySpace] = (self.first,)
         self.lazy_free = self.first.lazy_free
         self.scripts = ScriptStore()
         self.script_host = None
@@ -124,9 +126,9 @@ class Databases(LimitedStrings):
 
     def used(self) -> Sequence[KeySpace]:
         """Return the existing keyspaces, database 0 first."""
-        if not self._others:
-            return (self.first,)
-        return (self.first, *(self._others[number] for number in sorted(self._others)))
+        if not self._used:
+            self._used = [keyspace for _, keyspace in self.numbered()]
+        return self._used
 
     def numbered(self) -> Iterator[tuple[int, KeySpace]]:
         """Iterate over the existing keyspaces with their numbers, in order."""
@@ -140,7 +142,8 @@ class Databases(LimitedStrings):
             return self.first
         keyspace = self._others.get(number)
         if keyspace is None:
-            keyspace = self._others[number] = KeySpace(self.first.table.emptied())
+            keyspace = KeySpace(self.first.table.emptied())
+            self._set(number, keyspace)
             keyspace.lazy_free = self.lazy_free
             keyspace.databases = self
             keyspace.begin_entry(self.first.entry)
@@ -148,7 +151,6 @@ class Databases(LimitedStrings):
             keyspace.events = self.first.events
             keyspace.repeats_reads = self.first.repeats_reads
             keyspace.on_miss = self.first.on_miss
-            keyspace.number = number
             keyspace.set_moving(self.first.moving)
             if self.first.usage is not None:
                 self.track_usage(self.first.usage.rules)
@@ -184,14 +186,11 @@ class Databases(LimitedStrings):
             return
         first, second = self.open(one), self.open(other)
         # A watched key that is absent from both databases stays unchanged.
-        watched = [_absent(keyspace.watched, first, second) for keyspace in (second, first)]
+        of_second, of_first = _absent(second, first), _absent(first, second)
         # Blocked clients keep waiting in the same database number.
         first.awaited, second.awaited = second.awaited, first.awaited
-        for keyspace in (first, second):
-            keyspace.touched = dict.fromkeys(sorted(keyspace.awaited))
-        for keyspace, unchanged in zip((first, second), watched, strict=True):
-            keyspace.note(FLUSHED, b"")
-            keyspace.watched = OrderedDict(unchanged)
+        _swapped(first, of_second)
+        _swapped(second, of_first)
         self._set(one, second)
         self._set(other, first)
 
@@ -214,7 +213,7 @@ class Databases(LimitedStrings):
         self.keep_image = self.mark = self.set_writer = _keep_none
 
     def _set(self, number: int, keyspace: KeySpace) -> None:
-        keyspace.number = number
+        keyspace.number, self._used = number, ()
         if number:
             self._others[number] = keyspace
         else:
@@ -230,9 +229,17 @@ def entry_level(keyspace: KeySpace) -> int:
     return databases.level if isinstance(databases, Databases) else FEATURE_LEVEL
 
 
-def _absent(watched: dict[bytes, int], *keyspaces: KeySpace) -> dict[bytes, int]:
+def _absent(keyspace: KeySpace, other: KeySpace) -> dict[bytes, int]:
+    """Return the watched keys of a keyspace that neither has."""
     return {
         key: number
-        for key, number in watched.items()
-        if not any(keyspace.table.get(key) is not None for keyspace in keyspaces)
+        for key, number in keyspace.watched.items()
+        if keyspace.table.get(key) is None and other.table.get(key) is None
     }
+
+
+def _swapped(keyspace: KeySpace, unchanged: dict[bytes, int]) -> None:
+    keyspace.touched = dict.fromkeys(sorted(keyspace.awaited)) if keyspace.awaited else {}
+    keyspace.note(FLUSHED, b"")
+    if keyspace.watched or unchanged:
+        keyspace.watched = OrderedDict(unchanged)
