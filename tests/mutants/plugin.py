@@ -8,15 +8,17 @@ from __future__ import annotations
 import contextlib
 import os
 
-from tests.mutants.judging import VARIABLE
 from tests.mutants.patching import changed
-from tests.mutants.registry import MUTANTS
 
 _stack = contextlib.ExitStack()
 
 
 def pytest_configure() -> None:
     """Put the bug in."""
+    # These import support modules, which conftest.py must first register for assertion rewriting.
+    from tests.mutants.judging import VARIABLE
+    from tests.mutants.registry import MUTANTS
+
     name = os.environ.get(VARIABLE)
     if name:
         _stack.enter_context(changed(MUTANTS[name].changes))
