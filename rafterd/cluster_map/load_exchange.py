@@ -15,11 +15,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Mapping
-from typing import Any, Final
+from typing import Final
 
 from rafter_kv.replica_placement.spread import Load
 from rafterd.counters import GroupCounter
-from rafterd.multiraft.engine.group_news import GroupNews
+from rafterd.multiraft.admin import Handlers
+from rafterd.multiraft.engine.group_news import GroupNews, News
 from rafterd.multiraft.engine.raft_sender import PeerLinks
 from rafterd.multiraft.shared import SharedState
 
@@ -33,6 +34,10 @@ GROUPS_PER_ITEM_MAX: Final = 512
 
 _MEBIBYTE: Final = 1 << 20
 _UNUSED: Final = Load()
+
+
+class Loads(News, tag="loads"):
+    """For each group: its mebibytes, and its writes and commands per second."""
 
 
 class LoadExchange:
@@ -58,7 +63,7 @@ class LoadExchange:
         self._reports: dict[int, dict[int, Load]] = {}
         self._smoothed: dict[int, Load] = {}
         self._news = GroupNews(
-            "loads",
+            Loads,
             links,
             schedule,
             width=len(_UNUSED),
@@ -66,6 +71,7 @@ class LoadExchange:
             known_groups=self._measured_groups,
             groups_per_item_max=GROUPS_PER_ITEM_MAX,
         )
+        self.handlers: Handlers = {Loads: self._on_loads}
 
     def loads(self, nodes: Collection[int]) -> Mapping[int, Load]:
         """Return the nonzero loads by group; empty unless all these nodes report theirs."""
@@ -96,9 +102,8 @@ class LoadExchange:
         for reports in self._reports.values():
             reports.pop(node, None)
 
-    def receive(self, node: int, items: list[Any]) -> None:
-        """Store the loads that a node has sent; see `GroupNews.receive`. Raises PayloadError."""
-        for group, *load in self._news.receive(node, items):
+    def _on_loads(self, node: int, _shard: int, news: Loads) -> None:
+        for group, *load in self._news.receive(node, news):
             if 1 <= group <= self._shared.capacity:
                 self._store(node, group, Load(*load))
 

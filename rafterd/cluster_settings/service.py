@@ -9,7 +9,6 @@ import logging
 import time
 from collections.abc import Callable, Mapping
 from functools import lru_cache, partial
-from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -24,7 +23,6 @@ from rafter_kv.server.front_end.acl.user_list import EditUsers, Finish
 from rafter_kv.server.front_end.monitoring.command_watch import USE_USERS
 from rafter_kv.tools.backup.archive_table import ArchiveTable
 from rafter_transport.exchanger import Exchanger
-from rafter_transport.payload import Channel
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.settings_changes import NO_SETTINGS, ChangeSettings, Settings
@@ -41,6 +39,7 @@ from rafterd.cluster_settings.files import (
 from rafterd.cluster_settings.writer import COMMIT_SECONDS, SettingsWriter
 from rafterd.config.users import UsersError
 from rafterd.counters import Counter
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.serving.front import ClientFront
@@ -48,8 +47,17 @@ from rafterd.serving.node_users import NO_FILE
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-_QUERY: Final = "settings?"
-_ANSWER: Final = "settings"
+
+class VersionQuery(AdminMessage, tag="settings?"):
+    """Asks a node for its `AppliedVersion`."""
+
+    unused: int
+
+
+class AppliedVersion(AdminMessage, tag="settings"):
+    """The version of the users and settings that all shards of the sender's node have applied."""
+
+    version: int
 
 
 class ShardSettings:
@@ -110,6 +118,7 @@ class ShardSettings:
         self._retry_seconds = 0.0
         self._warnings: list[str] = []
         self._versions: dict[int, int] = {}  # that other nodes have applied
+        self.handlers: Handlers = {VersionQuery: self._on_query, AppliedVersion: self._on_version}
         if not self._shared.file_changes:
             change_files(self._shared, lambda _: read_files(boot.config))
         front.node_users.cluster = self
@@ -355,18 +364,16 @@ class ShardSettings:
             and self._links.is_up(record.node, 0)
         ]
         for node in behind:
-            self._links.post(node, 0, Channel.ADMIN, [_QUERY, 0])
+            VersionQuery(0).post(self._links, node, 0)
             self._schedule()
         return not behind and self._own_version() >= version
 
-    def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Handle ADMIN items about applied versions. `StatusGatherer` has checked their form."""
-        for item in items:
-            if item[0] == _QUERY:
-                self._links.post(node, shard, Channel.ADMIN, [_ANSWER, self._own_version()])
-                self._schedule()
-            elif item[0] == _ANSWER:
-                self._versions[node] = item[1]
+    def _on_query(self, node: int, shard: int, _query: VersionQuery) -> None:
+        AppliedVersion(self._own_version()).post(self._links, node, shard)
+        self._schedule()
+
+    def _on_version(self, node: int, _shard: int, applied: AppliedVersion) -> None:
+        self._versions[node] = applied.version
 
 
 def _user(line: bytes) -> User:

@@ -1,7 +1,6 @@
 """Schedules the checks of the groups that a shard leads, and acts on the verdicts of all leaders.
 
-ADMIN items, from feature level 2 on: ["check-asks", group, name], ["check-says", group, name,
-answer], and ["check-ends", group, term, state, detail, id of the replica to rebuild or 0].
+Its messages need feature level 2.
 """
 
 import asyncio
@@ -13,13 +12,14 @@ from typing import Any, Final
 from rafter_core.features import INTEGRITY_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_storage.file_system import FileSystem
-from rafter_transport.payload import Channel, PayloadError
+from rafter_transport.payload import PayloadError
 from rafterd.boot import ShardBoot
 from rafterd.counters import Counter
 from rafterd.integrity.examiner import UNKNOWN, Examiner
 from rafterd.integrity.group_check import GroupCheck
 from rafterd.integrity.stored_files import StoredFiles
 from rafterd.kv_service.kv_host import KvHost
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.repair.verdict import ALARM, INCOMPLETE, OK, REBUILDING, Verdict
@@ -28,6 +28,31 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 SOON_SECONDS: Final = 600.0
 """The longest wait for the first check after a start, and for the next one after a fault."""
+
+
+class CheckQuery(AdminMessage, tag="check-asks", forbid_unknown_fields=True):
+    """The leader asks a member for the result of the check with this name."""
+
+    group: int
+    name: bytes
+
+
+class CheckAnswer(AdminMessage, tag="check-says", forbid_unknown_fields=True):
+    """Answers `CheckQuery`; see `Examiner.answer`."""
+
+    group: int
+    name: bytes
+    answer: int
+
+
+class CheckEnd(AdminMessage, tag="check-ends", forbid_unknown_fields=True):
+    """The `Verdict` of the leader in `term`. `faulty` is the ID of the replica to rebuild, or 0."""
+
+    group: int
+    term: int
+    state: str
+    detail: str
+    faulty: int
 
 
 class Checker:
@@ -59,6 +84,11 @@ class Checker:
         self._cycle: list[int] = []
         self._due_seconds = loop.time() + min(self._interval_seconds, SOON_SECONDS)
         self._recheck_seconds: dict[int, float] = {}
+        self.handlers: Handlers = {
+            CheckQuery: self._on_query,
+            CheckAnswer: self._on_answer,
+            CheckEnd: self._on_end,
+        }
 
     def mark(self, group: int, name: bytes) -> None:
         """Handle a RAFTER.MARK while it is applied."""
@@ -106,24 +136,14 @@ class Checker:
             verdict = Verdict("running")
         reply([verdict.state.encode(), verdict.detail.encode(), verdict.node])
 
-    def receive(self, node: int, items: list[Any]) -> None:
-        """Handle the ADMIN items of checks. Raises PayloadError."""
-        replicas = self._host.engine.replicas
-        for item in items:
-            match item:
-                case ["check-asks", int(group), bytes(name)]:
-                    replica = replicas.get(group)
-                    answer = UNKNOWN if replica is None else self._examiner.answer(replica, name)
-                    self._send(node, ["check-says", group, name, answer])
-                case ["check-says", int(group), bytes(name), int(answer)]:
-                    if self._current is not None and self._current.group == group:
-                        self._current.receive(node, name, answer)
-                case ["check-ends", int(group), int(term), str(state), str(detail), int(faulty)]:
-                    replica = replicas.get(group)
-                    if replica is not None and (replica.leader, replica.node.term) == (node, term):
-                        self._conclude(replica, state, detail, faulty)
-                case ["check-asks" | "check-says" | "check-ends", *_]:
-                    raise PayloadError("a check message is malformed")
+    def _on_query(self, node: int, _shard: int, query: CheckQuery) -> None:
+        replica = self._host.engine.replicas.get(query.group)
+        answer = UNKNOWN if replica is None else self._examiner.answer(replica, query.name)
+        self._send(node, CheckAnswer(query.group, query.name, answer))
+
+    def _on_answer(self, node: int, _shard: int, said: CheckAnswer) -> None:
+        if self._current is not None and self._current.group == said.group:
+            self._current.receive(node, said.name, said.answer)
 
     async def close(self) -> None:
         """Cancel all work."""
@@ -165,9 +185,14 @@ class Checker:
         self._counters[Counter.CHECKS_TOTAL] += 1
         self._counters[Counter.CHECKS_FAILED_TOTAL] += verdict.state != OK
         faulty = replica.id_on(verdict.node) if verdict.node else 0
-        item = ["check-ends", group, replica.node.term, verdict.state, verdict.detail, faulty]
+        end = CheckEnd(group, replica.node.term, verdict.state, verdict.detail, faulty)
         for node in sorted(replica.members, key=lambda node: node == self._node):
-            self._send(node, item)
+            self._send(node, end)
+
+    def _on_end(self, node: int, _shard: int, end: CheckEnd) -> None:
+        replica = self._host.engine.replicas.get(end.group)
+        if replica is not None and (replica.leader, replica.node.term) == (node, end.term):
+            self._conclude(replica, end.state, end.detail, end.faulty)
 
     def _conclude(self, replica: Replica, state: str, detail: str, faulty: int) -> None:
         group = replica.group
@@ -183,17 +208,17 @@ class Checker:
             self._rebuild(group, f"integrity check failed: {detail}")
 
     def _ask(self, group: int, node: int, name: bytes) -> bool:
-        return self._send(node, ["check-asks", group, name])
+        return self._send(node, CheckQuery(group, name))
 
-    def _send(self, node: int, item: list[Any]) -> bool:
+    def _send(self, node: int, message: CheckQuery | CheckAnswer | CheckEnd) -> bool:
         if node == self._node:
-            self.receive(node, [item])
+            self.handlers[type(message)](node, 0, message)
             return True
         shards = self._host.registry.shard_count(node)
         if not shards:
             return False
         self._host.engine.schedule()
-        return self._host.exchanger.post(node, shard_of_group(item[1], shards), Channel.ADMIN, item)
+        return message.post(self._host.exchanger, node, shard_of_group(message.group, shards))
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         if self._is_closed:

@@ -1,8 +1,8 @@
 """Keeps the Sentinel view of a node current, and publishes its changes as events.
 
 Shard 0 exchanges reports with shard 0 of the other nodes, and passes the resulting view to the
-other shards of its node. Both are ADMIN items, sent on change and repeated every second. Below
-feature level 2 no reports are sent, so each node names itself.
+other shards of its node. Both are sent on change and repeated every second. Below feature level 2
+no reports are sent, so each node names itself.
 
 Silence is counted in polls: a process that was stopped does not blame the other nodes.
 """
@@ -12,7 +12,7 @@ import math
 from collections import Counter as Counts
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -26,10 +26,10 @@ from rafter_kv.server.front_end.discovery.sentinel_view import (
 )
 from rafter_kv.server.front_end.discovery.topology import shard_identity
 from rafter_kv.server.front_end.message_hub import CHANNEL
-from rafter_transport.payload import Channel, PayloadError
 from rafterd.boot import ShardBoot
 from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.condition import condition_of
 from rafterd.sentinel.choice import MasterChoice, Vote
 from rafterd.sentinel.port import SentinelPort
@@ -37,8 +37,6 @@ from rafterd.serving.front import ClientFront
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-_REPORT: Final = "sentinel-report"
-_VIEW: Final = "sentinel-view"
 _POLL_MS: Final = 100
 _REPEAT_POLLS: Final = 10
 ANNOUNCE_POLLS: Final = 10
@@ -49,6 +47,19 @@ _GROUPS_MAX: Final = 256
 """At most this many groups are considered, to bound the work of a poll."""
 _IDLE_LOAD: Final = 10
 """The base load of leading a group, added to its commands per second."""
+
+
+class PackedReport(AdminMessage, tag="sentinel-report"):
+    """A `_Report` for the other nodes."""
+
+    unused: int
+    packed: bytes
+
+
+class PackedView(PackedReport, tag="sentinel-view"):
+    """A `SentinelView` for the other shards."""
+
+    is_local = True
 
 
 class _Report(NamedTuple):
@@ -91,11 +102,12 @@ class SentinelService:
         self.port = SentinelPort(front.clients, client.sentinel_requirepass)
         self._choice = MasterChoice(self._node, self._loads)
         self._peers: dict[int, _Peer] = {}
-        self._sent: dict[str, object] = {}
+        self._sent: dict[type[PackedReport], object] = {}
         self._polls = 0
         self._down_polls = 0
         self._announced = front.clients.sentinel
         self._stable_polls = 0
+        self.handlers: Handlers = {PackedReport: self._on_report, PackedView: self._on_view}
 
     def poll(self) -> None:
         """Update the view. Call it ten times a second."""
@@ -112,17 +124,11 @@ class SentinelService:
                 connection.close_after_replies()
             self.port.close()
 
-    def receive(self, node: int, items: list[Any]) -> None:
-        """Handle ADMIN items, whose form `StatusGatherer` has checked. Raises PayloadError."""
-        for item in items:
-            try:
-                if item[0] == _REPORT:
-                    report = msgspec.msgpack.decode(item[-1], type=_Report)
-                    self._peers.setdefault(node, _Peer()).report = report
-                elif item[0] == _VIEW and node == self._node:
-                    self._use(msgspec.msgpack.decode(item[-1], type=SentinelView))
-            except (msgspec.DecodeError, TypeError, UnicodeError) as error:
-                raise PayloadError(f"invalid {item[0]}: {error}") from None
+    def _on_report(self, node: int, _shard: int, message: PackedReport) -> None:
+        self._peers.setdefault(node, _Peer()).report = message.decode(message.packed, _Report)
+
+    def _on_view(self, _node: int, _shard: int, message: PackedView) -> None:
+        self._use(message.decode(message.packed, SentinelView))
 
     def _choose(self) -> None:
         self._polls += 1
@@ -152,9 +158,9 @@ class SentinelService:
             quorum=quorum,
         )
         self._use(view)
-        self._send(_VIEW, view, [(self._node, shard) for shard in range(1, self._shared.shards)])
+        self._send(PackedView, view, [(self._node, at) for at in range(1, self._shared.shards)])
         if self._shared.feature_level >= SENTINEL_LEVEL:
-            self._send(_REPORT, own._replace(vote=vote), [(node, 0) for node in heard])
+            self._send(PackedReport, own._replace(vote=vote), [(node, 0) for node in heard])
 
     def _hears(self, node: int) -> bool:
         """Return whether a node is connected and not silent. Call it once per poll."""
@@ -181,13 +187,15 @@ class SentinelService:
             loads[leader] += _IDLE_LOAD + commands
         return loads
 
-    def _send(self, name: str, content: object, receivers: list[tuple[int, int]]) -> None:
-        if not receivers or self._sent.get(name) == (content, receivers):
+    def _send(
+        self, kind: type[PackedReport], content: object, shards: list[tuple[int, int]]
+    ) -> None:
+        if not shards or self._sent.get(kind) == (content, shards):
             return
-        self._sent[name] = content, receivers
-        item = [name, 0, msgspec.msgpack.encode(content)]
-        for node, shard in receivers:
-            self._host.exchanger.post(node, shard, Channel.ADMIN, item)
+        self._sent[kind] = content, shards
+        message = kind(0, msgspec.msgpack.encode(content))
+        for node, shard in shards:
+            message.post(self._host.exchanger, node, shard)
         self._host.engine.schedule()
 
     def _use(self, view: SentinelView) -> None:

@@ -1,7 +1,6 @@
 """CLIENT TRACKING REDIRECT to a connection on another shard of the node.
 
-The target is pinned to its shard when it is found. ADMIN items: ["invalidate", id, keys] goes to
-that shard, which answers ["target-gone", id] if the connection has closed.
+The target is pinned to its shard when it is found.
 """
 
 from collections.abc import Callable
@@ -10,6 +9,7 @@ from weakref import WeakValueDictionary
 
 from rafter_kv.server.front_end.caching.redirect import LocalRedirect, Redirect
 from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.serving.shard_queries import ShardQueries
 
 PIN: Final = "pin-client"
@@ -17,11 +17,24 @@ PIN: Final = "pin-client"
 ATTEMPTS: Final = 4
 """No shard has a connection while it moves, so the search is repeated."""
 _RETRY_SECONDS: Final = 0.05
-_INVALIDATE: Final = "invalidate"
-_GONE: Final = "target-gone"
 
-Post = Callable[[int, list[Any]], bool]
-"""Queues an item for a shard of this node; returns False if the link refuses it."""
+Post = Callable[[int, AdminMessage], bool]
+"""Queues a message for a shard of this node; returns False if the link refuses it."""
+
+
+class Invalidate(AdminMessage, tag="invalidate"):
+    """Goes to the shard of a target. `keys` is None for all keys."""
+
+    is_local = True
+    client_id: int
+    keys: list[bytes] | None
+
+
+class TargetGone(AdminMessage, tag="target-gone"):
+    """Answers `Invalidate` if the target has closed its connection."""
+
+    is_local = True
+    client_id: int
 
 
 class _RemoteRedirect(Redirect):
@@ -32,7 +45,7 @@ class _RemoteRedirect(Redirect):
         self._missed = missed
 
     def send(self, keys: list[bytes] | None) -> None:
-        if not (self.is_broken or self._post(self.shard, [_INVALIDATE, self.client_id, keys])):
+        if not (self.is_broken or self._post(self.shard, Invalidate(self.client_id, keys))):
             self._missed.add(self)
 
 
@@ -54,6 +67,10 @@ class NodeRedirects:
         self._call_later = call_later
         self._remote = WeakValueDictionary[int, _RemoteRedirect]()
         self._missed: set[Redirect] = set()
+        self.handlers: Handlers = {
+            Invalidate: self._on_invalidate,
+            TargetGone: lambda _node, _shard, gone: self._break(gone.client_id),
+        }
 
     def find(
         self, client_id: int, finish: Callable[[Redirect | None], None], attempts: int = ATTEMPTS
@@ -88,15 +105,11 @@ class NodeRedirects:
             self._missed.remove(redirect)
             redirect.send(None)
 
-    def receive(self, shard: int, item: list[Any]) -> None:
-        """Handle an ADMIN item from another shard of this node, if it is about a redirection."""
-        if item[0] == _INVALIDATE:
-            redirect = LocalRedirect(item[1], self._clients.connections)
-            redirect.send(item[2])
-            if redirect.is_broken:
-                self._post(shard, [_GONE, item[1]])
-        elif item[0] == _GONE:
-            self._break(item[1])
+    def _on_invalidate(self, _node: int, shard: int, message: Invalidate) -> None:
+        redirect = LocalRedirect(message.client_id, self._clients.connections)
+        redirect.send(message.keys)
+        if redirect.is_broken:
+            self._post(shard, TargetGone(message.client_id))
 
     def link_lost(self, shard: int) -> None:
         """Break the redirections to a shard that has ended: its client ids may be used again."""

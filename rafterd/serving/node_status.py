@@ -16,16 +16,16 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
 from rafter_kv.replica_placement.quorum_risks import Redundancy
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
-from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import Registry
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.engine.raft_sender import PeerLinks
 from rafterd.multiraft.shared import SharedState
 from rafterd.rpc import REQUESTS_MAX, Answers, RpcTracker
 from rafterd.serving.status_report import (
     MapView,
-    is_valid_report,
+    StatusReport,
     local_report,
     redundancy_of,
     status_reply,
@@ -33,8 +33,11 @@ from rafterd.serving.status_report import (
 
 WAIT_SECONDS = 1.0
 
-_REQUEST = "status"
-_REPORT = "status-of"
+
+class StatusRequest(AdminMessage, tag="status"):
+    """Asks shard 0 of a node for a `StatusReport`."""
+
+    number: int
 
 
 class StatusGatherer:
@@ -68,6 +71,10 @@ class StatusGatherer:
         self._is_publishing = False
         # By shard: requests that wait for a link to it. The first try to answer starts to dial it.
         self._unanswered: dict[tuple[int, int], set[int]] = {}
+        self.handlers: Handlers = {
+            StatusRequest: lambda node, shard, request: self._answer(node, shard, request.number),
+            StatusReport: self._on_report,
+        }
 
     def request(self, slot: ReplySlot, position: int) -> None:
         """Fill `slot.replies[position]` when all nodes have answered, or after WAIT_SECONDS."""
@@ -117,27 +124,14 @@ class StatusGatherer:
         waiting = {
             node
             for node in self._registry.nodes()
-            if node != own and self._links.post(node, 0, Channel.ADMIN, [_REQUEST, number])
+            if node != own and StatusRequest(number).post(self._links, node, 0)
         }
         self._requests.begin(number, waiting, finish)
         if waiting:
             self._schedule()
 
-    def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Check the form of ADMIN items, and handle status requests and reports of other nodes.
-
-        Raises PayloadError.
-        """
-        for item in items:
-            if type(item) is not list or len(item) < 2 or type(item[1]) is not int:
-                raise PayloadError("an admin item is an array of name, number and arguments")
-            name, number = item[0], item[1]
-            if name == _REQUEST:
-                self._answer(node, shard, number)
-            elif name == _REPORT:
-                if not is_valid_report(item[2:]):
-                    raise PayloadError("a status answer is a version, shard rows and group rows")
-                self._requests.answer(number, node, item[2:])
+    def _on_report(self, node: int, _shard: int, report: StatusReport) -> None:
+        self._requests.answer(report.number, node, report.item()[2:])
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Answer the requests that waited for a link; drop them if the link is lost."""
@@ -146,8 +140,7 @@ class StatusGatherer:
                 self._answer(node, shard, number)
 
     def _answer(self, node: int, shard: int, number: int) -> None:
-        report = local_report(self._shared)
-        if self._links.post(node, shard, Channel.ADMIN, [_REPORT, number, *report]):
+        if StatusReport(number, *local_report(self._shared)).post(self._links, node, shard):
             self._schedule()
             return
         unanswered = self._unanswered.setdefault((node, shard), set())

@@ -1,8 +1,7 @@
 """The node-wide state of SLOWLOG, LATENCY, MONITOR and CLIENT PAUSE.
 
 Each shard watches its own clients, and is asked for what it has seen. Settings and the numbers of
-monitors are in shared memory, where a shard that was started again finds them. Lines for monitors
-of another shard go there as items of the channel ADMIN: ["monitored", 0, lines].
+monitors are in shared memory, where a shard that was started again finds them.
 """
 
 from collections.abc import Callable
@@ -14,8 +13,8 @@ from rafter_kv.server.front_end.caching.redirect import Redirect
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, Join, WatchSettings
-from rafter_transport.payload import Channel
 from rafterd.counters import Counter
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.node_redirects import PIN, NodeRedirects
 from rafterd.serving.shard_queries import ShardLinks, ShardQueries
@@ -23,9 +22,16 @@ from rafterd.serving.shard_queries import ShardLinks, ShardQueries
 MONITOR_BYTES_MAX = 4 << 20
 """The backlog to another shard above which lines for its monitors are dropped."""
 
-_LINES = "monitored"
 _LOOK = "look"
 _TOO_MANY = "-BUSY Too many administrative requests in flight; retry later"
+
+
+class Monitored(AdminMessage, tag="monitored"):
+    """Lines for the monitors of the receiving shard."""
+
+    is_local = True
+    unused: int
+    lines: bytes
 
 
 class NodeWatch(CommandWatch):
@@ -56,6 +62,11 @@ class NodeWatch(CommandWatch):
         others = [other for other in range(shared.shards) if other != shard]
         self._queries = ShardQueries(node, others, links, self.answer, call_later, schedule)
         self._redirects = NodeRedirects(shard, clients, self._queries, self._post, call_later)
+        self.handlers: Handlers = {
+            Monitored: lambda _node, _shard, message: CommandWatch.show(self, message.lines),
+            **self._queries.handlers,
+            **self._redirects.handlers,
+        }
         self.poll()
 
     @property
@@ -108,11 +119,11 @@ class NodeWatch(CommandWatch):
         super().show(lines)
         for shard in self._listening:
             if self._links.pending_bytes(self._node, shard) < MONITOR_BYTES_MAX:
-                self._post(shard, [_LINES, 0, lines])
+                self._post(shard, Monitored(0, lines))
 
-    def _post(self, shard: int, item: list[Any]) -> bool:
+    def _post(self, shard: int, message: AdminMessage) -> bool:
         self._schedule()
-        return self._links.post(self._node, shard, Channel.ADMIN, item)
+        return message.post(self._links, self._node, shard)
 
     # Of the other shards ----------------------------------------------------------------------
 
@@ -136,18 +147,6 @@ class NodeWatch(CommandWatch):
         if (settings, listening) != (self.settings, self._listening):
             self._listening = listening
             self.use(settings)
-
-    def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Handle items of the channel ADMIN that come from another shard of this node."""
-        if node != self._node:
-            return
-        for item in items:
-            match item:
-                case [str(name), int(), bytes(lines)] if name == _LINES:
-                    super().show(lines)
-                case _:
-                    self._queries.receive(shard, item)
-                    self._redirects.receive(shard, item)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         if node == self._node and not is_up:

@@ -1,7 +1,6 @@
 """Fetches chunks of snapshots and logs from nodes, for backups and archives.
 
-Items of the channel ADMIN: ["part-asks", number, group, query], and ["part-says", number, answer].
-A query begins with its kind. A lost request gets -TRYAGAIN, and is safe to retry.
+A lost request gets -TRYAGAIN, and is safe to retry.
 """
 
 from collections.abc import Callable, Mapping
@@ -11,21 +10,34 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from rafter_core.sessions.completion import deliver
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
-from rafter_transport.payload import Channel, PayloadError
+from rafter_transport.payload import PayloadError
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.rpc import LOCAL, Answers, RpcTracker
 from rafterd.serving.shard_queries import ShardLinks
 
 WAIT_SECONDS: Final = 3.0
 
-_REQUEST: Final = "part-asks"
-_ANSWER: Final = "part-says"
-
 Part: TypeAlias = list[Result]
 Answer: TypeAlias = Callable[[Part | str], None]
 """Receives a part, or an error."""
 Reader: TypeAlias = Callable[[int, list[Any], Answer], None]
 """Answers a query about a group, given without its kind. Raises PayloadError."""
+
+
+class PartQuery(AdminMessage, tag="part-asks", forbid_unknown_fields=True):
+    """A query about a group, which begins with its kind."""
+
+    number: int
+    group: int
+    query: list[Any]
+
+
+class PartAnswer(AdminMessage, tag="part-says", forbid_unknown_fields=True):
+    """Answers the `PartQuery` with this number: a part, or an error."""
+
+    number: int
+    answer: list[Any] | str
 
 
 class _Request(NamedTuple):
@@ -54,6 +66,7 @@ class PartRequests:
         self._shard_counts = shard_counts
         self._schedule = schedule
         self._requests = RpcTracker(self._finish, WAIT_SECONDS, call_later)
+        self.handlers: Handlers = {PartQuery: self._on_query, PartAnswer: self._on_answer}
 
     def request(
         self, group: int, node: int, query: list[Any], slot: ReplySlot, position: int
@@ -68,24 +81,21 @@ class PartRequests:
         elif (node, group % shards) == self._place:
             self._requests.begin(number, [LOCAL], request)
             self._read(group, query, partial(self._requests.answer, number, LOCAL))
-        elif self._links.post(
-            node, group % shards, Channel.ADMIN, [_REQUEST, number, group, query]
-        ):
+        elif PartQuery(number, group, query).post(self._links, node, group % shards):
             self._schedule()
             self._requests.begin(number, [node], request)
         else:
             self._reply(request, f"-TRYAGAIN there is no link to node {node} yet")
 
-    def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Handle the ADMIN items that are about parts. Raises PayloadError."""
-        for item in items:
-            match item:
-                case ["part-asks", int(number), int(group), list(query)]:
-                    self._read(group, query, self._answering(node, shard, number))
-                case ["part-says", int(number), (str() | list()) as answer]:
-                    self._requests.answer(number, node, answer)
-                case ["part-asks" | "part-says", *_]:
-                    raise PayloadError("a chunk message is malformed")
+    def _on_query(self, node: int, shard: int, ask: PartQuery) -> None:
+        def answer(part: Part | str) -> None:
+            if PartAnswer(ask.number, part).post(self._links, node, shard):
+                self._schedule()
+
+        self._read(ask.group, ask.query, answer)
+
+    def _on_answer(self, node: int, _shard: int, said: PartAnswer) -> None:
+        self._requests.answer(said.number, node, said.answer)
 
     def _read(self, group: int, query: list[Any], answer: Answer) -> None:
         match query:
@@ -95,13 +105,6 @@ class PartRequests:
                 answer("-ERR this node runs a version of rafter that has no such parts")
             case _:
                 raise PayloadError("a chunk request is malformed")
-
-    def _answering(self, node: int, shard: int, number: int) -> Answer:
-        def answer(part: Part | str) -> None:
-            if self._links.post(node, shard, Channel.ADMIN, [_ANSWER, number, part]):
-                self._schedule()
-
-        return answer
 
     def _finish(self, request: _Request, answers: Answers) -> None:
         timeout = f"-TRYAGAIN node {request.node} did not answer in time"

@@ -1,28 +1,39 @@
 """Queries of a shard to the other shards of its node, about their clients.
 
-Items of the channel ADMIN: ["shard-asks", number, query] and ["shard-says", number, answer]. An
-answer that does not come in time is left out.
+An answer that does not come in time is left out.
 """
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Protocol
+from typing import Annotated, Any, Protocol
+
+from msgspec import Meta
 
 from rafter_kv.server.front_end.monitoring.command_watch import Later
-from rafter_transport.payload import Channel
+from rafterd.multiraft.admin import AdminLinks, AdminMessage, Handlers
 from rafterd.rpc import LOCAL, RpcTracker
 
 WAIT_SECONDS = 1.0
 
-_QUERY = "shard-asks"
-_ANSWER = "shard-says"
+
+class ShardQuery(AdminMessage, tag="shard-asks"):
+    """A query, which begins with its kind."""
+
+    is_local = True
+    number: int
+    query: Annotated[list[Any], Meta(min_length=1)]
 
 
-class ShardLinks(Protocol):
+class ShardAnswer(AdminMessage, tag="shard-says"):
+    """Answers the `ShardQuery` with this number."""
+
+    is_local = True
+    number: int
+    answer: Any
+
+
+class ShardLinks(AdminLinks, Protocol):
     """The links to other shards; an `Exchanger` is one."""
-
-    def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:  # noqa: ANN401
-        """Queue one item for the next flush; False when it was refused."""
 
     def pending_bytes(self, node: int, shard: int) -> int:
         """Return the bytes that wait for a shard."""
@@ -49,24 +60,23 @@ class ShardQueries:
         self._requests = RpcTracker[Callable[[list[Any]], None]](
             lambda finish, answers: finish([*answers.values()]), WAIT_SECONDS, call_later
         )
+        self.handlers: Handlers = {ShardQuery: self._on_query, ShardAnswer: self._on_answer}
 
     def ask(self, query: list[Any], finish: Callable[[list[Any]], None]) -> bool:
         """Call `finish` with the answers of all shards; False if too many queries wait."""
         if self._requests.is_full:
             return False
         number = self._requests.next_number()
-        asked = [shard for shard in self._others if self._post(shard, _QUERY, number, query)]
+        asked = [shard for shard in self._others if self._post(shard, ShardQuery(number, query))]
         self._requests.begin(number, [*asked, LOCAL], finish)
         self._with_answer(query, partial(self._requests.answer, number, LOCAL))
         return True
 
-    def receive(self, shard: int, item: list[Any]) -> None:
-        """Handle an item from another local shard, ignoring those for other components."""
-        match item:
-            case [str(name), int(number), list(query)] if name == _QUERY:
-                self._with_answer(query, lambda answer: self._post(shard, _ANSWER, number, answer))
-            case [str(name), int(number), answer] if name == _ANSWER:
-                self._requests.answer(number, shard, answer)
+    def _on_query(self, _node: int, shard: int, ask: ShardQuery) -> None:
+        self._with_answer(ask.query, lambda said: self._post(shard, ShardAnswer(ask.number, said)))
+
+    def _on_answer(self, _node: int, shard: int, said: ShardAnswer) -> None:
+        self._requests.answer(said.number, shard, said.answer)
 
     def link_lost(self, shard: int) -> None:
         """Do not wait for a shard that has ended."""
@@ -79,8 +89,8 @@ class ShardQueries:
         else:
             use(answer)
 
-    def _post(self, shard: int, name: str, number: int, content: object) -> bool:
-        is_posted = self._links.post(self._node, shard, Channel.ADMIN, [name, number, content])
+    def _post(self, shard: int, message: AdminMessage) -> bool:
+        is_posted = message.post(self._links, self._node, shard)
         if is_posted:
             self._schedule()
         return is_posted

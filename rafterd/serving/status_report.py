@@ -1,16 +1,14 @@
 """Node status reports, and the RAFTER.STATUS reply built from them.
 
-A report is an array of the node's version, a row for each of its shards, a row for each of its
-groups, the highest feature level that the version knows, the node's `Condition`, and the Unix time
-at which its first certificate expires. It travels between nodes of different versions: a later
-version may add fields at the end of rows, and elements at the end of the report.
+A report is a list of the fields of `StatusReport` from `version` on. It travels between nodes of
+different versions: a later version may add fields at the end of rows, and at the end of the report.
 """
 
 from collections import Counter as Counts
 from collections.abc import Generator, Mapping, Sequence
-from typing import Any, Protocol
+from typing import Annotated, Any, Protocol
 
-import msgspec
+from msgspec import Meta
 
 from rafter_core import NO_NODE
 from rafter_core.features import FEATURE_LEVEL
@@ -24,6 +22,7 @@ from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
 from rafterd.counters import Counter, GroupCounter, ShardState
+from rafterd.multiraft.admin import AdminMessage
 from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import Condition, GroupState
 from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
@@ -55,6 +54,20 @@ _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
 
 STEPS_OF_ROW = 8
 """The cost of examining one group, and of building one field of a row."""
+
+
+class StatusReport(AdminMessage, tag="status-of"):
+    """Answers the status request with this number."""
+
+    number: int
+    version: str
+    shards: list[Annotated[list[int], Meta(min_length=len(_SHARD_FIELDS))]]
+    groups: list[Annotated[list[int], Meta(min_length=len(_GROUP_FIELDS))]]
+    feature_level: Any = 0
+    """The highest that the version knows."""
+    condition: Any = 0
+    expiry_seconds: Any = 0
+    """The Unix time at which the node's first certificate expires."""
 
 
 class MapView(Protocol):
@@ -113,20 +126,6 @@ def local_report(shared: SharedState) -> list[Any]:
             row[state_at] = int(GroupState.SICK)
     expiry = min(filter(None, shared.certificate_words().tolist()), default=0)
     return [__version__, shards, groups, FEATURE_LEVEL, int(condition), expiry]
-
-
-def is_valid_report(report: list[Any]) -> bool:
-    """Whether a received report has the right types, and all fields of the earliest version."""
-    if len(report) < 3 or type(report[0]) is not str:
-        return False
-    for rows, width in ((report[1], len(_SHARD_FIELDS)), (report[2], len(_GROUP_FIELDS))):
-        try:
-            checked = msgspec.convert(rows, list[list[int]])
-        except msgspec.ValidationError:
-            return False
-        if min(map(len, checked), default=width) < width:
-            return False
-    return True
 
 
 def status_reply(

@@ -21,14 +21,14 @@ A node near its limit also asks the leaders of its groups to evict. A group that
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from rafter_core.features import PACKED_LEVEL
 from rafter_kv.data.machine.growth import UNLIMITED
 from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
-from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
 from rafterd.kv_service.kv_group import KvService
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import shard_of_group
@@ -48,17 +48,31 @@ FULL_SECONDS: Final = 3.0
 EVICTION_PERCENT: Final = 95
 """Eviction aims at this share of the limit. The rest is for caches, and for writes in between."""
 
-_EXCESS: Final = "memory-excess"
-"""[name, group, applied index, bytes]"""
-_NAME: Final = "memory-full"
-"""[name, 1], or [name, _EXHAUSTED] for a limit at which nothing is evicted."""
 _EXHAUSTED: Final = 2
-_FREE: Final = "memory-free"
-"""[name, bytes]"""
 _REPORTED_BYTES_MAX: Final = 4 << 30
 """More free memory is not reported, since no batch can add that much."""
 _OVERDRAFT_BYTES_MIN: Final = VALUE_BYTES_MAX + (1 << 20)
 """Commands that begin below a limit may exceed it by an eighth, or by this."""
+
+
+class MemoryFull(AdminMessage, tag="memory-full"):
+    """The sender's node is full. `reason` is 1, or `_EXHAUSTED` if eviction cannot help."""
+
+    reason: int
+
+
+class MemoryFree(AdminMessage, tag="memory-free"):
+    """What the sender's node can still hold."""
+
+    size_bytes: int
+
+
+class MemoryExcess(AdminMessage, tag="memory-excess", forbid_unknown_fields=True):
+    """Asks a group's leader to evict what was too much at the applied `index`."""
+
+    group: int
+    index: int
+    size_bytes: int
 
 
 class ShardMemory:
@@ -97,6 +111,11 @@ class ShardMemory:
         self._group_bytes: dict[int, int] = {}
         self._data_bytes = self._peak_bytes = 0
         self._claims: dict[int, int] = {}
+        self.handlers: Handlers = {
+            MemoryFull: self._on_full,
+            MemoryFree: self._on_free,
+            MemoryExcess: self._on_excess,
+        }
         self._full_until: dict[int, float] = {}
         self._exhausted: set[int] = set()
         # By node: the size of this shard's data at which it is full, and until when that holds.
@@ -203,22 +222,22 @@ class ShardMemory:
         """
         free_bytes, replicas = self._free_bytes(), [*replicas]
         if self._node in self._full_nodes:
-            item = [_NAME, _EXHAUSTED if self._node in self._exhausted else 1]
-            self._tell([(each.leader, each.group) for each in replicas], item)
+            full = MemoryFull(_EXHAUSTED if self._node in self._exhausted else 1)
+            self._tell([(each.leader, each.group) for each in replicas], full)
         if free_bytes < _REPORTED_BYTES_MAX and self._shared.feature_level >= PACKED_LEVEL:
             groups = [each.group for each in replicas if each.group in self._services]
             members = [(node, group) for group in groups for node in self._members(group)]
-            self._tell(members, [_FREE, free_bytes])
+            self._tell(members, MemoryFree(free_bytes))
 
-    def _tell(self, replicas: list[tuple[int, int]], item: list[Any]) -> None:
-        """Post an item once to each other shard that has one of these (node, group)."""
+    def _tell(self, replicas: list[tuple[int, int]], message: AdminMessage) -> None:
+        """Post a message once to each other shard that has one of these (node, group)."""
         shards = set()
         for node, group in replicas:
             count = self._shard_counts.shard_count(node) if node else None
             if count and node != self._node:
                 shards.add((node, shard_of_group(group, count)))
         for node, shard in sorted(shards):
-            self._links.post(node, shard, Channel.ADMIN, item)
+            message.post(self._links, node, shard)
 
     def ask_for_space(self, replicas: Iterable[Replica]) -> bool:
         """Ask the leaders to evict this node's excess, in proportion to the sizes of the groups.
@@ -238,20 +257,17 @@ class ShardMemory:
             if size_bytes and leader == self._node:
                 self._evictor.demand(leader, group, index, size_bytes)
             elif size_bytes and leader and (count := self._shard_counts.shard_count(leader)):
-                item = [_EXCESS, group, index, size_bytes]
-                self._links.post(leader, shard_of_group(group, count), Channel.ADMIN, item)
+                excess = MemoryExcess(group, index, size_bytes)
+                excess.post(self._links, leader, shard_of_group(group, count))
         return True
 
-    def receive(self, node: int, items: list[Any]) -> None:
-        """Handle the ADMIN items on memory, after `StatusGatherer`. Raises PayloadError."""
-        for item in items:
-            if item[0] == _NAME:
-                self._full_until[node] = self._now_seconds() + FULL_SECONDS
-                (self._exhausted.add if item[1] == _EXHAUSTED else self._exhausted.discard)(node)
-            elif item[0] == _FREE:
-                until_seconds = self._now_seconds() + FULL_SECONDS
-                self._capacities[node] = self._data_bytes + item[1], until_seconds
-            elif item[0] == _EXCESS:
-                if [*map(type, item[1:])] != [int, int, int]:
-                    raise PayloadError("an excess of memory is a group, an index and bytes")
-                self._evictor.demand(node, *item[1:])
+    def _on_full(self, node: int, _shard: int, full: MemoryFull) -> None:
+        self._full_until[node] = self._now_seconds() + FULL_SECONDS
+        (self._exhausted.add if full.reason == _EXHAUSTED else self._exhausted.discard)(node)
+
+    def _on_free(self, node: int, _shard: int, free: MemoryFree) -> None:
+        until_seconds = self._now_seconds() + FULL_SECONDS
+        self._capacities[node] = self._data_bytes + free.size_bytes, until_seconds
+
+    def _on_excess(self, node: int, _shard: int, excess: MemoryExcess) -> None:
+        self._evictor.demand(node, excess.group, excess.index, excess.size_bytes)

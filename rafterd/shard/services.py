@@ -134,6 +134,7 @@ class ShardServices:
         self._former = FormerPeers(config, shared, self._map.publication, self._settings.lines)
         self._listen_at_seconds = loop.time() + client_delay_seconds(config)
         self._keeper = self._make_keeper(owned, environment, on_fatal)
+        self._serve_admin()
         if boot.shard == 0 and not self._keeper.open_system_group():
             self._map.stop_system_group()
         # Before the loop goes on: a link that the supervisor has sent since the fork is newer.
@@ -141,6 +142,14 @@ class ShardServices:
             self.exchanger.attach_shard(shard, end)
 
     # Construction -----------------------------------------------------------------------------
+
+    def _serve_admin(self) -> None:
+        services = (
+            self._status, self._leader_exchange, self._load_exchange, self._memory, self._settings,
+            self._sentinel, self.checker, self._sharding.survey, self.front.watch,
+            self.backups.requests,
+        )  # fmt: skip
+        self.host.admin.add(*(service.handlers for service in services if service is not None))
 
     def _open_group(self, group: int, own_id: int) -> None:
         if group != SYSTEM_GROUP:
@@ -401,21 +410,6 @@ class ShardServices:
     def preferred_leader(self, group: int) -> int:
         """Return the node that the configuration prefers, 0 if it has none."""
         return self.places.preferred_leader(group)
-
-    def receive_admin(self, node: int, shard: int, items: list[Any]) -> None:
-        """Pass ADMIN items to the services that handle them. Raises PayloadError."""
-        self._status.receive(node, shard, items)
-        if self._leader_exchange is not None:
-            self._leader_exchange.receive(node, items)
-        if self._load_exchange is not None:
-            self._load_exchange.receive(node, items)
-        self._memory.receive(node, items)
-        self._settings.receive(node, shard, items)
-        self._sentinel.receive(node, items)
-        self.checker.receive(node, items)
-        self._sharding.survey.receive(node, shard, items)
-        self.front.watch.receive(node, shard, items)
-        self.backups.requests.receive(node, shard, items)
 
     def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
         """Handle messages about the cluster's map. Raises DecodeError or PayloadError."""

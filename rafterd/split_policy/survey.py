@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from rafter_core.features import MIGRATIONS_LEVEL
-from rafter_transport.payload import Channel, PayloadError
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.engine.raft_sender import PeerLinks
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.shared import SharedState
@@ -25,10 +25,22 @@ ROUND_SECONDS_MAX: Final = 1.0
 USES_PER_ROUND: Final = 4096
 USES_PER_REPORT_MAX: Final = 128
 
-_QUESTION: Final = "sharding-question"
-_REPORT: Final = "sharding-report"
-_BUSY: Final = "sharding-busy"
-_Message = TypeVar("_Message", Question, Report)
+
+class SurveyQuestion(AdminMessage, tag="sharding-question"):
+    """A packed `Question`."""
+
+    round: int
+    packed: bytes
+
+
+class SurveyReport(SurveyQuestion, tag="sharding-report"):
+    """The packed `Report` that answers it."""
+
+
+class Busy(AdminMessage, tag="sharding-busy"):
+    """The sender serves commands, and has not been asked lately."""
+
+    unused: int
 
 
 class Survey:
@@ -63,6 +75,11 @@ class Survey:
         self._asked: Mapping[int, int] = {}
         self._unsent: list[Place] = []
         self._reports: dict[Place, Report] = {}
+        self.handlers: Handlers = {
+            SurveyQuestion: self._on_question,
+            SurveyReport: self._on_report,
+            Busy: self._on_busy,
+        }
 
     def begin(self, history: History) -> None:
         """Begin a round. Reports for earlier rounds are ignored from now on."""
@@ -84,8 +101,8 @@ class Survey:
 
     def _ask(self) -> None:
         """Retry unsent queries: the first attempt may only have dialed a shard."""
-        item = [_QUESTION, self._round, msgspec.msgpack.encode(self._question)]
-        self._unsent = [place for place in self._unsent if not self._send(place, item)]
+        question = SurveyQuestion(self._round, msgspec.msgpack.encode(self._question))
+        self._unsent = [place for place in self._unsent if not self._send(place, question)]
 
     def housekeep(self) -> None:
         """Discard unrequested samples. Call it once a second."""
@@ -94,34 +111,26 @@ class Survey:
             leader, _ = self._shared.route(SYSTEM_GROUP)
             is_busy = bool(self._meter.take_uses())
             if is_busy and leader and self._shared.feature_level >= MIGRATIONS_LEVEL:
-                self._send((leader, 0), [_BUSY, 0])
+                self._send((leader, 0), Busy(0))
 
-    def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Handle this module's ADMIN items. `StatusGatherer` checked them. Raises PayloadError."""
-        for item in items:
-            if item[0] == _BUSY:
-                self.busy_seconds = self._now_seconds()
-            elif item[0] == _QUESTION:
-                report = self._meter.report(_decoded(item, Question))
-                self._unasked_seconds = self._now_seconds() + 2 * self._period_seconds + 2
-                self._send((node, shard), [_REPORT, item[1], msgspec.msgpack.encode(report)])
-            elif item[0] == _REPORT:
-                report = _decoded(item, Report)
-                if item[1] == self._round and shard < self._asked.get(node, 0):
-                    self._reports[node, shard] = report
-                if report.uses:
-                    self.busy_seconds = self._now_seconds()
+    def _on_busy(self, _node: int, _shard: int, _message: Busy) -> None:
+        self.busy_seconds = self._now_seconds()
 
-    def _send(self, place: Place, item: list[Any]) -> bool:
+    def _on_question(self, node: int, shard: int, message: SurveyQuestion) -> None:
+        report = self._meter.report(message.decode(message.packed, Question))
+        self._unasked_seconds = self._now_seconds() + 2 * self._period_seconds + 2
+        self._send((node, shard), SurveyReport(message.round, msgspec.msgpack.encode(report)))
+
+    def _on_report(self, node: int, shard: int, message: SurveyReport) -> None:
+        report = message.decode(message.packed, Report)
+        if message.round == self._round and shard < self._asked.get(node, 0):
+            self._reports[node, shard] = report
+        if report.uses:
+            self.busy_seconds = self._now_seconds()
+
+    def _send(self, place: Place, message: AdminMessage) -> bool:
         if place == self._place:
-            self.receive(*place, [item])
+            self.handlers[type(message)](*place, message)
             return True
         self._schedule()
-        return self._links.post(*place, Channel.ADMIN, item)
-
-
-def _decoded(item: list[Any], kind: type[_Message]) -> _Message:
-    try:
-        return msgspec.msgpack.decode(item[-1], type=kind)
-    except (msgspec.DecodeError, TypeError, UnicodeDecodeError) as error:
-        raise PayloadError(f"malformed {item[0]}: {error}") from error
+        return message.post(self._links, *place)

@@ -314,9 +314,6 @@ class Runtime:
         voters = () if replica is None else replica.voters
         return voters[group % len(voters)] if voters else 0
 
-    def receive_admin(self, node: int, _shard: int, items: list[Any]) -> None:
-        self.gossip.receive(node, items)
-
     def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
         """Ignore the items: only servers have a cluster map."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -18,9 +18,9 @@ from rafter_core.log_event import LogEvent
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import StorageError
 from rafter_transport.handshake import Hello
-from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import NodeInfo
 from rafterd.library.catalog.records import Catalog, GroupRecord, Trust
+from rafterd.multiraft.admin import AdminMessage
 from rafterd.multiraft.host.group_host import GroupHost
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -28,7 +28,6 @@ logger = logging.getLogger(f"rafter.{__name__}")
 GREETING_SECONDS: Final = 3.0
 """How long a new group waits to hear from a node that is not known to be down."""
 RETRY_SECONDS: Final = 1.0
-_NAME: Final = "catalog"
 
 
 class Report(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -49,6 +48,13 @@ class _News(msgspec.Struct):
     nodes: dict[int, Trust]
     addresses: dict[int, tuple[str, int]]
     groups: dict[int, Report]
+
+
+class CatalogNews(AdminMessage, tag="catalog", forbid_unknown_fields=True):
+    """A packed `_News`."""
+
+    is_lenient = True
+    packed: bytes
 
 
 class Gossip:
@@ -86,6 +92,7 @@ class Gossip:
         self._unsent: set[int] = set()
         self._is_scheduled = False
         host.exchanger.watch_refusals(self._refused)
+        host.admin.add({CatalogNews: self._on_news})
 
     # The catalog ------------------------------------------------------------------------------
 
@@ -278,17 +285,8 @@ class Gossip:
             self._is_scheduled = True
             self._loop.call_soon(self._send)
 
-    def receive(self, node: int, items: list[Any]) -> None:
-        """Take the ADMIN items of this module, and ignore others. Raises PayloadError."""
-        for item in items:
-            match item:
-                case [str(name), bytes(packed)] if name == _NAME:
-                    try:
-                        self._take(node, msgspec.msgpack.decode(packed, type=_News))
-                    except msgspec.DecodeError as error:
-                        raise PayloadError(f"not a catalog: {error}") from error
-
-    def _take(self, node: int, news: _News) -> None:
+    def _on_news(self, node: int, _shard: int, message: CatalogNews) -> None:
+        news = message.decode(message.packed, _News)
         earlier = self._reports.pop(node, {}) if news.is_complete else {}
         self._reports.setdefault(node, {}).update(news.groups)
         for unknown in sorted(news.addresses.keys() - self._host.registry.nodes()):
@@ -308,8 +306,7 @@ class Gossip:
             if node not in older:
                 groups = self._own_reports(self.catalog.groups if is_first else changed)
                 news = _News(is_first, self._stored.nodes, addresses, groups)
-                item = [_NAME, msgspec.msgpack.encode(news)]
-                if not host.exchanger.post(node, 0, Channel.ADMIN, item):
+                if not CatalogNews(msgspec.msgpack.encode(news)).post(host.exchanger, node, 0):
                     self._greeted.remove(node)
         host.engine.schedule()
 

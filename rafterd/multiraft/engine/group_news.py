@@ -1,21 +1,29 @@
 """Per-group updates that shard 0 of each node broadcasts to shard 0 of the others.
 
 A node that connects receives the full state, and then each change. An idle cluster sends nothing.
-
-An item is [name, is_request, [group, number, …, group, number, …]]. With `is_request` 1 the sender
-has just connected, and requests the full state. The answer may be empty. Older versions ignore
-items whose name they do not know.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
-from typing import Any
+from typing import Annotated
 
-from rafter_transport.payload import Channel, PayloadError
+from msgspec import Meta
+
+from rafter_transport.payload import PayloadError
+from rafterd.multiraft.admin import AdminMessage
 from rafterd.multiraft.engine.raft_sender import PeerLinks
 from rafterd.multiraft.shared import WORD_MASK
+
+
+class News(AdminMessage):
+    """Updates of groups, maybe none. Each kind is a subclass with a tag."""
+
+    is_request: int
+    """1 if the sender has just connected, and requests the full state."""
+    numbers: list[Annotated[int, Meta(ge=0)]]
+    """[group, number, …, group, number, …]"""
 
 
 class GroupNews:
@@ -27,7 +35,7 @@ class GroupNews:
 
     def __init__(
         self,
-        name: str,
+        kind: type[News],
         links: PeerLinks,
         schedule: Callable[[], None],
         *,
@@ -36,7 +44,7 @@ class GroupNews:
         known_groups: Callable[[], Iterable[int]],
         groups_per_item_max: int,
     ) -> None:
-        self._name = name
+        self._kind = kind
         self._links = links
         self._schedule = schedule
         self._width = width
@@ -73,37 +81,27 @@ class GroupNews:
             if groups or node in self._to_request or node in self._to_answer:
                 self._send_to(node, groups)
 
-    def receive(self, node: int, items: Iterable[list[Any]]) -> list[list[int]]:
+    def receive(self, node: int, news: News) -> list[list[int]]:
         """Return a node's updates as [group, number, …]. A group may be unknown here.
 
-        Ignores ADMIN items with other names, and nodes that are not connected: they are asked for
-        everything once they are. `StatusGatherer` has already checked that each item is an array of
-        a name, a number and more. Raises PayloadError.
+        Ignores nodes that are not connected: they are asked for everything once they are. Raises
+        PayloadError.
         """
-        told: list[list[int]] = []
-        size = 1 + self._width
-        for item in items:
-            if item[0] != self._name:
-                continue
-            numbers = item[2] if len(item) > 2 else None
-            if type(numbers) is not list or len(numbers) % size:
-                raise PayloadError(f"news of {self._name} are groups with {self._width} numbers")
-            if any(type(number) is not int or not 0 <= number <= WORD_MASK for number in numbers):
-                raise PayloadError(f"news of {self._name} are integers")
-            if node not in self._unsent:
-                continue
-            self.telling.add(node)
-            if item[1]:
-                self._to_answer.add(node)
-                self._unsent[node].update(self._known_groups())
-            told += [numbers[at : at + size] for at in range(0, len(numbers), size)]
-        return told
+        numbers, size = news.numbers, 1 + self._width
+        if len(numbers) % size or max(numbers, default=0) > WORD_MASK:
+            raise PayloadError(f"{type(news).__name__} has {self._width} counters for each group")
+        if node not in self._unsent:
+            return []
+        self.telling.add(node)
+        if news.is_request:
+            self._to_answer.add(node)
+            self._unsent[node].update(self._known_groups())
+        return [numbers[at : at + size] for at in range(0, len(numbers), size)]
 
     def _send_to(self, node: int, groups: set[int]) -> None:
         sent = [*islice(groups, self._groups_per_item_max)]
         numbers = [number for group in sent for number in (group, *self._numbers_of(group))]
-        is_request = int(node in self._to_request)
-        if self._links.post(node, 0, Channel.ADMIN, [self._name, is_request, numbers]):
+        if self._kind(int(node in self._to_request), numbers).post(self._links, node, 0):
             groups.difference_update(sent)
             self._to_request.discard(node)
             self._to_answer.discard(node)

@@ -18,6 +18,7 @@ from rafter_storage.errors import CorruptionError
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import Registry
+from rafterd.multiraft.admin import AdminTable
 from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.engine import Engine
@@ -31,7 +32,7 @@ from rafterd.multiraft.host.run_exchange import RunExchange
 from rafterd.multiraft.leaders.first_election import FirstElection
 from rafterd.multiraft.leaders.leadership import Leadership
 from rafterd.multiraft.leaders.peer_watch import PeerWatch
-from rafterd.multiraft.leaders.progress_watch import ProgressWatch
+from rafterd.multiraft.leaders.progress_watch import DelayReport, ProgressWatch
 from rafterd.multiraft.routing.clock import Clock
 from rafterd.multiraft.routing.group_service import GroupService
 from rafterd.multiraft.routing.inbound import InboundRequests
@@ -92,6 +93,8 @@ class GroupHost(EngineOwner):
         self.clock = Clock(environment.wall_seconds, environment.elapsed_seconds)
         nodes = {node: (address.host, address.port) for node, address in config.nodes.items()}
         self.registry = Registry(config.node.id, nodes)
+        self.admin = AdminTable(config.node.id)
+        """The owner adds the handlers of its own messages before `start`."""
         self.exchanger = self._make_exchanger()
         self._runs.attach(self.registry, self.exchanger)
         self._times = TimeExchange(config.node.id, self.clock, self.exchanger, self._time_leapt)
@@ -113,6 +116,8 @@ class GroupHost(EngineOwner):
         self.first_election = self._make_first_election()
         self._waves = Waves(self.router, self.engine, loop.time)
         self.groups = self._make_groups()
+        services = self._times, self._runs, self.leadership, self._progress
+        self.admin.add(*(service.handlers for service in services))
 
     # Building ---------------------------------------------------------------------------------
 
@@ -128,7 +133,7 @@ class GroupHost(EngineOwner):
                 Channel.RAFT: self._receive_raft,
                 Channel.REQUEST: self._receive_requests,
                 Channel.REPLY: self._receive_replies,
-                Channel.ADMIN: self._receive_admin,
+                Channel.ADMIN: self.admin.receive,
                 Channel.CLUSTER_MAP: self._owner.receive_map,
             },
             on_link_state=self._link_changed,
@@ -322,11 +327,11 @@ class GroupHost(EngineOwner):
     def _tells_delays(self) -> bool:
         return self._shared.feature_level >= DELAYS_LEVEL
 
-    def _tell_delays(self, item: list[Any]) -> None:
+    def _tell_delays(self, report: DelayReport) -> None:
         if self._tells_delays():
             for node, shard in self._watch.neighbours():
                 if self.exchanger.is_up(node, shard):
-                    self.exchanger.post(node, shard, Channel.ADMIN, item)
+                    report.post(self.exchanger, node, shard)
 
     def publish(self) -> None:
         """Publish counters and changes, and start due snapshots. Called every 0.1 s."""
@@ -388,12 +393,6 @@ class GroupHost(EngineOwner):
     def _receive_replies(self, _node: int, _shard: int, items: list[Any]) -> None:
         for item in items:
             self.router.receive_reply(decode_reply(item))
-
-    def _receive_admin(self, node: int, shard: int, items: list[Any]) -> None:
-        others = self._runs.receive(node, self._times.receive(node, items))
-        self._owner.receive_admin(node, shard, others)
-        self.leadership.receive(node, shard, others)
-        self._progress.receive(node, shard, others)
 
     def _link_changed(self, node: int, shard: int, is_up: bool) -> None:
         self.leadership.link_changed(node, shard, is_up)

@@ -44,9 +44,6 @@ class HostOwner(Protocol):
     def preferred_leader(self, group: int) -> int:
         """Return a group's preferred leader, or 0 if it has none."""
 
-    def receive_admin(self, node: int, shard: int, items: list[Any]) -> None:
-        """Handle ADMIN items that are not for the host itself. Raises PayloadError."""
-
     def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
         """Handle CLUSTER_MAP items. Raises DecodeError or PayloadError."""
 

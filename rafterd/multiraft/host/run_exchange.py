@@ -10,15 +10,15 @@ import asyncio
 import logging
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from rafter_core.log_event import LogEvent
 from rafter_storage.errors import DataDirectoryError
 from rafter_storage.runs import Mark, Run, Runs, lacks, load_runs, pack_runs, store_runs
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.handshake import NODE_ID_MAX, RUNS_VERSION, Hello, Refusal
-from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import OLD_COPY, Registry
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.host.interfaces import Surroundings
 
@@ -26,7 +26,16 @@ logger = logging.getLogger(f"rafter.{__name__}")
 
 STEP_SECONDS: Final = 2.0
 """The least time between two steps of a run. Each costs a write of the file."""
-_NAME: Final = "mark"
+
+
+class RunMark(AdminMessage, tag="mark"):
+    """The latest `Run` of a node's data directory that the sender knows."""
+
+    node: int
+    incarnation: int
+    number: int
+    token: int
+    steps: int
 
 
 class RunExchange:
@@ -54,6 +63,7 @@ class RunExchange:
         self._is_dirty = False
         self._logged_bytes = self._refusals = 0
         self._next_step_seconds = 0.0
+        self.handlers: Handlers = {RunMark: self._on_mark}
 
     @property
     def is_old_copy(self) -> bool:
@@ -105,19 +115,10 @@ class RunExchange:
             for owner, mark in [self._own_mark(), *self._runs.marks.items()]:
                 self._send([(node, shard)], owner, mark)
 
-    def receive(self, node: int, items: list[Any]) -> list[Any]:
-        """Consume the marks from a node; return the other items. Raises PayloadError."""
-        others = []
-        for item in items:
-            if type(item) is not list or not item or item[0] != _NAME:
-                others.append(item)
-            elif len(item) < 6 or any(type(each) is not int for each in item[1:6]):
-                raise PayloadError("a mark has a node, an incarnation and three numbers")
-            elif item[1] != self.hello.node_id and 1 <= item[1] <= NODE_ID_MAX:
-                self._learn(node, item[1], Mark(item[2], Run(*item[3:6])))
-        return others
-
-    def _learn(self, sender: int, node: int, mark: Mark) -> None:
+    def _on_mark(self, sender: int, _shard: int, told: RunMark) -> None:
+        node, mark = told.node, Mark(told.incarnation, Run(told.number, told.token, told.steps))
+        if node == self.hello.node_id or not 1 <= node <= NODE_ID_MAX:
+            return
         known = self._runs.marks.get(node)
         is_first_hand = sender in (node, self.hello.node_id)
         is_replaced = known is None or (is_first_hand and known.incarnation != mark.incarnation)
@@ -133,9 +134,8 @@ class RunExchange:
         return self.hello.node_id, Mark(self.hello.incarnation, self._durable)
 
     def _send(self, shards: Iterable[tuple[int, int]], owner: int, mark: Mark) -> None:
-        item = [_NAME, owner, mark.incarnation, *mark.run]
         for node, shard in sorted(shards):
-            self._exchanger.post(node, shard, Channel.ADMIN, item)
+            RunMark(owner, mark.incarnation, *mark.run).post(self._exchanger, node, shard)
 
     def _store_soon(self) -> None:
         self._is_dirty = True

@@ -11,16 +11,20 @@ report is deleted: a group that has lost its majority must not seem to have a le
 
 from collections.abc import Callable
 from itertools import zip_longest
-from typing import Any
 
 from rafter_transport.payload import PayloadError
+from rafterd.multiraft.admin import Handlers
 from rafterd.multiraft.counters import GroupCounter
-from rafterd.multiraft.engine.group_news import GroupNews
+from rafterd.multiraft.engine.group_news import GroupNews, News
 from rafterd.multiraft.engine.raft_sender import PeerLinks
 from rafterd.multiraft.shared import NODE_ID_MAX, TERM_BITS, TERM_MASK, SharedState
 
 GROUPS_PER_ITEM_MAX = 1024
 """The greatest number of groups in one item, so that the event loop is never blocked for long."""
+
+
+class Leaders(News, tag="leaders"):
+    """For each group: its leader and term."""
 
 
 class LeaderExchange:
@@ -30,7 +34,7 @@ class LeaderExchange:
         self._shared = shared
         self._routes = shared.of_groups(GroupCounter.ROUTE)
         self._news = GroupNews(
-            "leaders",
+            Leaders,
             links,
             schedule,
             width=2,
@@ -41,6 +45,7 @@ class LeaderExchange:
         # By group and reporting node: (term, leader). The greatest pair counts: the newest term
         # first, then a leader rather than none.
         self._reports: dict[int, dict[int, tuple[int, int]]] = {}
+        self.handlers: Handlers = {Leaders: self._on_leaders}
 
     def tick(self) -> None:
         """Send the leaders that have changed. Call it ten times a second."""
@@ -64,9 +69,8 @@ class LeaderExchange:
             if reports.pop(node, None) is not None:
                 self._publish(group, reports)
 
-    def receive(self, node: int, items: list[Any]) -> None:
-        """Store the leaders that a node has sent; see `GroupNews.receive`. Raises PayloadError."""
-        for group, leader, term in self._news.receive(node, items):
+    def _on_leaders(self, node: int, _shard: int, news: Leaders) -> None:
+        for group, leader, term in self._news.receive(node, news):
             if leader > NODE_ID_MAX or term > TERM_MASK:
                 raise PayloadError(f"leader {leader} in term {term} is out of range")
             # The news of a group may come before the map that creates it.

@@ -19,10 +19,10 @@ Older versions ignore the messages of this module.
 
 import contextlib
 from collections.abc import Callable, Iterable
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from rafter_core import NO_NODE, NotLeader, ProgressMode, TransferRefused
-from rafter_transport.payload import Channel
+from rafterd.multiraft.admin import AdminLinks, AdminMessage, Handlers
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.raft_sender import ShardCounts
@@ -46,15 +46,21 @@ RECOVERY_SECONDS: Final = 5.0
 MANUAL_SECONDS: Final = 5.0
 """A change of leader counts as manual for this long after the request of an operator."""
 
-_UNWILLING: Final = "unwilling"
-_LEAD: Final = "lead"
+
+class Unwilling(AdminMessage, tag="unwilling"):
+    """The sender refuses leadership for `UNWILLING_SECONDS`."""
+
+    unused: int = 1
 
 
-class Links(Protocol):
+class Lead(AdminMessage, tag="lead"):
+    """Asks the receiver to take over the leadership of a group."""
+
+    group: int
+
+
+class Links(AdminLinks, Protocol):
     """The part of the exchanger that `Leadership` uses."""
-
-    def post(self, node: int, shard: int, channel: Channel, item: object) -> bool:
-        """Queue one item for the next flush. Returns False if the link refused it."""
 
     def is_up(self, node: int, shard: int) -> bool:
         """Whether a link to this shard is up."""
@@ -107,6 +113,10 @@ class Leadership:
         self._pauses: dict[int, tuple[float, float]] = {}
         # By group: until when a takeover by this node counts as manual.
         self._manual_until: dict[int, float] = {}
+        self.handlers: Handlers = {
+            Unwilling: self._on_unwilling,
+            Lead: lambda _node, _shard, lead: self.take_over(lead.group),
+        }
 
     # Events -----------------------------------------------------------------------------------
 
@@ -156,13 +166,8 @@ class Leadership:
             # The shard may have restarted. If it is still unwilling, it repeats that every second.
             self._unwilling_until.pop((node, shard), None)
 
-    def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Handle the ADMIN items of this module; ignore others. `StatusGatherer` checked them."""
-        for item in items:
-            if item[0] == _UNWILLING:
-                self._unwilling_until[node, shard] = self._now_seconds() + UNWILLING_SECONDS
-            elif item[0] == _LEAD:
-                self.take_over(item[1])
+    def _on_unwilling(self, node: int, shard: int, _message: Unwilling) -> None:
+        self._unwilling_until[node, shard] = self._now_seconds() + UNWILLING_SECONDS
 
     # Manual transfers -------------------------------------------------------------------------
 
@@ -178,7 +183,7 @@ class Leadership:
         if (node, shard) == (self._node, self._shard):
             self.take_over(group)
             return True
-        return self._links.post(node, shard, Channel.ADMIN, [_LEAD, group])
+        return Lead(group).post(self._links, node, shard)
 
     def take_over(self, group: int) -> None:
         """Ask the leader of a group for the leadership, on the request of an operator.
@@ -252,7 +257,7 @@ class Leadership:
         for node, shard in sorted(neighbours):
             # A post without a link would dial the shard, maybe before this shard has a map.
             if self._links.is_up(node, shard):
-                self._links.post(node, shard, Channel.ADMIN, [_UNWILLING, 1])
+                Unwilling().post(self._links, node, shard)
 
     def _is_fit(self, node: int, group: int, connected_seconds: float = 0.0) -> bool:
         """Whether another node may lead a group: it is willing, and connected for long enough."""

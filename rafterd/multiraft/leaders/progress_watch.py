@@ -4,16 +4,17 @@ Heartbeats need no disk, so Raft alone cannot tell that a node is alive but usel
 readiness, Sentinel, quorum guards and the status all use `condition_of`.
 
 Time is counted in checks, one a second, so a process that was paused does not blame its disk. A
-shard is slow only compared with its peers, which send ["delays", sync ms, apply ms] as ADMIN items.
+shard is slow only compared with its peers, which report their delays.
 """
 
 import logging
 from collections import deque
 from collections.abc import Callable
 from statistics import median_low
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from rafter_core.log_event import LogEvent
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.condition import STALLED_SECONDS
 from rafterd.multiraft.counters import Condition, Counter
 from rafterd.multiraft.engine.engine import Engine
@@ -29,7 +30,6 @@ IDLE_PROBE_CHECKS: Final = 30
 _REPORT_CHECKS: Final = 3
 """How long the report of a peer is valid."""
 _APPLY_CHECKS_MAX: Final = 120
-_DELAYS: Final = "delays"
 
 
 class Delays(NamedTuple):
@@ -39,19 +39,27 @@ class Delays(NamedTuple):
     apply_ms: int
 
 
+class DelayReport(AdminMessage, tag="delays"):
+    """The `Delays` of the sender."""
+
+    is_lenient = True
+    sync_ms: int
+    apply_ms: int
+
+
 SLOW: Final = Delays(100, 10_000)
 """Below these a shard is never slow. It stays slow until it is under half of the thresholds."""
 
 
 class ProgressWatch:
-    """Keeps Counter.CONDITION of one shard current. `tell` sends an item to its peers."""
+    """Keeps Counter.CONDITION of one shard current. `tell` sends a report to its peers."""
 
     def __init__(
         self,
         engine: Engine,
         shard_counts: ShardCounts,
         counters: memoryview,
-        tell: Callable[[list[Any]], None],
+        tell: Callable[[DelayReport], None],
     ) -> None:
         self._engine = engine
         self._shard_counts = shard_counts
@@ -62,13 +70,10 @@ class ProgressWatch:
         # By group: the applied index, and the commit indexes at past checks that are beyond it.
         self._backlogs: dict[int, tuple[int, list[int]]] = {}
         self._reports: dict[tuple[int, int], tuple[int, Delays]] = {}
+        self.handlers: Handlers = {DelayReport: self._on_report}
 
-    def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Handle the ADMIN items of this module, and ignore others."""
-        for item in items:
-            match item:
-                case [str(name), int(sync_ms), int(apply_ms), *_] if name == _DELAYS:
-                    self._reports[node, shard] = self._checks, Delays(sync_ms, apply_ms)
+    def _on_report(self, node: int, shard: int, report: DelayReport) -> None:
+        self._reports[node, shard] = self._checks, Delays(report.sync_ms, report.apply_ms)
 
     def check(self, is_replayed: bool) -> None:
         """Take a measurement and update the condition. Call it once a second."""
@@ -80,7 +85,7 @@ class ProgressWatch:
             self._idle_checks = 0
         own = Delays(min(self._sync_ms), 1000 * self._apply_seconds() if is_replayed else 0)
         # The median rises before the minimum, so disks that slow down together accuse none.
-        self._tell([_DELAYS, median_low(self._sync_ms), own.apply_ms])
+        self._tell(DelayReport(median_low(self._sync_ms), own.apply_ms))
         condition = Condition.SLOW if self._is_slow(own) else Condition.HEALTHY
         if stuck_seconds >= STALLED_SECONDS:
             condition = Condition.STALLED

@@ -16,6 +16,7 @@ from rafterd.cluster_map.load_exchange import (
 )
 from rafterd.counters import GroupCounter
 from rafterd.multiraft.shared import SharedState
+from tests.daemon.admin_kit import receive
 
 MIB = 1 << 20
 
@@ -42,7 +43,7 @@ class Node:
     def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:
         assert (shard, channel) == (0, Channel.ADMIN)
         self.sent += 1
-        self.world[node].exchange.receive(self.number, [unpack(pack_item(item))])
+        receive(self.world[node].exchange, self.number, 0, [unpack(pack_item(item))])
         return True
 
     def flush(self) -> None:
@@ -144,8 +145,8 @@ def test_each_group_is_polled_once_per_period() -> None:
 def test_malformed_load_reports_are_refused(item: list[Any]) -> None:
     nodes = make_nodes()
     with pytest.raises(PayloadError):
-        nodes[0].exchange.receive(2, [item])
-    nodes[0].exchange.receive(2, [["another", 0, "thing"]])
+        receive(nodes[0].exchange, 2, 0, [item])
+    receive(nodes[0].exchange, 2, 0, [["another", 0, "thing"]])
 
 
 def test_loads_count_only_if_all_nodes_report_theirs() -> None:

@@ -3,6 +3,7 @@
 import pytest
 
 from rafterd.counters import Counter
+from tests.daemon.admin_kit import receive
 from tests.daemon.integrity.kit import running
 
 
@@ -44,5 +45,5 @@ def test_the_verdict_of_a_former_leader_is_ignored() -> None:
         leader, node, _ = trio.roles()
         replica = trio.cluster.live_replicas(1)[node]
         item = ["check-ends", 1, replica.node.term - 1, "rebuilding", "", node]
-        trio.services(node).checker.receive(leader, [item])
+        receive(trio.services(node).checker, leader, 0, [item])
         assert not replica.is_condemned

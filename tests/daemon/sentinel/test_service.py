@@ -38,7 +38,7 @@ def test_a_malformed_report_is_refused(tmp_path: Path) -> None:
         async with RunningServices(make_config(tmp_path)) as running:
             for content in (0, b"", b"\x90", "text"):
                 with pytest.raises(PayloadError, match="invalid sentinel-report"):
-                    running.services.receive_admin(2, 0, [["sentinel-report", 0, content]])
+                    running.services.host.admin.receive(2, 0, [["sentinel-report", 0, content]])
 
     run(main())
 
@@ -51,7 +51,7 @@ def test_a_switch_is_announced_once_after_the_new_master_has_lasted(tmp_path: Pa
         for port in (1, 2, 3, 3):
             assert subscriber.seen == b""
             view = SentinelView(master=SentinelNode("id", "host", port), is_down=False, epoch=port)
-            services.receive_admin(1, 0, [["sentinel-view", 0, msgspec.msgpack.encode(view)]])
+            services.host.admin.receive(1, 0, [["sentinel-view", 0, msgspec.msgpack.encode(view)]])
             assert services.front.clients.sentinel == view
             for _ in range(ANNOUNCE_POLLS - 1):
                 services.publish()

@@ -13,6 +13,7 @@ from rafter_transport import Channel
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.node_redirects import ATTEMPTS
 from rafterd.serving.node_watch import NodeWatch
+from tests.daemon.admin_kit import receive
 from tests.kv.fake_front_end import FakeFrontEnd
 
 
@@ -55,7 +56,7 @@ class Node:
     def step(self) -> None:
         while self.mail:
             shard, item = self.mail.popleft()
-            self.watches[shard].receive(1, 1 - shard, [item])
+            receive(self.watches[shard], 1, 1 - shard, [item])
         timers, self.timers = self.timers, []
         for timer in timers:
             timer()

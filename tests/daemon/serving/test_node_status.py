@@ -23,6 +23,7 @@ from rafterd.multiraft.shared import SharedState
 from rafterd.rpc import REQUESTS_MAX
 from rafterd.serving.node_status import WAIT_SECONDS, StatusGatherer
 from rafterd.serving.status_report import local_report
+from tests.daemon.admin_kit import receive
 from tests.daemon.serving.kit import MapView
 from tests.daemon.shard_kit import make_config
 from tests.kv.fake_front_end import FakeFrontEnd
@@ -77,7 +78,7 @@ class Bench:
     def answer(self, node: int, number: int = 1, term: int = 4, leader: int = 1) -> None:
         groups = [[1, leader, term, 9, 8, 10, 3, GroupState.SERVING + 0]]
         shards = [[0, ShardState.SERVING + 0, 5, 6, 2_500_000, 4096]]
-        self.gatherer.receive(node, 0, [["status-of", number, "1.2", shards, groups]])
+        receive(self.gatherer, node, 0, [["status-of", number, "1.2", shards, groups]])
 
     def expire(self) -> None:
         timers, self.timers = self.timers, []
@@ -145,7 +146,7 @@ def test_a_node_without_a_link_is_not_waited_for(bench: Bench) -> None:
 
 
 def test_a_report_goes_to_the_shard_that_requested_it(bench: Bench) -> None:
-    bench.gatherer.receive(2, 5, [["status", 33]])
+    receive(bench.gatherer, 2, 5, [["status", 33]])
     ((node, shard, item),) = bench.post.posted
     assert (node, shard, item[:2]) == (2, 5, ["status-of", 33])
     assert item[2:] == local_report(bench.shared)
@@ -154,7 +155,7 @@ def test_a_report_goes_to_the_shard_that_requested_it(bench: Bench) -> None:
 def test_a_report_waits_until_the_link_to_the_requesting_shard_is_up(bench: Bench) -> None:
     """The first RAFTER.STATUS of a shard other than 0 called every other node unreachable."""
     bench.post.down = {(2, 1)}
-    bench.gatherer.receive(2, 1, [["status", 7]])
+    receive(bench.gatherer, 2, 1, [["status", 7]])
     assert bench.post.posted == []
     bench.post.down = set()
     bench.gatherer.link_changed(2, 1, True)
@@ -165,7 +166,7 @@ def test_a_report_waits_until_the_link_to_the_requesting_shard_is_up(bench: Benc
 def test_unanswered_requests_are_limited_and_dropped_when_the_link_breaks(bench: Bench) -> None:
     bench.post.down = {(2, 1)}
     for number in range(1, 4 * REQUESTS_MAX):
-        bench.gatherer.receive(2, 1, [["status", number]])
+        receive(bench.gatherer, 2, 1, [["status", number]])
     assert len(bench.gatherer._unanswered[2, 1]) == REQUESTS_MAX
     bench.gatherer.link_changed(2, 1, False)
     bench.post.down = set()
@@ -200,7 +201,7 @@ GROUP_ROW = [1, 1, 4, 9, 8, 10, 3, 2]
 def test_a_malformed_item_is_the_peers_error(bench: Bench, item: Any) -> None:
     slot = bench.request()
     with pytest.raises(PayloadError):
-        bench.gatherer.receive(2, 0, [item])
+        receive(bench.gatherer, 2, 0, [item])
     bench.expire()
     assert states(slot)[2] == b"unreachable"
 
@@ -208,7 +209,7 @@ def test_a_malformed_item_is_the_peers_error(bench: Bench, item: Any) -> None:
 def test_extra_fields_of_later_versions_are_accepted(bench: Bench) -> None:
     slot = bench.request()
     answer = ["status-of", 1, "9.0", [[*SHARD_ROW, 1]], [[*GROUP_ROW, 1]], "more"]
-    bench.gatherer.receive(2, 0, [["greeting", 1], answer])
+    receive(bench.gatherer, 2, 0, [["greeting", 1], answer])
     bench.answer(3)
     assert states(slot)[2] == b"up"
 

@@ -18,6 +18,7 @@ from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.node_watch import MONITOR_BYTES_MAX, NodeWatch
+from tests.daemon.admin_kit import receive
 from tests.daemon.serving.kit import Monitor
 from tests.kv.fake_front_end import FakeFrontEnd
 
@@ -57,7 +58,7 @@ class Node:
     def carry(self) -> None:
         while self.mail:
             sender, to, item = self.mail.popleft()
-            self.watches[to].receive(1, sender, [item])
+            receive(self.watches[to], 1, sender, [item])
 
     @property
     def thresholds(self) -> list[int]:
@@ -114,7 +115,7 @@ def test_dead_shards_are_not_awaited_and_other_nodes_are_ignored() -> None:
     slot = slot_of_one()
     node.watches[0].ask([SLOW_COMMANDS_COUNT], sum, slot, 0)
     ((_, _, question),) = node.mail
-    node.watches[1].receive(2, 0, [question])
+    receive(node.watches[1], 2, 0, [question])
     assert len(node.mail) == 1
     node.watches[0].link_changed(2, 1, is_up=False)
     assert slot.waiting == 1

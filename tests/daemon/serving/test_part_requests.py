@@ -12,6 +12,7 @@ import pytest
 from rafter_transport.payload import Channel, PayloadError, pack_item, unpack
 from rafterd.rpc import REQUESTS_MAX
 from rafterd.serving.part_requests import WAIT_SECONDS, PartRequests
+from tests.daemon.admin_kit import receive
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.serving.kit import Shard
 
@@ -66,7 +67,7 @@ class Nodes:
         def is_answered() -> bool:
             while self.mail:
                 sender, to, item = self.mail.popleft()
-                self.requests[to].receive(sender, 0, [item])
+                receive(self.requests[to], sender, 0, [item])
             return replies[0] is not None
 
         self.shards[2].wait(is_answered)
@@ -103,7 +104,7 @@ def test_unreachable_or_unanswered_requests_can_be_retried(nodes: Nodes) -> None
 
 
 def test_malformed_items_are_refused_and_others_left_alone(nodes: Nodes) -> None:
-    nodes.requests[1].receive(2, 0, [["status", 1]])
+    receive(nodes.requests[1], 2, 0, [["status", 1]])
     for item in (
         ["part-asks", 1, 2],
         ["part-says", 1, 5],
@@ -111,4 +112,4 @@ def test_malformed_items_are_refused_and_others_left_alone(nodes: Nodes) -> None
         ["part-asks", 1, 1, ["image", "name", 0]],
     ):
         with pytest.raises(PayloadError):
-            nodes.requests[1].receive(2, 0, [item])
+            receive(nodes.requests[1], 2, 0, [item])

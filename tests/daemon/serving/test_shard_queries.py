@@ -11,6 +11,7 @@ from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
 from rafterd.rpc import REQUESTS_MAX
 from rafterd.serving.shard_queries import WAIT_SECONDS, ShardQueries
+from tests.daemon.admin_kit import receive
 
 
 class Node:
@@ -67,7 +68,7 @@ class Node:
     def carry(self) -> None:
         while self.mail:
             sender, to, item = self.mail.popleft()
-            self.shards[to].receive(sender, item)
+            receive(self.shards[to], 1, sender, [item])
 
 
 def test_all_shards_answer() -> None:

@@ -21,7 +21,7 @@ from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.placement import SYSTEM_GROUP, replica_id
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.status_report import (
-    is_valid_report,
+    StatusReport,
     local_report,
     status_reply,
     voters_of,
@@ -132,7 +132,7 @@ def test_the_reply_shows_the_level_of_the_cluster_and_those_that_nodes_know(
     config: Config, shared: SharedState
 ) -> None:
     own, older = local_report(shared), led_by(1, 4)
-    assert is_valid_report(own)
+    assert StatusReport.parse(["status-of", 1, *own]).shards == own[1]
     reports = {1: own, 2: older}
     reply = reply_with(config, registry_of(config), MapView(), Places(config), reports, shared)
     assert reply[b"feature_level"] == 0
@@ -150,7 +150,7 @@ def test_the_report_with_the_newest_term_names_the_leader(config: Config) -> Non
 def test_unknown_groups_and_states_of_a_later_version_do_no_harm(config: Config) -> None:
     rows = [[99, *GROUP_ROW[1:]], [*GROUP_ROW[:-1], 1234]]
     report = ["9.0", [[0, 77, 0, 0, 0, 0]], rows]
-    assert is_valid_report(report)
+    assert StatusReport.parse(["status-of", 1, *report]).shards == report[1]
     reply = reply_of(config, {2: report})
     assert [group[b"group"] for group in reply[b"groups"]] == [1, 2]
     assert {r[b"node"]: r[b"state"] for r in reply[b"groups"][0][b"replicas"]} == {2: b"unknown"}

@@ -15,6 +15,7 @@ from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.eviction import Evictor
 from rafterd.shard.memory import FULL_SECONDS, SLACK_BYTES, ShardMemory
+from tests.daemon.admin_kit import receive
 
 MIB = 1 << 20
 MEMBERS = {1: (1, 2), 2: (1, 3)}
@@ -101,10 +102,10 @@ def test_all_shards_of_a_node_share_its_limit() -> None:
 
 def test_groups_of_a_full_node_do_not_grow_while_it_says_so() -> None:
     bench = Bench(0)
-    bench.memory.receive(2, [["status", 1], ["memory-full", 1]])
+    receive(bench.memory, 2, 0, [["status", 1], ["memory-full", 1]])
     assert bench.growing() == [2]
     bench.now_seconds = FULL_SECONDS / 2
-    bench.memory.receive(2, [["memory-full", 1]])
+    receive(bench.memory, 2, 0, [["memory-full", 1]])
     bench.now_seconds = FULL_SECONDS
     assert bench.growing() == [2]
     bench.now_seconds = 2 * FULL_SECONDS
@@ -131,7 +132,7 @@ def test_only_a_full_node_tells_the_leaders_of_its_groups() -> None:
 def test_a_group_that_is_opened_while_a_node_is_full_does_not_grow() -> None:
     bench = Bench(0)
     service = bench.services.pop(1)
-    bench.memory.receive(2, [["memory-full", 1]])
+    receive(bench.memory, 2, 0, [["memory-full", 1]])
     bench.memory.publish()
     bench.services[1] = service
     assert bench.growing() == [2]
@@ -176,10 +177,10 @@ def test_an_excess_is_divided_by_size_and_a_group_that_evicts_may_grow() -> None
     assert bench.growing() == [2]
     assert bench.memory.ask_for_space(replicas)
     ((leader, _, _, item),) = bench.sent
-    bench.memory.receive(5, [item])
+    receive(bench.memory, 5, 0, [item])
     assert (leader, bench.demands) == (2, [(1, 2, 7, 19 * MIB // 2), (5, 1, 7, 38 * MIB)])
     with pytest.raises(PayloadError):
-        bench.memory.receive(5, [item[:3]])
+        receive(bench.memory, 5, 0, [item[:3]])
 
 
 @pytest.mark.parametrize("limit", [Counter.MEMORY_SAFE_BYTES, Counter.MEMORY_SHARD_SAFE_BYTES])
@@ -193,7 +194,7 @@ def test_the_limit_of_the_machine_stops_growth_even_with_an_eviction_policy(
     assert bench.growing() == []
     bench.memory.count(1, 90 * MIB)
     assert bench.growing() == [1, 2]
-    bench.memory.receive(2, [["memory-full", 2]])
+    receive(bench.memory, 2, 0, [["memory-full", 2]])
     assert bench.growing() == [2]
 
 
@@ -229,7 +230,7 @@ def test_a_leader_admits_only_what_its_smallest_replica_can_hold() -> None:
     leader, follower = Bench(800 * MIB), Bench(160 * MIB)
     follower.shared.set_feature_level(3)
     follower.memory.tell_leaders(cast("list[Replica]", [SimpleNamespace(group=1, leader=2)]))
-    leader.memory.receive(2, [follower.sent[0][3]])
+    receive(leader.memory, 2, 0, [follower.sent[0][3]])
     for group in MEMBERS:
         leader.memory.count(group, 10 * MIB)
     leader.memory.publish()

@@ -16,6 +16,7 @@ from rafterd.multiraft.engine.resources import Resources
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.sharding import ShardSharding
 from rafterd.split_policy.moves import Move
+from tests.daemon.admin_kit import receive
 
 MIB = 1 << 20
 Fake: Any = SimpleNamespace
@@ -59,7 +60,7 @@ class Node:
         peer = self.world.nodes[node]
         if peer.is_up:
             self.world.sent += 1
-            peer.survey.receive(self.number, 0, [unpack(pack_item(item))])
+            receive(peer.survey, self.number, 0, [unpack(pack_item(item))])
         return peer.is_up
 
     def serve(self, name: bytes = b"GET", *more: bytes) -> None:

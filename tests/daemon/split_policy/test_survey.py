@@ -4,6 +4,7 @@ import pytest
 from rafter_transport import PayloadError
 from rafterd.split_policy.reports import History, Report, Use
 from rafterd.split_policy.survey import ROUND_SECONDS_MAX
+from tests.daemon.admin_kit import receive
 from tests.daemon.split_policy.kit import World
 
 
@@ -13,7 +14,7 @@ def test_a_round_waits_for_a_link_but_not_for_ever(connects: bool) -> None:
     survey, other = world.nodes[1].survey, world.nodes[2]
     other.is_up = False
     survey.begin(History())
-    survey.receive(2, 0, [["sharding-report", 0, msgspec.msgpack.encode(Report())]])  # outdated
+    receive(survey, 2, 0, [["sharding-report", 0, msgspec.msgpack.encode(Report())]])  # outdated
     other.is_up = connects
     assert survey.result() is None
     world.seconds += 0 if connects else ROUND_SECONDS_MAX
@@ -41,4 +42,4 @@ def test_a_busy_shard_tells_the_leader_from_level_2_on(level: int) -> None:
 )
 def test_a_malformed_report_is_refused(body: object) -> None:
     with pytest.raises(PayloadError):
-        World().nodes[1].survey.receive(2, 0, [["sharding-report", 1, body]])
+        receive(World().nodes[1].survey, 2, 0, [["sharding-report", 1, body]])

@@ -7,9 +7,13 @@ from typing import Any
 import pytest
 
 from rafter_transport import Channel, PayloadError
-from rafterd.multiraft.engine.group_news import GroupNews
+from rafterd.multiraft.engine.group_news import GroupNews, News
 
 ITEM_MAX = 3
+
+
+class Numbers(News, tag="numbers"):
+    pass
 
 
 class Node:
@@ -22,7 +26,7 @@ class Node:
         self.is_full = False
         self.sent = 0
         self.news = GroupNews(
-            "numbers", self, lambda: None, width=1, numbers_of=lambda group: [self.numbers[group]],
+            Numbers, self, lambda: None, width=1, numbers_of=lambda group: [self.numbers[group]],
             known_groups=lambda: self.numbers, groups_per_item_max=ITEM_MAX,
         )  # fmt: skip
         self.world = world
@@ -34,7 +38,7 @@ class Node:
             return False
         self.sent += 1
         other = self.world[node]
-        for group, told in other.news.receive(self.number, [item]):
+        for group, told in other.news.receive(self.number, Numbers.parse(item)):
             other.heard[group] = told
         return True
 
@@ -113,5 +117,4 @@ def test_a_request_is_answered_even_without_data() -> None:
 def test_malformed_news_are_the_peers_error(item: Any) -> None:
     first, _ = make_pair()
     with pytest.raises(PayloadError):
-        first.news.receive(2, [item])
-    assert first.news.receive(2, [["others", 0, "thing"]]) == []
+        first.news.receive(2, Numbers.parse(item))

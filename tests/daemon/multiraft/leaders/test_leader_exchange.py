@@ -10,6 +10,7 @@ from rafter_transport import Channel, PayloadError
 from rafter_transport.payload import pack_item, unpack
 from rafterd.multiraft.leaders.leader_exchange import GROUPS_PER_ITEM_MAX, LeaderExchange
 from rafterd.multiraft.shared import SharedState
+from tests.daemon.admin_kit import receive
 
 GROUPS = 6
 
@@ -37,7 +38,7 @@ class Node:
         if self.is_full:
             return False
         self.sent += 1
-        self.world[node].news.receive(self.number, [unpack(pack_item(item))])
+        receive(self.world[node].news, self.number, 0, [unpack(pack_item(item))])
         return True
 
     def flush(self) -> None:
@@ -181,12 +182,12 @@ def test_links_to_shards_other_than_0_are_ignored() -> None:
 def test_malformed_news_are_the_peers_error(item: Any) -> None:
     nodes = make_nodes(2)
     with pytest.raises(PayloadError):
-        nodes[0].news.receive(2, [item])
+        receive(nodes[0].news, 2, 0, [item])
 
 
 def test_items_of_other_names_and_unknown_groups_are_ignored() -> None:
     nodes = make_nodes(2)
-    nodes[0].news.receive(2, [["status", 1], ["leaders", 0, [99, 1, 1, 1, 2, 3], "more"]])
+    receive(nodes[0].news, 2, 0, [["status", 1], ["leaders", 0, [99, 1, 1, 1, 2, 3], "more"]])
     assert nodes[0].shared.newest_route(1) == (2, 3)
 
 

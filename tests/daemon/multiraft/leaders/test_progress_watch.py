@@ -8,6 +8,7 @@ import pytest
 
 from rafterd.multiraft.counters import Condition, Counter
 from rafterd.multiraft.leaders.progress_watch import ProgressWatch
+from tests.daemon.admin_kit import receive
 
 
 @pytest.mark.parametrize(
@@ -36,6 +37,6 @@ def test_a_replica_is_slow_if_it_alone_falls_behind_in_applying(
         node.commit += 10
         node.applied += applied_per_second
         for peer in (2, 3):
-            watch.receive(peer, 0, [["delays", 1, peer_ms]])
+            receive(watch, peer, 0, [["delays", 1, peer_ms]])
         watch.check(is_replayed=True)
     assert counters[Counter.CONDITION] == expected

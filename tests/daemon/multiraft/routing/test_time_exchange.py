@@ -6,6 +6,7 @@ import pytest
 
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.multiraft.routing.time_exchange import TimeExchange
+from tests.daemon.admin_kit import receive
 from tests.daemon.multiraft.routing.clocks import HOUR, NOON, Hands
 
 
@@ -53,16 +54,13 @@ def test_a_node_with_a_wrong_clock_learns_so_from_its_first_peer() -> None:
     node.hands.poll(100_000)
     assert node.hands.error == HOUR
     item = ["time", NOON + node.hands.elapsed]
-    assert node.exchange.receive(2, [["status", 7], item, ["status-of", 8]]) == [
-        ["status", 7],
-        ["status-of", 8],
-    ]
+    receive(node.exchange, 2, 0, [["status", 7], item, ["status-of", 8]])
     assert (node.hands.error, node.news) == (0, 1)
-    node.exchange.receive(2, [item])
+    receive(node.exchange, 2, 0, [item])
     assert node.news == 1
 
 
 @pytest.mark.parametrize("item", [["time"], ["time", "noon"], ["time", True], ["time", 1.5]])
 def test_an_invalid_time_is_a_peer_error(item: list[Any]) -> None:
     with pytest.raises(PayloadError):
-        Node(1).exchange.receive(2, [item])
+        receive(Node(1).exchange, 2, 0, [item])
