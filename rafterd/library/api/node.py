@@ -18,7 +18,6 @@ from rafterd.library.api.errors import GroupFailed, NodeClosed, NotExecuted, Out
 from rafterd.library.api.events import EventStream, Notices
 from rafterd.library.api.group import Group
 from rafterd.library.api.machine import MakeMachine
-from rafterd.library.api.metrics import METRICS
 from rafterd.library.api.operations import Operations
 from rafterd.library.api.replicas import Opening
 from rafterd.library.api.runtime import Runtime
@@ -28,6 +27,7 @@ from rafterd.library.api.status import GroupStatus, StoredGroup
 from rafterd.library.api.storage import open_storage
 from rafterd.library.api.targets import Lives
 from rafterd.library.catalog.records import GroupRecord
+from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.component_configs import peer_tls
@@ -370,7 +370,7 @@ class Node:
         """Return this node's metrics. Names that end in `_total` are counters."""
         runtime = self._runtime or self.runtime
         words = runtime.shared.counter_words(0)
-        found: dict[str, float] = {name: words[counter] for name, counter in METRICS.items()}
+        found: dict[str, float] = {at.library: words[at] for at in Counter.ALL if at.library}
         replicas = runtime.host.engine.replicas.values()
         found["groups"] = len(replicas)
         found["groups_led"] = sum(replica.is_leader for replica in replicas)
