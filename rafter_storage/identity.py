@@ -22,7 +22,7 @@ from xxhash import xxh3_64_intdigest
 from rafter_storage.data_directory import IDENTITY_TEMPORARY_NAME, DataDirectory, is_directory
 from rafter_storage.errors import DataDirectoryError, IdentityError
 from rafter_storage.file_system import read_exactly, replace_file
-from rafter_storage.log_loss import find_loss
+from rafter_storage.log_directory import find_loss
 
 IDENTITY_FORMAT = 2
 

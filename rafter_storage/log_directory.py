@@ -1,11 +1,14 @@
-"""Creates a log directory with its first segment, and cleans it up before recovery."""
+"""A log's directory: creating it, cleaning it up before recovery, and finding lost segments."""
 
+from __future__ import annotations
+
+from collections.abc import Collection
 from pathlib import Path
 
-from rafter_storage.errors import StorageError
+from rafter_storage.errors import Damage, StorageError
 from rafter_storage.file_system import FileSystem
 from rafter_storage.index_dump import dumped_sequence_of
-from rafter_storage.segment import SegmentHeader, create_segment, sequence_of
+from rafter_storage.segment import SegmentHeader, create_segment, segment_path, sequence_of
 
 
 def create_log(files: FileSystem, directory: Path, header: SegmentHeader) -> None:
@@ -57,3 +60,42 @@ def remove_unfinished(files: FileSystem, directory: Path) -> None:
         if name.endswith(".tmp"):
             files.unlink(directory / name)
     files.sync_directory(directory)
+
+
+def find_loss(files: FileSystem, directory: Path) -> Damage | None:
+    """Describe the missing log files in `directory`; None if their names show no loss.
+
+    A segment that is missing before others, or between them, is found by recovery, which reads the
+    segments. Raises `OSError`.
+
+    A log has at least one segment from the moment when it is made. Segments leave a log oldest
+    first, and the index of a segment is dumped only when the next segment exists durably. No crash
+    breaks these rules. So segments were lost if there is none, or if the last segment, or a later
+    one, has a dumped index.
+
+    The loss of the last segment cannot be noticed while the segment before it has no dumped index.
+    """
+    try:
+        names = files.names(directory)
+    except FileNotFoundError:
+        return Damage(directory, 0, "the log directory is missing")
+    sequences = [number for name in names if (number := sequence_of(name)) is not None]
+    dumps = [number for name in names if (number := dumped_sequence_of(name)) is not None]
+    return loss_among(directory, sequences, dumps)
+
+
+def loss_among(
+    directory: Path, sequences: Collection[int], dumps: Collection[int]
+) -> Damage | None:
+    """Return what is missing, given the sequences of the segments and of the dumped indexes."""
+    if not sequences:
+        reason = "the log has no segment left; a valid log has at least one"
+        return Damage(directory, 0, reason)
+    dumped = max(dumps, default=0)
+    if dumped < max(sequences):
+        return None
+    reason = (
+        f"the segment is missing, though segment {dumped} has an index, which implies a later "
+        "segment"
+    )
+    return Damage(segment_path(directory, dumped + 1), 0, reason)

@@ -25,7 +25,7 @@ from rafter_storage.inspection import (
     read_dump,
     sealed_end,
 )
-from rafter_storage.log_loss import loss_among
+from rafter_storage.log_directory import loss_among
 from rafter_storage.record import RecordKind, RecordPrefix
 from rafter_storage.segment import segment_path, spare_number_of
 from rafter_storage.segment_index import Section, SegmentIndex

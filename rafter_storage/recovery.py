@@ -20,7 +20,7 @@ from rafter_storage.errors import Damage
 from rafter_storage.file_system import FileSystem, read_exactly
 from rafter_storage.group_state import GroupLogState
 from rafter_storage.index_dump import load_dump
-from rafter_storage.log_loss import find_loss
+from rafter_storage.log_directory import find_loss
 from rafter_storage.scan import TailScan, scan_sealed, scan_tail
 from rafter_storage.segment import (
     HEADER_BYTES,

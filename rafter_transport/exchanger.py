@@ -18,7 +18,7 @@ from mypy_extensions import mypyc_attr
 from rafter_core.errors import DecodeError
 from rafter_core.log_event import LogEvent
 from rafter_core.long_bytes import LongBytes
-from rafter_transport.counters import Counters
+from rafter_transport.counters import Counters, PeerCounters, PeerState
 from rafter_transport.framing import HEADER_BYTES
 from rafter_transport.handshake import CHUNKS_VERSION, Hello, Lane, validate_hello
 from rafter_transport.limits import Limits
@@ -35,7 +35,6 @@ from rafter_transport.long_strings import (
 from rafter_transport.open_links import OpenLinks, ShardLink
 from rafter_transport.outbox import NodeOutboxes, Outbox
 from rafter_transport.payload import Channel, PayloadError, pack_item, unpack_payload
-from rafter_transport.peer_counters import PeerCounters, PeerState
 from rafter_transport.peer_log import PeerLog
 from rafter_transport.registry import GIVEN_UP, OLD_COPY, NodeInfo, Registry
 from rafter_transport.remote_links import RemoteLinks

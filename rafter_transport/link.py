@@ -10,8 +10,8 @@ from typing import Any, Final, Protocol, cast
 
 from mypy_extensions import mypyc_attr
 
+from rafter_transport.counters import round_trip_seconds
 from rafter_transport.framing import Budget, FrameDecoder, FrameError, frame_header
-from rafter_transport.peer_counters import round_trip_seconds
 from rafter_transport.tls import TlsRefusedError
 from rafter_transport.tls_session import TlsSession, describe
 

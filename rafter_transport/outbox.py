@@ -12,7 +12,7 @@ from itertools import chain
 from typing import Final
 
 from rafter_core.long_bytes import LONG_BYTES_MIN, STRING_CHUNK_BYTES, LongBytes
-from rafter_transport.counters import Counters
+from rafter_transport.counters import Counters, PeerCounters
 from rafter_transport.framing import HEADER_BYTES
 from rafter_transport.link import Link
 from rafter_transport.long_strings import frames_ahead
@@ -22,7 +22,6 @@ from rafter_transport.payload import (
     PAYLOAD_OVERHEAD_BYTES,
     join_payload,
 )
-from rafter_transport.peer_counters import PeerCounters
 
 SPACE_CHECK_SECONDS: Final = 0.001
 """How often an outbox with chunks checks whether its link has drained."""

@@ -7,13 +7,97 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TypeVar
 
-from rafter_transport.express.counters import ExpressCounters
 from rafter_transport.express.limits import ExpressLimits
-from rafter_transport.express.throttle import Throttle
 from rafter_transport.peer_log import PeerLog
 
 logger = logging.getLogger(f"rafter.{__name__}")
 Result = TypeVar("Result")
+
+
+class Throttle:
+    """A token bucket of bytes for all sends. Time is the caller's, in seconds; it never goes back.
+
+    `reserve` may take more than the bucket holds; the caller then waits until the bucket would be
+    full enough. So reservations are served in their order, also those larger than the bucket. The
+    bucket holds the bytes of `burst_seconds`: after an idle time that many may be sent at once.
+    """
+
+    __slots__ = ("_burst_bytes", "_level_bytes", "_rate", "_updated_seconds")
+
+    def __init__(
+        self, bytes_per_second: int | None, now_seconds: float, *, burst_seconds: float = 0.1
+    ) -> None:
+        """Begin with a full bucket; None for no limit. Raises ValueError for a rate below 1."""
+        if bytes_per_second is not None and bytes_per_second < 1:
+            raise ValueError(f"bytes_per_second = {bytes_per_second}: must be at least 1")
+        self._rate = bytes_per_second
+        self._burst_bytes = (bytes_per_second or 0) * burst_seconds
+        self._level_bytes = self._burst_bytes
+        self._updated_seconds = now_seconds
+
+    def reserve(self, length_bytes: int, now_seconds: float) -> float:
+        """Take `length_bytes` out of the bucket; return the seconds to wait before sending them."""
+        if self._rate is None:
+            return 0.0
+        elapsed_seconds = max(0.0, now_seconds - self._updated_seconds)
+        self._updated_seconds = max(now_seconds, self._updated_seconds)
+        self._level_bytes = min(self._burst_bytes, self._level_bytes + elapsed_seconds * self._rate)
+        self._level_bytes -= length_bytes
+        return max(0.0, -self._level_bytes / self._rate)
+
+
+class ExpressCounters:
+    """Totals since the start of this shard's express. Written on its loop only.
+
+    Each send, and each connection on which an offer came, ends in exactly one of finished, refused,
+    failed, timed_out, cancelled and peer_gone. `resumed` counts those that did not begin at
+    chunk 0, `retried` the attempts after the first of each send.
+    """
+
+    __slots__ = (
+        "bad_messages_total", "bytes_received_total", "bytes_sent_total", "chunks_received_total",
+        "chunks_sent_total", "connect_failures_total", "lanes_over_limit_total",
+        "receives_cancelled_total", "receives_failed_total", "receives_finished_total",
+        "receives_peer_gone_total", "receives_refused_total", "receives_resumed_total",
+        "receives_started_total", "receives_timed_out_total", "sends_cancelled_total",
+        "sends_failed_total", "sends_finished_total", "sends_peer_gone_total",
+        "sends_refused_total", "sends_resumed_total", "sends_retried_total",
+        "sends_started_total", "sends_timed_out_total",
+    )  # fmt: skip
+
+    def __init__(self) -> None:
+        self.bad_messages_total = 0
+        self.bytes_received_total = 0
+        self.bytes_sent_total = 0
+        self.chunks_received_total = 0
+        self.chunks_sent_total = 0
+        self.connect_failures_total = 0
+        self.lanes_over_limit_total = 0
+        self.receives_cancelled_total = 0
+        self.receives_failed_total = 0
+        self.receives_finished_total = 0
+        self.receives_peer_gone_total = 0
+        self.receives_refused_total = 0
+        self.receives_resumed_total = 0
+        self.receives_started_total = 0
+        self.receives_timed_out_total = 0
+        self.sends_cancelled_total = 0
+        self.sends_failed_total = 0
+        self.sends_finished_total = 0
+        self.sends_peer_gone_total = 0
+        self.sends_refused_total = 0
+        self.sends_resumed_total = 0
+        self.sends_retried_total = 0
+        self.sends_started_total = 0
+        self.sends_timed_out_total = 0
+
+    def add(self, name: str, count: int = 1) -> None:
+        """Add to the total called `name` and `_total`."""
+        setattr(self, f"{name}_total", getattr(self, f"{name}_total") + count)
+
+    def as_dict(self) -> dict[str, int]:
+        """Return all totals by name."""
+        return {name: getattr(self, name) for name in self.__slots__}
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
 from rafter_storage.group_state import GroupChange, GroupWrite
 from rafter_storage.identity import Identity
 from rafter_storage.index_dump import dump_path
-from rafter_storage.log_loss import find_loss
+from rafter_storage.log_directory import find_loss
 from rafter_storage.segment import segment_path
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.shard_count import apply_shard_count

@@ -9,6 +9,7 @@ import pytest
 
 from rafter_core.long_bytes import STRING_CHUNK_BYTES, LongBytes
 from rafter_transport import Channel, Counters
+from rafter_transport.counters import PeerCounters
 from rafter_transport.framing import Budget
 from rafter_transport.handshake import CHUNKS_VERSION, encode_hello
 from rafter_transport.long_strings import (
@@ -20,7 +21,6 @@ from rafter_transport.long_strings import (
 )
 from rafter_transport.outbox import Outbox
 from rafter_transport.payload import PayloadError, pack_item, unpack_payload
-from rafter_transport.peer_counters import PeerCounters
 from tests.support.waiting import eventually
 from tests.transport.support import (
     QUICK,

@@ -4,9 +4,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafter_transport import Channel, Counters
+from rafter_transport.counters import PeerCounters
 from rafter_transport.outbox import NodeOutboxes, Outbox
 from rafter_transport.payload import pack_item, unpack_payload
-from rafter_transport.peer_counters import PeerCounters
 from tests.transport.support import RecordingLink
 
 

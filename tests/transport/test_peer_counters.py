@@ -1,10 +1,10 @@
-"""Tests of rafter_transport.peer_counters, and of what the exchanger tells of each node."""
+"""Tests of rafter_transport.counters, and of what the exchanger tells of each node."""
 
 import socket
 import time
 
 from rafter_transport import Channel
-from rafter_transport.peer_counters import round_trip_seconds
+from rafter_transport.counters import round_trip_seconds
 from tests.transport.support import QUICK, Peer, addresses, every_loop, make_hello, run
 
 

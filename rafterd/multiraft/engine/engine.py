@@ -46,7 +46,6 @@ from rafter_storage.portable import elapsed_seconds
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.environment import MakeFlusher
-from rafterd.multiraft.engine.farewells import Farewells
 from rafterd.multiraft.engine.flusher import Job, make_flusher
 from rafterd.multiraft.engine.interfaces import (
     Buggify,
@@ -56,7 +55,13 @@ from rafterd.multiraft.engine.interfaces import (
     never,
 )
 from rafterd.multiraft.engine.log_writer import LogWriter, PendingReady, must_be_written
-from rafterd.multiraft.engine.raft_sender import RaftLinks, RaftSender, ShardCounts, decode_items
+from rafterd.multiraft.engine.raft_sender import (
+    Farewells,
+    RaftLinks,
+    RaftSender,
+    ShardCounts,
+    decode_items,
+)
 from rafterd.multiraft.engine.replica import LogPosition, Replica
 from rafterd.multiraft.placement import node_of, shard_of_group
 

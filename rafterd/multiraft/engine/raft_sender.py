@@ -5,9 +5,9 @@ All messages of a round to the same shard of a node leave as one item, whatever 
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
-from rafter_core import DecodeError, Message
+from rafter_core import DecodeError, Message, MessageKind
 from rafter_core.message_wire import messages_from_wire, messages_to_wire
 from rafter_core.messages import MESSAGES_MAX, SNAPSHOT
 from rafter_transport.payload import Channel
@@ -17,6 +17,11 @@ GroupMessage = tuple[int, Message]
 """A message, and the group that it belongs to."""
 JoinMessages = Callable[[Sequence[GroupMessage]], object]
 """Encodes several messages as one item: `rafter_core.messages_to_wire`."""
+
+_SIGNS_OF_ELECTIONS: Final = (
+    MessageKind.PRE_VOTE, MessageKind.VOTE, MessageKind.APPEND, MessageKind.HEARTBEAT,
+)  # fmt: skip
+"""The message types that show that a member has noticed the loss of its leader."""
 
 
 class PeerLinks(Protocol):
@@ -120,3 +125,31 @@ def decode_items(node: int, items: Iterable[object]) -> Iterator[GroupMessage]:
         if sender != node:
             raise DecodeError(f"node {node} sent a message in the name of {sender}")
         yield from pairs
+
+
+class Farewells:
+    """Messages that wake the followers of leaders that went out of service here. On the loop.
+
+    A sleeping group sends no heartbeats, so its followers would not notice that their leader is
+    gone. The messages are repeated until a follower is awake.
+    """
+
+    __slots__ = ("_messages",)
+
+    def __init__(self) -> None:
+        self._messages: dict[int, list[Message]] = {}
+
+    def add(self, group: int, messages: list[Message]) -> None:
+        """Keep the last messages of a group for `send`."""
+        self._messages[group] = messages
+
+    def receive(self, group: int, kind: MessageKind) -> None:
+        """Record a message to a group without a replica here: it may show a new election."""
+        if self._messages and kind in _SIGNS_OF_ELECTIONS:
+            self._messages.pop(group, None)
+
+    def send(self, sender: RaftSender) -> bool:
+        """Gather all messages for the next flush; return whether there are any."""
+        for group, messages in self._messages.items():
+            sender.send(group, messages)
+        return bool(self._messages)

@@ -32,7 +32,8 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core import ReadDropped
 from rafter_core.entries import new_tuple
-from rafter_core.sessions.batch import Batch, pack_after_chunks, pack_payload
+from rafter_core.long_bytes import ChunkReader, chunks_of
+from rafter_core.sessions.batch import Batch, pack_after_chunks, pack_chunk, pack_payload
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_core.sessions.session import BatchStatus
 from rafter_transport.payload import pack_item
@@ -40,11 +41,6 @@ from rafterd.multiraft.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.multiraft.engine.replica import Proposal, Replica, ReplicaListener
 from rafterd.multiraft.routing.clock import Clock
-from rafterd.multiraft.routing.entry_chunks import (
-    CHUNKS_IN_FLIGHT_MAX,
-    ENTRY_CHUNK_BYTES,
-    EntryChunks,
-)
 from rafterd.multiraft.routing.group_time import GroupTime
 from rafterd.multiraft.routing.requests import Reply, ReplyStatus, ReplyWriter, Request
 
@@ -70,9 +66,46 @@ STATUS_OF_OUTCOME: Final = {
 
 Origin = tuple[int, int] | None
 
+ENTRY_CHUNK_BYTES: Final = 64 << 10
+"""A leader copies a chunk several times for each follower, in the round that proposes it."""
+CHUNKS_IN_FLIGHT_MAX: Final = 32
+"""Together they are as long as the full entries that may be in flight."""
+
 
 def _commands(requests: Iterable[Request]) -> int:
     return sum(len(request.batch.commands) for request in requests)
+
+
+class EntryChunks:
+    """A leader's progress in proposing a batch of megabytes as several entries.
+
+    One entry would be copied whole many times on its way to the replicas, each time for
+    milliseconds. `asked` is the batch of the request, and `batch` what the leader proposes for it.
+    See `rafter_core.sessions.batch`.
+    """
+
+    __slots__ = ("_chunk_bytes", "_offset", "_reader", "asked", "batch")
+
+    def __init__(self, asked: Batch, batch: Batch, chunk_bytes: int) -> None:
+        self.asked = asked
+        self.batch = batch
+        self._reader = ChunkReader(chunks_of(batch.blob))
+        self._chunk_bytes = chunk_bytes
+        self._offset = 0
+
+    @property
+    def are_proposed(self) -> bool:
+        """Whether all chunks are in the log: the entry of the batch itself is next."""
+        return self._offset >= len(self.batch.blob)
+
+    def payload(self, timestamp_ms: int) -> bytes:
+        """Return the payload of the entry with the next chunk."""
+        return pack_chunk(timestamp_ms, self._offset, self._reader.peek(self._chunk_bytes))
+
+    def advance(self) -> None:
+        """Record that this entry was proposed."""
+        self._reader.take(self._chunk_bytes)
+        self._offset += self._chunk_bytes
 
 
 class ProposedEntry(Proposal):

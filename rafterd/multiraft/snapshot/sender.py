@@ -8,7 +8,8 @@ snapshot on another thread, while the engine holds the messages that depend on i
 import asyncio
 import functools
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import Final, Protocol
 
 from rafter_core import (
@@ -35,7 +36,6 @@ from rafterd.multiraft.engine.interfaces import Buggify, SnapshotHandler, never
 from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.multiraft.engine.replica import LogPosition, Replica
 from rafterd.multiraft.placement import node_of, shard_of_group
-from rafterd.multiraft.snapshot.catching_up import CatchingUp
 from rafterd.multiraft.snapshot.express_files import ExpressFiles
 from rafterd.multiraft.snapshot.taker import IMAGE_NAME, SnapshotAbandoned, paced, record_snapshot
 
@@ -48,6 +48,10 @@ RETRY_SECONDS = 3.0
 again with every heartbeat, and on a full disk the next transfer would fail as well."""
 
 CLOSE_SECONDS = 1.0
+
+CATCH_UP_SECONDS_MAX: Final = 1800.0
+"""How long the log is kept after the transfer. A full disk ends that earlier."""
+SILENT_SECONDS_MAX: Final = 10.0
 
 
 def log_position(info: SnapshotInfo) -> LogPosition:
@@ -373,3 +377,61 @@ def paced_snapshot(reader: SnapshotReader) -> Iterator[bytes]:
         for chunk in reader.chunks(IMAGE_NAME)
         for begin in range(0, len(chunk), PIECE_BYTES)
     )
+
+
+@dataclass
+class _Follower:
+    leader: Replica
+    reader: SnapshotReader
+    since_seconds: float
+    heard_seconds: float
+
+
+class CatchingUp:
+    """Keeps a leader's log for the followers that catch up from a snapshot. On the shard's loop.
+
+    The log is never compacted beyond a snapshot with an open reader. So the snapshot stays open
+    while its receiver restores it and fetches the entries after it. Otherwise a follower that is
+    slower than two snapshots would need the next one each time.
+    """
+
+    def __init__(self, replicas: Mapping[int, Replica], now_seconds: Callable[[], float]) -> None:
+        self._replicas = replicas
+        self._now_seconds = now_seconds
+        self._followers: dict[tuple[int, int], _Follower] = {}
+
+    def begin(self, group: int, node: int, reader: SnapshotReader) -> None:
+        """Keep a snapshot open that is being sent to a node."""
+        self.end(group, node)
+        now_seconds = self._now_seconds()
+        follower = _Follower(self._replicas[group], reader, now_seconds, now_seconds)
+        self._followers[group, node] = follower
+
+    def end(self, group: int, node: int) -> None:
+        """Keep nothing more for a node."""
+        if follower := self._followers.pop((group, node), None):
+            follower.reader.close()
+
+    def poll(self) -> None:
+        """Release what is no longer needed. Call it several times a second."""
+        now_seconds = self._now_seconds()
+        for (group, node), follower in [*self._followers.items()]:
+            leader = follower.leader
+            progress = leader.node.status().progress.get(leader.id_on(node))
+            if progress is not None and progress.recent_active:
+                follower.heard_seconds = now_seconds
+            if progress is not None and progress.pending_snapshot:
+                follower.since_seconds = now_seconds
+            if (
+                progress is None
+                or leader.is_condemned
+                or progress.match >= leader.snapshot_index
+                or now_seconds > follower.heard_seconds + SILENT_SECONDS_MAX
+                or now_seconds > follower.since_seconds + CATCH_UP_SECONDS_MAX
+            ):
+                self.end(group, node)
+
+    def close(self) -> None:
+        """Release all snapshots."""
+        for key in [*self._followers]:
+            self.end(*key)

@@ -1,6 +1,6 @@
 import pytest
 
-from rafter_transport.express.counters import ExpressCounters
+from rafter_transport.express.context import ExpressCounters
 from rafter_transport.express.send_machine import Ending
 
 

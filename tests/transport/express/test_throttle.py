@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafter_transport.express.throttle import Throttle
+from rafter_transport.express.context import Throttle
 
 
 def test_without_a_rate_there_is_no_delay() -> None:

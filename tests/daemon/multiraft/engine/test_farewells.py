@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rafter_core import Message, MessageKind
-from rafterd.multiraft.engine.farewells import Farewells
-from rafterd.multiraft.engine.raft_sender import RaftSender
+from rafterd.multiraft.engine.raft_sender import Farewells, RaftSender
 from tests.daemon.engine_bench import RecordingPost, ShardsOfNodes
 
 

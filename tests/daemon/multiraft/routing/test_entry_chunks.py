@@ -8,7 +8,7 @@ import pytest
 from rafter_core.sessions.batch import Batch, PayloadError, pack_after_chunks, pack_chunk
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafterd.multiraft.routing.entry_chunks import CHUNKS_IN_FLIGHT_MAX, ENTRY_CHUNK_BYTES
+from rafterd.multiraft.routing.group_service import CHUNKS_IN_FLIGHT_MAX, ENTRY_CHUNK_BYTES
 from rafterd.multiraft.routing.requests import ReplyStatus, Request
 from tests.daemon.service_bench import DONE, A, B, Bench
 from tests.kv.data.machine.kit import restored

@@ -18,8 +18,7 @@ from rafter_storage.errors import Damage
 from rafter_transport.express.send_machine import Ending, Outcome
 from rafter_transport.payload import unpack
 from rafterd.multiraft.counters import Counter
-from rafterd.multiraft.snapshot.catching_up import CATCH_UP_SECONDS_MAX
-from rafterd.multiraft.snapshot.sender import RETRY_SECONDS
+from rafterd.multiraft.snapshot.sender import CATCH_UP_SECONDS_MAX, RETRY_SECONDS
 from tests.daemon.engine_bench import run, turns
 from tests.daemon.snapshot_bench import SnapshotBench
 from tests.support.waiting import until
