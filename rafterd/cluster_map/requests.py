@@ -33,8 +33,8 @@ from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_map.sharding import TEXT_LENGTH_MAX, MigrationProgress
 from rafterd.cluster_map.sharding_changes import NOT_UPGRADED
 from rafterd.cluster_map.system_group import SystemGroup
+from rafterd.kv_service.router_errors import REMOVED
 from rafterd.multiraft.placement import SYSTEM_GROUP
-from rafterd.multiraft.routing.router import REMOVED
 from rafterd.multiraft.shared import SharedState
 from rafterd.rpc import Answers, RpcTracker
 

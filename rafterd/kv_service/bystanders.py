@@ -14,8 +14,8 @@ from rafter_kv.data.machine.steps import NOT_STARTED
 from rafter_kv.results import PagedArray
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.slot_table import MOVED
+from rafterd.kv_service.router_errors import UNKNOWN_OUTCOME
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
-from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
 
 _GRACE_SHARE: Final = 0.125
 """An owner stops being one when others have been named for this fraction of the timeout."""

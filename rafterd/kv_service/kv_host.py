@@ -21,6 +21,7 @@ from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.lanes import RouterLanes
 from rafterd.kv_service.rerouter import Rerouter
+from rafterd.kv_service.router_errors import REPLIES
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.engine.replica import Replica
@@ -58,6 +59,7 @@ class KvHost(GroupHost):
         )
         self._reads = FollowerReads(self.services, self.engine, self._loop.time, self.buggify)
         self.router.follower_reads = self._reads
+        self.router.errors = REPLIES
         self._in_doubt = InDoubtTransactions(self.lanes, self.services)
         self._feeds = FeedDelivery(self.lanes, self.rerouter, self.services)
         self._trimming = FeedTrimming(self.lanes, self.services)

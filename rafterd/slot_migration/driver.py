@@ -40,8 +40,8 @@ from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.transactions.commit import Answer, Commit
 from rafter_kv.slot_table import MigrationReport
 from rafter_kv.slots import SLOT_COUNT
+from rafterd.kv_service.router_errors import DISK_FULL
 from rafterd.multiraft.routing.clock import LEAP_MILLISECONDS_MIN
-from rafterd.multiraft.routing.router import DISK_FULL
 from rafterd.slot_migration.step_sender import StepError, StepSender, words
 
 if TYPE_CHECKING:

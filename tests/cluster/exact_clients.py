@@ -15,7 +15,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from rafterd.multiraft.routing.router import READ_LOST
+from rafterd.kv_service.router_errors import READ_LOST
 from tests.cluster.kit import HOST
 from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for

@@ -9,6 +9,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.kv_router import KvRouter
+from rafterd.kv_service.router_errors import REPLIES
 from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.routing.requests import Reply, ReplyStatus, Request, decode_request
 from rafterd.multiraft.shared import SharedState
@@ -101,6 +102,7 @@ class RouterBench:
             now_seconds=lambda: self.now_seconds,
             scheduler=self.scheduler,
         )
+        self.router.errors = REPLIES
         self.connection = FakeConnection()
 
     def shard_count(self, node: int) -> int | None:

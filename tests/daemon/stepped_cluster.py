@@ -20,6 +20,7 @@ from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.lanes import RouterLanes
+from rafterd.kv_service.router_errors import REPLIES
 from rafterd.kv_service.script_service import ScriptService
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.engine.replica import Replica
@@ -88,6 +89,7 @@ class Shard(RoundScheduler):
             now_seconds=cluster.now_seconds,
             scheduler=self,
         )
+        self.router.errors = REPLIES
         self.lanes = RouterLanes(
             self.router,
             cluster.clocks[self.node],

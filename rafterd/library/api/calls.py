@@ -51,12 +51,11 @@ def value_of(answer: object) -> Any:  # noqa: ANN401 - a value of any kind
         return unpack_value(answer)
     if answer is None:
         raise OutcomeUnknown("the command was executed, and its result was lost in a restart")
-    reason = str(answer).partition(" ")[2]
+    if status_of(answer) is Status.DONE:  # an error of the leader: "-CODE reason" on the wire
+        raise GroupError(str(answer).partition(" ")[2])
     if status_of(answer) is Status.UNKNOWN:
-        raise OutcomeUnknown(reason)
-    if status_of(answer) is Status.DONE:
-        raise GroupError(reason)
-    raise NotExecuted(reason)
+        raise OutcomeUnknown(str(answer))
+    raise NotExecuted(str(answer))
 
 
 async def call_by_name(target: object, name: str, arguments: dict[str, Any]) -> object:

@@ -202,7 +202,7 @@ class Runtime:
             self.host.router.refuse_unsent(group)
         for call, group in self.calls.items():
             if group in groups and not call.future.done():
-                call.future.set_result(Outcome(Status.UNKNOWN, f"-TIMEOUT {reason}"))
+                call.future.set_result(Outcome(Status.UNKNOWN, reason))
 
     async def next_look(self) -> None:
         """Wait for the next poll. Raises NodeClosed."""

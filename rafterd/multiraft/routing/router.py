@@ -9,7 +9,7 @@ flight while there are any, and the leader joins them.
 Batches with writes carry (session, sequence, acknowledged-below). After a lost leader or a broken
 link every outstanding batch is sent again, in order, to the present leader: the state machine
 executes each sequence once and in order, so the client sees latency, not an error. A batch whose
-deadline passes is answered `-CLUSTERDOWN` if no attempt can have been executed, `-TIMEOUT`
+deadline passes fails with `NO_LEADER` if no attempt can have been executed, `UNKNOWN_OUTCOME`
 otherwise, and the router starts a new session for the group, since the old session may have a gap
 for ever.
 
@@ -65,31 +65,31 @@ LONG_REPLY_SHARE: Final = 0.1
 """A reply that streams for this fraction of the timeout is long: it delays other commands."""
 
 NO_LEADER: Final = Outcome(
-    Status.UNAVAILABLE, "-CLUSTERDOWN No Raft leader for this key's group; nothing was executed"
+    Status.UNAVAILABLE, "No Raft leader for this key's group; nothing was executed"
 )
 DAMAGED: Final = Outcome(
     Status.UNSERVED,
-    "-CLUSTERDOWN This key's group is not served: its log on this node is damaged, see the "
+    "This key's group is not served: its log on this node is damaged, see the "
     "server's own log; nothing was executed",
 )
 REMOVED: Final = Outcome(
     Status.UNSERVED,
-    "-CLUSTERDOWN This node was removed from the cluster: connect to another; nothing was executed",
+    "This node was removed from the cluster: connect to another; nothing was executed",
 )
 UNKNOWN_OUTCOME: Final = Outcome(
     Status.UNKNOWN,
-    "-TIMEOUT The outcome is unknown: the command may have been executed, or may be later",
+    "The outcome is unknown: the command may have been executed, or may be later",
 )
 READ_LOST: Final = Outcome(
     Status.UNKNOWN,
-    "-TIMEOUT The leader changed while a later write of this connection was in flight; "
+    "The leader changed while a later write of this connection was in flight; "
     "the read was not answered",
 )
 DISK_FULL: Final = Outcome(
-    Status.REFUSED, "-MISCONF The disk of the group's leader is full; nothing was executed"
+    Status.REFUSED, "The disk of the group's leader is full; nothing was executed"
 )
 TOO_MANY_SESSIONS: Final = Outcome(
-    Status.REFUSED, "-BUSY The group has too many client sessions; nothing was executed"
+    Status.REFUSED, "The group has too many client sessions; nothing was executed"
 )
 
 _REFUSALS: Final = {ReplyStatus.REFUSED: TOO_MANY_SESSIONS, ReplyStatus.DISK_FULL: DISK_FULL}
@@ -134,6 +134,8 @@ class Router:
         for group, members in routes.items():
             self.add_group(group, members)
         self._boundary: Boundary = _anywhere
+        self.errors: dict[str, Outcome] = {}
+        """Set by the host: what to deliver in place of the failures above."""
         self.leaving_bytes: Callable[[], int] = int
         """Set by the `ReplySender`: returns the size of the replies that wait for a link."""
         self._dirty: list[Route] = []
@@ -470,8 +472,9 @@ class Router:
         if outbound.poisoned and outbound.is_too_late(
             reply.attempt, is_duplicate=reply.status is ReplyStatus.DUPLICATE
         ):
+            lost = self.errors.get(READ_LOST, READ_LOST)
             results = [
-                READ_LOST if index in outbound.poisoned else result
+                lost if index in outbound.poisoned else result
                 for index, result in enumerate(results)
             ]
             self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.poisoned)
@@ -529,7 +532,7 @@ class Router:
     def _fail(self, outbound: OutboundBatch, error: str) -> None:
         if error == UNKNOWN_OUTCOME:
             self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.slots)
-        self._finish(outbound, [error] * len(outbound.slots))
+        self._finish(outbound, [self.errors.get(error, error)] * len(outbound.slots))
 
     def _replace_session(self, outbound: OutboundBatch, status: ReplyStatus) -> None:
         """Begin a new session: under the present session `outbound` will never be executed.
@@ -682,7 +685,7 @@ class Router:
     def _fail_waiting(self, route: Route, error: str, count: int) -> None:
         """Answer the oldest commands of a group that were never sent."""
         _, slots, positions, _ = route.take(count)
-        deliver(slots, positions, [error] * len(slots))
+        deliver(slots, positions, [self.errors.get(error, error)] * len(slots))
 
     # Extension points -------------------------------------------------------------------------
 

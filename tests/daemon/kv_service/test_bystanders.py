@@ -5,9 +5,9 @@ import pytest
 from rafter_core.features import PROGRESS_LEVEL
 from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER
 from rafter_kv.results import PAGE
+from rafterd.kv_service.router_errors import UNKNOWN_OUTCOME
 from rafterd.multiraft.routing import group_service
 from rafterd.multiraft.routing.requests import ReplyStatus
-from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.lock_bench import CLIENTS, ThreeGroupBench
 from tests.daemon.router_bench import GROUP, TIMEOUT_SECONDS, leading, only

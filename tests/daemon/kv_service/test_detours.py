@@ -2,8 +2,8 @@
 
 from rafter_kv.data.machine.steps import TOO_LATE
 from rafter_kv.data.script_requests import RECALL
+from rafterd.kv_service.router_errors import UNKNOWN_OUTCOME
 from rafterd.multiraft.routing.requests import BRIEF_LOCK, ReplyStatus, Request
-from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.lock_bench import LockBench
 from tests.daemon.router_bench import TIMEOUT_SECONDS, RouterBench, Sent, leading, only

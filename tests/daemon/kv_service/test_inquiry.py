@@ -2,8 +2,8 @@
 
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafterd.kv_service.inquiry import INQUIRY_SECONDS, NO_OP, take_over
+from rafterd.kv_service.router_errors import NO_LEADER, UNKNOWN_OUTCOME
 from rafterd.multiraft.routing.requests import ReplyStatus
-from rafterd.multiraft.routing.router import NO_LEADER, UNKNOWN_OUTCOME
 from tests.daemon.router_bench import GROUP, TIMEOUT_SECONDS, RouterBench, leading, only
 
 POP = [b"BLPOP", b"q", b"0"]

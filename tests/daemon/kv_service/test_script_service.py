@@ -7,10 +7,10 @@ import pytest
 from rafter_core import MessageKind
 from rafter_kv.data.script_requests import CROSS_GROUP, FUNCTION_KIND, RUN, SCRIPT_KIND
 from rafter_kv.results import OK
+from rafterd.kv_service.router_errors import UNKNOWN_OUTCOME
 from rafterd.kv_service.script_service import BATCHES_MAX
 from rafterd.multiraft.routing.group_service import ENTRY_BYTES_MAX
 from rafterd.multiraft.routing.requests import ReplyStatus
-from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME
 from tests.daemon.router_bench import is_open, leading, only
 from tests.daemon.script_bench import (
     COUNT,

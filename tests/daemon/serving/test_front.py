@@ -24,6 +24,7 @@ from rafterd.cluster_map.requests import MapRequests
 from rafterd.counters import Counter, GroupCounter
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
+from rafterd.kv_service.router_errors import REPLIES
 from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.front import CONNECTING_SECONDS, ClientFront, client_limits
@@ -79,6 +80,7 @@ class Bench:
             now_seconds=lambda: 0.0,
             scheduler=self.scheduler,
         )
+        self.router.errors = REPLIES
         self.turns: list[Callable[[], None]] = []
         status = StatusGatherer(
             config, self.shared, self.registry, NoLinks(), lambda *_: None, self.scheduler.schedule,

@@ -29,6 +29,8 @@ def test_an_error_says_whether_the_call_may_be_repeated(answer: Any, expected: A
     with pytest.raises(GroupError) as raised:
         value_of(answer)
     assert type(raised.value) is expected
+    if answer is not None:
+        assert raised.value.args == (answer.removeprefix("-MACHINE "),)
 
 
 def test_results_reach_only_their_callers() -> None:

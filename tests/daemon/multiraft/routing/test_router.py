@@ -4,14 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from rafterd.kv_service.router_errors import DAMAGED, NO_LEADER, UNKNOWN_OUTCOME
 from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
 from rafterd.multiraft.routing.batch_forming import BATCH_BYTES_MAX
 from rafterd.multiraft.routing.requests import ReplyStatus
-from rafterd.multiraft.routing.router import (
-    DAMAGED,
-    NO_LEADER,
-    UNKNOWN_OUTCOME,
-)
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.router_bench import (
     GROUP,

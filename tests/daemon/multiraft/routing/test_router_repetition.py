@@ -8,14 +8,14 @@ import pytest
 
 from rafter_kv.results import PAGE, SET
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
-from rafterd.multiraft.routing.requests import ReplyStatus
-from rafterd.multiraft.routing.router import (
+from rafterd.kv_service.router_errors import (
     DISK_FULL,
     READ_LOST,
     TOO_MANY_SESSIONS,
     UNKNOWN_OUTCOME,
 )
+from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.routing.requests import ReplyStatus
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.router_bench import (
     TIMEOUT_SECONDS,

@@ -14,7 +14,7 @@ from rafter_kv.data.machine.steps import TOO_LATE
 from rafter_kv.data.script_requests import OPEN
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
-from rafterd.multiraft.routing.router import NO_LEADER, UNKNOWN_OUTCOME
+from rafterd.kv_service.router_errors import NO_LEADER, UNKNOWN_OUTCOME
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.server.transactions.kit import connected
 from tests.support.raw_client import RawClient, request

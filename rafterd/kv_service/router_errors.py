@@ -1,0 +1,23 @@
+"""The Redis error replies for the failures of `rafterd.multiraft.routing.router`."""
+
+from typing import Final
+
+from rafter_core.sessions.outcome import Outcome
+from rafterd.multiraft.routing import router
+
+REPLIES: Final[dict[str, Outcome]] = {}
+"""By the router's own failure."""
+
+
+def _reply(code: str, failure: Outcome) -> Outcome:
+    REPLIES[failure] = Outcome(failure.status, f"-{code} {failure}")
+    return REPLIES[failure]
+
+
+NO_LEADER: Final = _reply("CLUSTERDOWN", router.NO_LEADER)
+DAMAGED: Final = _reply("CLUSTERDOWN", router.DAMAGED)
+REMOVED: Final = _reply("CLUSTERDOWN", router.REMOVED)
+UNKNOWN_OUTCOME: Final = _reply("TIMEOUT", router.UNKNOWN_OUTCOME)
+READ_LOST: Final = _reply("TIMEOUT", router.READ_LOST)
+DISK_FULL: Final = _reply("MISCONF", router.DISK_FULL)
+TOO_MANY_SESSIONS: Final = _reply("BUSY", router.TOO_MANY_SESSIONS)
