@@ -83,7 +83,9 @@ class Compiled(NamedTuple):
 
     library: Path
     entries: dict[str, Path]
-    """The shared library with the module entry points, by package."""
+    """The shared library with the module entry points, by the full name of their package.
+
+    An entry point is named after its file alone, so subpackages cannot share a library."""
     modules: dict[str, list[str]]
     """The relative names of the compiled modules, by package."""
     sources: Path
@@ -141,8 +143,8 @@ def _compile(root: Path, say: Say) -> Compiled:
     output = compiled.library.parent
     objects = _compile_files(output / "c", output / "objects", say)
     _run([*_compiler(), "-shared", "-s", *objects, "-o", compiled.library])
-    for package, names in compiled.modules.items():
-        _make_entries(output / "c", package, names, compiled.entries[package])
+    for package, paths in by_package(compiled.modules).items():
+        _make_entries(output / "c", package, paths, compiled.entries[package])
     compiled.sources.write_text(sources, "utf-8")
     stamp.write_text(key)
     return compiled
@@ -155,7 +157,7 @@ def _plan(root: Path) -> tuple[Compiled, str, str]:
     suffix = sysconfig.get_config_var("EXT_SUFFIX")
     compiled = Compiled(
         library=output / f"{LIBRARY}{suffix}",
-        entries={package: output / f"{package}{suffix}" for package in chosen},
+        entries={package: output / f"{package}{suffix}" for package in by_package(chosen)},
         modules=chosen,
         sources=output / "sources",
     )
@@ -199,6 +201,14 @@ def translate(root: Path, say: Say) -> None:
 
 def _paths(chosen: Mapping[str, Iterable[str]]) -> list[Path]:
     return [module_path(package, name) for package, names in chosen.items() for name in names]
+
+
+def by_package(chosen: Mapping[str, Iterable[str]]) -> dict[str, list[Path]]:
+    """Return the files of the chosen modules, by the full name of the package that holds them."""
+    packages: dict[str, list[Path]] = {}
+    for path in _paths(chosen):
+        packages.setdefault(".".join(path.parent.parts), []).append(path)
+    return packages
 
 
 def module_path(package: str, name: str) -> Path:
@@ -280,13 +290,13 @@ def _precompile_headers(directory: Path, options: Sequence[str]) -> Path:
     return header
 
 
-def _make_entries(c_files: Path, package: str, modules: Iterable[str], library: Path) -> None:
+def _make_entries(c_files: Path, package: str, modules: Iterable[Path], library: Path) -> None:
     """Make one library of what mypyc wrote for the import of each module of a package."""
     entries = c_files / f"{package}.c"
     entries.write_text(
         "".join(
-            f"#define PyInit___init__ PyInit___init___{module.replace('.', '_')}\n"
-            f'#include "{module_path(package, module).with_suffix(".c")}"\n'
+            f"#define PyInit___init__ PyInit___init___{module.stem}\n"
+            f'#include "{module.with_suffix(".c")}"\n'
             "#undef PyInit___init__\n"
             for module in modules
         )

@@ -48,10 +48,10 @@ class CompiledFinder:
             return None
         if self._root is None:
             self._look_at_sources()
-        parent = name.rpartition(".")[0].replace(".", "/")
-        if name not in self._modules or list(path) != [f"{self._root}/{parent}"]:
+        parent = name.rpartition(".")[0]
+        if name not in self._modules or list(path) != [f"{self._root}/{parent.replace('.', '/')}"]:
             return None
-        return self._spec(name, package)
+        return self._spec(name, parent)
 
     def _spec(self, name: str, library: str) -> ModuleSpec | None:
         file = f"{self._directory}/{library}{EXTENSION_SUFFIXES[0]}"

@@ -15,7 +15,7 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
-from compiling.compiler import Compiled, NotCompiled, compile_packages, missing_tool, module_path
+from compiling.compiler import Compiled, NotCompiled, by_package, compile_packages, missing_tool
 
 VARIABLE = "RAFTER_COMPILE"
 REQUIREMENTS = ["mypy[mypyc]>=2.5,<2.6", "setuptools"]
@@ -72,11 +72,10 @@ def _among_sources(compiled: Compiled) -> dict[str, str]:
     files = {str(compiled.library): compiled.library.name}
     directory = compiled.library.parent / "wheel"
     shutil.rmtree(directory, ignore_errors=True)
-    for package, modules in compiled.modules.items():
+    for package, modules in by_package(compiled.modules).items():
         entries = compiled.entries[package]
         for module in modules:
-            target = module_path(package, module)
-            target = target.with_name(entries.name.replace(package, target.stem, 1))
+            target = module.with_name(entries.name.replace(package, module.stem, 1))
             (directory / target).parent.mkdir(parents=True, exist_ok=True)
             # One path can be included once.
             os.link(entries, directory / target)

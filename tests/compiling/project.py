@@ -1,4 +1,4 @@
-"""A small project that is built as rafter is: two packages, two modules that mypyc compiles."""
+"""A small project that is built as rafter is: two packages, three compiled modules of one name."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ path = "compiling/hook.py"
 
 [tool.rafter.compiled]
 rafter_core = ["numbers"]
-rafterd = ["sums.numbers"]
+rafterd = ["numbers", "sums.numbers"]
 """
 SOURCES = {
     "rafter_core/__init__.py": "",
@@ -33,9 +33,11 @@ SOURCES = {
     "rafter_core/numbers.py": "from rafter_core.limits import STEP\n"
     "def following(number: int) -> int:\n    return number + STEP\n",
     "rafterd/__init__.py": "",
+    "rafterd/numbers.py": "from rafter_core.numbers import following\n"
+    "def first(number: int) -> int:\n    return following(number)\n",
     "rafterd/sums/__init__.py": "",
-    "rafterd/sums/numbers.py": "from rafter_core.numbers import following\n"
-    "def second(number: int) -> int:\n    return following(following(number))\n",
+    "rafterd/sums/numbers.py": "from rafterd.numbers import first\n"
+    "def second(number: int) -> int:\n    return first(first(number))\n",
 }
 SHOW = "from rafterd.sums.numbers import second; print(type(second).__name__, second(1))"
 INTERPRETED = "function"

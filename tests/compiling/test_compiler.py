@@ -53,13 +53,6 @@ def test_every_package_of_the_wheel_may_have_compiled_modules() -> None:
     assert list(compiler.chosen_modules(ROOT)) == packages
 
 
-def test_no_two_compiled_modules_of_a_package_share_a_name() -> None:
-    """Each is an entry of one library by its name alone, and the C compiler refuses the second."""
-    for modules in compiler.chosen_modules(ROOT).values():
-        names = [module.rpartition(".")[2] for module in modules]
-        assert sorted(names) == sorted({*names})
-
-
 def test_an_interrupted_build_does_not_translate_again(tmp_path: Path) -> None:
     if reason := compiler.missing_tool():
         pytest.skip(reason)

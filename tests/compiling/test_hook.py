@@ -68,7 +68,7 @@ def test_what_was_compiled_is_neither_compiled_nor_checked_again(project: Projec
     project.compile()
     said = project.compile()
     compiler.check(project.root, said.append)
-    assert said == ["all 2 modules are compiled"] * 2
+    assert said == ["all 3 modules are compiled"] * 2
 
 
 def test_an_editable_install_never_runs_a_stale_module(project: Project, tmp_path: Path) -> None:
