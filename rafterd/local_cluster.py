@@ -18,7 +18,7 @@ from typing import BinaryIO
 
 import click
 
-from rafter_kv.terminal.file_names import FileName
+from rafter_kv.terminal.inputs import FileName
 from rafterd.supervisor.example_commands import rafter_cli, redis_cli
 from rafterd.supervisor.select_loop import run_once
 from rafterd.supervisor.signals import SignalPipe

@@ -9,8 +9,7 @@ from pathlib import Path
 import click
 
 from rafter_kv.compilation import describe
-from rafter_kv.terminal.file_names import FileName
-from rafter_kv.terminal.hidden_arguments import hide_argument
+from rafter_kv.terminal.inputs import FileName, hide_argument
 from rafter_kv.terminal.printing import PrintingGroup, complain, printable
 from rafterd import __version__, logs
 from rafterd.config.describe import help_text, to_toml

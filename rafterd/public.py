@@ -17,7 +17,6 @@ from rafterd.library.api.events import EventsLost as EventsLost
 from rafterd.library.api.events import PeerDown as PeerDown
 from rafterd.library.api.events import PeerUp as PeerUp
 from rafterd.library.api.events import ReplicasDiffer as ReplicasDiffer
-from rafterd.library.api.export import read_export as read_export
 from rafterd.library.api.group import Group as Group
 from rafterd.library.api.group import SnapshotInfo as SnapshotInfo
 from rafterd.library.api.integrity import Comparison as Comparison
@@ -30,6 +29,7 @@ from rafterd.library.api.machine import TimedMachine as TimedMachine
 from rafterd.library.api.node import Node as Node
 from rafterd.library.api.offline import RecoveredGroup as RecoveredGroup
 from rafterd.library.api.offline import import_group as import_group
+from rafterd.library.api.offline import read_export as read_export
 from rafterd.library.api.offline import recover_groups as recover_groups
 from rafterd.library.api.socket_client import ClientGroup as ClientGroup
 from rafterd.library.api.socket_client import NodeClient as NodeClient

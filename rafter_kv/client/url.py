@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from rafter_kv.client.connection import Endpoint, EndpointError, parse_endpoints
-from rafter_kv.terminal.hidden_arguments import hide_argument
+from rafter_kv.terminal.inputs import hide_argument
 
 _SCHEMES: Final = {"redis": False, "rediss": True}
 """Whether connections are encrypted."""

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from rafter_kv.terminal.file_names import at_home
+from rafter_kv.terminal.inputs import at_home
 from rafterd.config.check import check_config
 from rafterd.config.describe import describe_type
 from rafterd.config.joined import with_joined

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from rafter_kv.terminal.password_file import PASSWORD_FILE_BYTES_MAX, password_in
+from rafter_kv.terminal.inputs import PASSWORD_FILE_BYTES_MAX, password_in
 from rafterd.config.schema import PASSWORD_KEYS, Config
 from rafterd.config.secret_file import SecretFileError, read_secret_file
 

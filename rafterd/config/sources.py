@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from rafter_kv.terminal.variables import is_of_others, misspelt
+from rafter_kv.terminal.inputs import is_of_others, misspelt
 from rafter_transport.text_files import EncodingError, decode_text
 from rafterd.config.schema import NOT_SHOWN, SECTIONS, SETTINGS, is_secret
 from rafterd.config.toml_text import TomlTextError, parse_toml

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from rafter_kv.terminal.units import EXPIRY_WARNING_DAYS, expires_within, expiry_text
+from rafter_kv.terminal.output import EXPIRY_WARNING_DAYS, expires_within, expiry_text
 from rafterd.config.expiry import expiry_times
 from rafterd.config.schema import Config
 

@@ -17,7 +17,7 @@ from rafterd.objects.link import Blocking, Link, finish, is_transient
 from rafterd.objects.log_time import now
 from rafterd.objects.machine import replicated
 from rafterd.objects.methods import command, query, timer
-from rafterd.objects.values import Value, Values
+from rafterd.objects.shapes import Value, Values
 
 V = TypeVar("V")
 _Event: TypeAlias = tuple[str, bytes | None, bool]

@@ -14,7 +14,7 @@ from rafterd.objects.link import Blocking, Link, finish
 from rafterd.objects.log_time import now
 from rafterd.objects.machine import replicated
 from rafterd.objects.methods import command, query, timer
-from rafterd.objects.values import Value, Values
+from rafterd.objects.shapes import Value, Values
 
 V = TypeVar("V")
 

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import Any, Final
+from typing import Annotated, Any, Final, Generic, TypeAlias, TypeVar, cast
 
 import msgspec
 import msgspec.inspect as kinds
+from msgspec import Meta
+
+from rafterd.library.api.errors import GroupError
+from rafterd.objects.errors import InvalidArgument
 
 CODING_ERRORS: Final = (TypeError, ValueError, OverflowError, msgspec.MsgspecError)
 """What msgspec raises for a value that it cannot encode or decode."""
@@ -20,6 +24,11 @@ _MUTABLE: Final = (
     kinds.AnyType, kinds.ListType, kinds.SetType, kinds.DictType, kinds.TypedDictType,
     kinds.ByteArrayType, kinds.MemoryViewType,
 )  # fmt: skip
+
+V = TypeVar("V")
+
+VALUE_BYTES_MAX: Final = 1 << 20
+Value: TypeAlias = Annotated[bytes, Meta(max_length=VALUE_BYTES_MAX)]
 
 
 class Shape:
@@ -111,3 +120,31 @@ def canonical(value: Any, seen: set[int] | None = None) -> str:
     if isinstance(value, set | frozenset):
         texts.sort()
     return f"{cls.__name__}({', '.join(texts)})"
+
+
+class Values(Generic[V]):
+    """Encodes the values of a dict or queue in clients, so replicas need not know their type."""
+
+    def __init__(self, annotation: type[V]) -> None:
+        self._shape = Shape(annotation, "the type of the values")
+
+    def pack(self, value: V) -> bytes:
+        """Encode a value. Raises InvalidArgument."""
+        try:
+            packed = encode(value)
+            self._shape.decode(packed)
+        except CODING_ERRORS as error:
+            raise InvalidArgument(f"the value does not have the declared type: {error}") from None
+        if len(packed) > VALUE_BYTES_MAX:
+            raise InvalidArgument(
+                f"the value has {len(packed)} bytes, {VALUE_BYTES_MAX} are allowed: keep large "
+                "values elsewhere"
+            )
+        return packed
+
+    def unpack(self, packed: bytes, where: object) -> V:
+        """Decode a value. Raises GroupError if a client has stored another type."""
+        try:
+            return cast("V", self._shape.decode(packed))
+        except CODING_ERRORS as error:
+            raise GroupError(f"the value of {where!r} has another type: {error}") from None

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from rafter_kv.terminal.file_names import FileName
+from rafter_kv.terminal.inputs import FileName
 from rafter_kv.terminal.printing import PrintingGroup, complain, printable
 from rafter_transport.tls import NAME_PATTERN, check_name_pattern
 

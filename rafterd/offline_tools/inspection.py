@@ -14,7 +14,7 @@ from typing import NoReturn
 import click
 
 from rafter_core.membership import Membership
-from rafter_kv.terminal.file_names import FileName
+from rafter_kv.terminal.inputs import FileName
 from rafter_kv.terminal.printing import complain, printable
 from rafter_storage.directory_verification import data_directory_above, holder_of
 from rafter_storage.errors import Damage, StorageError

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from rafter_kv.terminal.file_names import FileName
+from rafter_kv.terminal.inputs import FileName
 from rafter_kv.terminal.printing import PrintingGroup, complain, printable
 from rafter_storage.errors import StorageError
 from rafter_transport.tls import TlsError

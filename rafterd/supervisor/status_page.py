@@ -61,8 +61,7 @@ class StatusPage:
 def _judge(packed: bytes) -> dict[str, Any]:
     # Importing the command line client would delay the start of every node.
     from rafter_kv.client.cluster_status import parse_status
-    from rafter_kv.tools.cli.archive_status import archive_ages
-    from rafter_kv.tools.cli.health import problems_of, warnings_of
+    from rafter_kv.tools.cli.health import archive_ages, problems_of, warnings_of
     from rafter_kv.tools.cli.quorum import survival_text
 
     gathered, tolerance, reply = msgspec.msgpack.decode(packed)

@@ -16,8 +16,7 @@ import time
 import warnings
 from collections.abc import Iterator
 
-from rafterd.testing.clocks import EPOCH_SECONDS
-from rafterd.testing.world import World
+from rafterd.testing.world import EPOCH_SECONDS, World
 
 
 @contextlib.contextmanager

@@ -29,7 +29,10 @@ not synced, and space is reserved from a file's
 start to its furthest write, as if there were no holes below it.
 """
 
+from __future__ import annotations
+
 import contextlib
+import ctypes
 import errno
 import functools
 import os
@@ -37,11 +40,10 @@ import random
 import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate, NamedTuple, ParamSpec, TypeVar
 
 from rafter_storage.file_system import DIRECTORY_MODE, FILE_MODE, Buffer, FileStatus
 from rafter_storage.portable import O_DIRECT
-from rafterd.testing.fake_descriptors import Misdirection, Opened, check_alignment
 from rafterd.testing.fake_disk import (
     BLOCK_BYTES,
     PIECE_BYTES,
@@ -65,11 +67,11 @@ _Result = TypeVar("_Result")
 
 
 def _locked(
-    method: Callable[Concatenate["FakeFileSystem", _Parameters], _Result],
-) -> Callable[Concatenate["FakeFileSystem", _Parameters], _Result]:
+    method: Callable[Concatenate[FakeFileSystem, _Parameters], _Result],
+) -> Callable[Concatenate[FakeFileSystem, _Parameters], _Result]:
     @functools.wraps(method)
     def locked(
-        self: "FakeFileSystem", /, *arguments: _Parameters.args, **named: _Parameters.kwargs
+        self: FakeFileSystem, /, *arguments: _Parameters.args, **named: _Parameters.kwargs
     ) -> _Result:
         with self._lock:
             return method(self, *arguments, **named)
@@ -109,7 +111,7 @@ class FakeFileSystem(Faults):
     # ---- what a crash leaves ------------------------------------------------------------------
 
     @_locked
-    def crash(self, mode: CrashMode, draw: random.Random | None = None) -> "FakeFileSystem":
+    def crash(self, mode: CrashMode, draw: random.Random | None = None) -> FakeFileSystem:
         """Return a new file system with what survives; this one is untouched.
 
         Nothing is pending there, nothing is open or locked, and no faults are set. TORN and
@@ -517,3 +519,63 @@ class FakeFileSystem(Faults):
         if isinstance(node, File) and not node.names_count and not node.open_count:
             self._used_bytes -= node.reserved_bytes
             node.reserved_bytes = 0
+
+
+class Opened(NamedTuple):
+    """An open descriptor: its path, its flags and the object that it refers to."""
+
+    path: Path
+    node: Node
+    flags: int
+
+    def has(self, flag: int) -> bool:
+        """Return whether a flag was given to `open`."""
+        return bool(self.flags & flag)
+
+    def can_read(self) -> bool:
+        """Return whether it was opened for reading."""
+        return self.flags & os.O_ACCMODE != os.O_WRONLY
+
+    def can_write(self) -> bool:
+        """Return whether it was opened for writing."""
+        return self.flags & os.O_ACCMODE != os.O_RDONLY
+
+    def writable_file(self) -> File:
+        """Return the file. Raises OSError if it cannot be written."""
+        if not self.can_write() or not isinstance(self.node, File):
+            raise path_error(errno.EBADF, self.path)
+        return self.node
+
+
+class Misdirection(NamedTuple):
+    """A file range whose reads return data from another location."""
+
+    file: File
+    offset: int
+    length: int
+    source: File
+    source_offset: int
+
+    def apply(self, data: bytes, offset: int) -> bytes:
+        """Overwrite the part of a read at ``offset`` that overlaps the range."""
+        first = max(offset, self.offset)
+        end = min(offset + len(data), self.offset + self.length)
+        if first >= end:
+            return data
+        source_offset = self.source_offset + first - self.offset
+        other = self.source.read(end - first, source_offset).ljust(end - first, b"\0")
+        return data[: first - offset] + other + data[end - offset :]
+
+
+def check_alignment(path: Path, buffers: Sequence[Buffer], offset: int) -> None:
+    """Reject a misaligned O_DIRECT write."""
+    numbers = [offset]
+    for buffer in buffers:
+        view = memoryview(buffer)
+        if view.nbytes == 0:
+            continue
+        if view.readonly:
+            raise path_error(errno.EINVAL, path)
+        numbers += [view.nbytes, ctypes.addressof(ctypes.c_char.from_buffer(buffer))]
+    if any(number % BLOCK_BYTES for number in numbers):
+        raise path_error(errno.EINVAL, path)

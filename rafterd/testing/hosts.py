@@ -20,14 +20,13 @@ from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.flusher import Flusher, OnDone
 from rafterd.multiraft.host.events import GroupStopped, LeaderChanged
 from rafterd.multiraft.settings import HostConfig
-from rafterd.testing.clocks import Clock
 from rafterd.testing.disks import Disk, ProcessFiles, SimFlusher
 from rafterd.testing.ledger import Ledger, WatchedMachine, watched
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.network import Network
 from rafterd.testing.replaying import MachineFactory
 from rafterd.testing.report import Finding
-from rafterd.testing.world import World
+from rafterd.testing.world import Clock, World
 
 GROUP: Final = 1
 PORT: Final = 7000

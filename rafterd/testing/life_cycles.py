@@ -19,9 +19,8 @@ from typing import Any, Final, NamedTuple
 from rafter_storage.errors import StorageError
 from rafter_storage.snapshot_files import read_manifest
 from rafterd.library.api.errors import GroupError
-from rafterd.library.api.export import exported_state
 from rafterd.library.api.group import Group
-from rafterd.library.api.offline import StoppedNode, stopped_node
+from rafterd.library.api.offline import StoppedNode, exported_state, stopped_node
 from rafterd.library.api.storage import open_storage
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.disks import ProcessFiles

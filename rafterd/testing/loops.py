@@ -15,10 +15,9 @@ from collections.abc import Callable, Coroutine
 from contextvars import Context
 from typing import Any, TypeVar
 
-from rafterd.testing.clocks import Clock
 from rafterd.testing.network import Network, PairEnd
 from rafterd.testing.transports import SimTransport
-from rafterd.testing.world import World
+from rafterd.testing.world import Clock, World
 
 Result = TypeVar("Result")
 TURN_SECONDS = (5e-6, 200e-6)

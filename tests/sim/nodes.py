@@ -26,11 +26,10 @@ from rafterd.multiraft.shared import SharedState
 from rafterd.multiraft.shared_text import SharedText
 from rafterd.recovery.recovery import open_recovery
 from rafterd.serving.connection_mover import RESTLESS
-from rafterd.testing.clocks import Clock
 from rafterd.testing.disks import Disk, ProcessFiles, SimFlusher
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.network import Network, PairEnd
-from rafterd.testing.world import World
+from rafterd.testing.world import Clock, World
 from tests.sim.checks import Checks
 from tests.sim.mailboxes import SimMailboxes
 from tests.sim.message_faults import MessageFaults

@@ -14,11 +14,10 @@ from rafter_kv.data.machine.machine import KeyValueMachine
 from rafterd.cluster_map.layout_changes import placement_of
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import group_members, node_of
-from rafterd.testing.clocks import Clock
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.network import Network
-from rafterd.testing.world import Violation, World
+from rafterd.testing.world import Clock, Violation, World
 from tests.linear.cheap import check_all
 from tests.linear.checker import check
 from tests.linear.history import History

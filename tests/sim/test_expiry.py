@@ -7,9 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from rafterd.testing.clocks import Clock
 from rafterd.testing.determinism import determined_by
-from rafterd.testing.world import NANOSECONDS, World
+from rafterd.testing.world import NANOSECONDS, Clock, World
 from tests.linear.history import Operation, Outcome
 from tests.sim.intents import Intent
 from tests.sim.plans import make_plan

@@ -126,7 +126,7 @@ async def _export_process(connection: ClientConnection) -> AsyncIterator[Dialogu
 def _start(shard: socket.socket, output: socket.socket) -> subprocess.Popen[bytes]:
     """Popen uses vfork. The event loop would fork, and pause to copy the shard's page tables."""
     return subprocess.Popen(
-        [sys.executable, "-P", "-m", "rafter_kv.tools.backup.export_process"],
+        [sys.executable, "-P", "-m", "rafter_kv.tools.backup.rdb_export"],
         stdin=shard.fileno(),
         stdout=output.fileno(),
         env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},

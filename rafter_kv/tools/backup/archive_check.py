@@ -1,10 +1,21 @@
-"""Finds the usable restore points and the damaged files of an archive."""
+"""Finds the usable restore points, the flushes and the damaged files of an archive."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
+from rafter_core.sessions.batch import (
+    BatchError,
+    PayloadError,
+    gather_chunks,
+    unpack_payload,
+    unpacking_commands,
+)
+from rafter_kv.data.machine.effects import EFFECTS
+from rafter_kv.data.state.databases import split_database
+from rafter_kv.results import finish
 from rafter_kv.tools.backup.archive_file import (
     ArchiveReader,
     ChunkHeader,
@@ -12,7 +23,6 @@ from rafter_kv.tools.backup.archive_file import (
     Position,
     read_entries,
 )
-from rafter_kv.tools.backup.archive_flushes import find_flushes
 from rafter_kv.tools.backup.archive_folder import ArchiveFolder
 from rafter_kv.tools.backup.archive_replay import RestorePoint
 from rafter_kv.tools.backup.blocks import BackupError, unpacked
@@ -184,3 +194,32 @@ def _followed(end: _Ends, chunk: ArchiveReader[ChunkHeader], since: dict[int, Po
         elif chunk.header.history == end.history and since[group].index <= found.index:
             positions[group] = chunk.ends[group].position
     return _Ends(end.history if positions else "", positions)
+
+
+def find_flushes(payloads: Iterable[bytes]) -> dict[str, int]:
+    """Return a description of each kind of flush in a log, with the group time of the first."""
+    found: dict[str, int] = {}
+    chunks: list[bytes] = []
+    for payload in filter(None, payloads):
+        # A log may begin within a large batch, or be that of a later version.
+        with suppress(BatchError, PayloadError):
+            timestamp_ms, items = unpack_payload(payload)[:2]
+            for blob in gather_chunks(chunks, items)[3::4]:
+                for flush in _flushes_in(blob):
+                    found.setdefault(flush, timestamp_ms)
+    return found
+
+
+def _flushes_in(blob: object) -> Iterator[str]:
+    if isinstance(blob, bytes) and b"FLUSH" not in blob:
+        return
+    for marked in finish(unpacking_commands(blob)):
+        database, command = split_database(marked)
+        if command[0] == b"FLUSHALL":
+            yield "FLUSHALL"
+        elif command[0] == b"FLUSHDB":
+            yield f"FLUSHDB of database {database}"
+        elif command[0] == EFFECTS:
+            _name, _time, _keys, _reply, *writes = command
+            for chunk in writes:
+                yield from _flushes_in(chunk)

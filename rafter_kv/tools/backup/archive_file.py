@@ -62,7 +62,7 @@ class ChunkHeader(msgspec.Struct, frozen=True, tag="piece"):
     users_digest: bytes = b""
     """Identifies the users of the restore point; empty if they are not archived."""
     users: list[bytes] | None = None
-    """See `backup_users`. Only in the first log chunk after full copies, and after a change."""
+    """See `backup_settings`. Only in the first log chunk after full copies, and after a change."""
     settings: dict[str, str] | None = None
     """The values of CONFIG SET. None in older files."""
 

@@ -68,7 +68,7 @@ class RestorePoint:
         """Always None: logs do not count keys."""
         self.settings: dict[str, str] | None = None
         self.users: list[bytes] | None = None
-        """See `backup_users`. None if the archive does not include them."""
+        """See `backup_settings`. None if the archive does not include them."""
         self._folder = folder
         self._copies = folder.copies[copies_ms]
         self._logs: BinaryIO = tempfile.TemporaryFile()  # noqa: SIM115 - see `__exit__`

@@ -26,8 +26,7 @@ from rafter_kv.tools.backup.all_groups import (
     slot_owners,
 )
 from rafter_kv.tools.backup.archive_file import GroupEnd, Position
-from rafter_kv.tools.backup.backup_settings import settings_of
-from rafter_kv.tools.backup.backup_users import users_for_backup
+from rafter_kv.tools.backup.backup_settings import settings_of, users_for_backup
 
 PATIENCE_SECONDS: Final = 30.0
 """How long to retry while the cluster is unreachable or a group has no leader."""

@@ -34,7 +34,7 @@ class Header(msgspec.Struct, frozen=True):
     nodes: list[str] = []
     """The incarnations of the nodes, which identify the cluster. Older files have none."""
     users: list[bytes] | None = None
-    """See `backup_users`. None if the backup does not include them."""
+    """See `backup_settings`. None if the backup does not include them."""
     settings: dict[str, str] | None = None
     """The values of CONFIG SET. None in older files."""
 

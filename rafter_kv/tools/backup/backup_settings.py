@@ -1,12 +1,22 @@
-"""The values of CONFIG SET in a backup or archive. The password is not among them."""
+"""The settings and users in a backup or archive.
+
+Settings are the values of CONFIG SET, without the password. Users are their lines of ACL LIST, with
+hashes of passwords.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import chain
+from typing import Final
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import ClusterStatus, record_of
-from rafter_kv.terminal.printing import complain
+from rafter_kv.client.connection import ServerError
+from rafter_kv.terminal.printing import complain, printable
+
+USERS_BYTES_MAX: Final = 900_000
+"""Users must fit in the first block."""
 
 
 def settings_of(status: ClusterStatus) -> dict[str, str] | None:
@@ -21,3 +31,40 @@ def restore_settings(client: Client, values: dict[str, str]) -> None:
     """Set all values or none. Raises RafterError."""
     client.call(b"CONFIG", b"SET", *chain.from_iterable(values.items()))
     complain(f"{len(values):,} settings restored")
+
+
+def users_for_backup(client: Client, warn: Callable[[str], None] = complain) -> list[bytes] | None:
+    """Return all users but `default`; None, with a warning, if they cannot be included."""
+    try:
+        lines = [line for name, line in _listed(client).items() if name != b"default"]
+    except ServerError as error:
+        warn(f"Warning: users are not saved; that needs +acl|list: {printable(str(error))}")
+        return None
+    if sum(len(line) + 5 for line in lines) > USERS_BYTES_MAX:
+        warn(f"Warning: users are not saved: they exceed {USERS_BYTES_MAX:,} bytes")
+        return None
+    return lines
+
+
+def restore_users(client: Client, lines: list[bytes], *, replace: bool) -> None:
+    """Create users; with `replace`, overwrite existing ones too. Raises RafterError.
+
+    The default user and the client's own never change, so the operator is not locked out.
+    """
+    existing = _listed(client)
+    kept = [b"default", client.call(b"ACL", b"WHOAMI"), *(() if replace else existing)]
+    restored = 0
+    for line in lines:
+        _, name, *rules = line.split()
+        if name not in kept:
+            client.call(b"ACL", b"SETUSER", name, b"reset", *rules)
+            restored += 1
+    complain(f"{restored:,} users restored, {len(lines) - restored:,} existing ones kept")
+    if existing[b"default"].startswith(b"user default on nopass "):
+        complain("Warning: this cluster needs no password; set one with CONFIG SET requirepass")
+
+
+def _listed(client: Client) -> dict[bytes, bytes]:
+    lines = client.call(b"ACL", b"LIST")
+    assert isinstance(lines, list), "ACL LIST returns an array"
+    return {line.split()[1]: line for line in lines if isinstance(line, bytes)}

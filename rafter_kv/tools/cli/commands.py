@@ -8,6 +8,7 @@ Results go to standard output, everything else to standard error.
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterator
 from itertools import islice
@@ -25,19 +26,15 @@ from rafter_kv.client.connection import (
     UnknownOutcome,
 )
 from rafter_kv.replica_placement.quorum_risks import listed
+from rafter_kv.terminal.inputs import misspelt
 from rafter_kv.terminal.output import cell_text, escaped
 from rafter_kv.terminal.printing import PrintingGroup, complain, printable
-from rafter_kv.terminal.variables import misspelt
 from rafter_kv.tools.cli.archive import archive
-from rafter_kv.tools.cli.arguments import TextCommand
-from rafter_kv.tools.cli.backup import backup
-from rafter_kv.tools.cli.balance import balance
-from rafter_kv.tools.cli.check import check
+from rafter_kv.tools.cli.backup import backup, export
 from rafter_kv.tools.cli.drill import drill
-from rafter_kv.tools.cli.export import export
+from rafter_kv.tools.cli.groups import balance, check, leader
 from rafter_kv.tools.cli.health import health
 from rafter_kv.tools.cli.import_file import import_file
-from rafter_kv.tools.cli.leaders import leader
 from rafter_kv.tools.cli.nodes import node, replicas
 from rafter_kv.tools.cli.options import BYTES, SECONDS, VARIABLES, Settings, common_options
 from rafter_kv.tools.cli.quorum import RECOVERY_ADVICE, groups_without_quorum
@@ -61,6 +58,58 @@ TABLE_ROWS_MAX: Final = 1000
 _LOGIN_HINT: Final = (
     "authentication required: use RAFTERCLI_PASSWORD, --password-file or --ask-password"
 )
+
+_OPTION: Final = re.compile(r"-[A-Za-z]\w*|--[A-Za-z][\w-]*(=.*)?", re.DOTALL)
+
+
+class TextCommand(click.Command):
+    """A command whose arguments may be any text.
+
+    `-5`, `- item` and `-----BEGIN` are text in any position. Text that looks like an option must
+    follow `--`.
+    """
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Move the arguments after a `--`, so that none is parsed as an option."""
+        options: list[str] = []
+        arguments: list[str] = []
+        with_value = self._options_with_value(ctx)
+        rest = iter(args)
+        for argument in rest:
+            if argument == "--":
+                arguments += rest
+            elif _OPTION.fullmatch(argument) is None:
+                arguments.append(argument)
+            else:
+                options.append(argument)
+                if _awaits_value(argument, with_value):
+                    value = next(rest, None)
+                    if value is None:
+                        return super().parse_args(ctx, options)  # says that it is missing
+                    options.append(value)
+        try:
+            return super().parse_args(ctx, [*options, "--", *arguments])
+        except click.NoSuchOption as error:
+            hint = "put '--' before arguments that start with '-'"
+            raise click.UsageError(f"{error.format_message()} ({hint})", ctx) from error
+
+    def _options_with_value(self, ctx: click.Context) -> frozenset[str]:
+        return frozenset(
+            name
+            for parameter in self.get_params(ctx)
+            if isinstance(parameter, click.Option) and not (parameter.is_flag or parameter.count)
+            for name in parameter.opts
+        )
+
+
+def _awaits_value(argument: str, with_value: frozenset[str]) -> bool:
+    """Whether an option's value is the next argument, as in `--ttl 5` and `-xo json`."""
+    if argument.startswith("--"):
+        return argument in with_value
+    for place, letter in enumerate(argument[1:], start=2):
+        if f"-{letter}" in with_value:
+            return place == len(argument)
+    return False
 
 
 def fail(message: str, exit_code: int) -> NoReturn:

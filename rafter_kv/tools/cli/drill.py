@@ -24,7 +24,7 @@ from rafter_kv.tools.cli.restore import Restoring, Source, opened_archive, opene
 from rafter_kv.tools.cli.termination import unwinding_on_sigterm
 
 if TYPE_CHECKING:
-    from rafter_kv.tools.backup.fingerprints import Fingerprint
+    from rafter_kv.tools.backup.backup_entries import Fingerprint
 
 _EXPIRY_MARGIN_MS: Final = 1000
 
@@ -125,10 +125,10 @@ def _fingerprints(
     source: Source, connect: Callable[[int], Client]
 ) -> tuple[Fingerprint, Fingerprint]:
     """Return what the source has, and what a backup of the node has."""
+    from rafter_kv.tools.backup.backup_entries import Fingerprint
     from rafter_kv.tools.backup.backup_feeds import live_streams
     from rafter_kv.tools.backup.backup_file import GroupSnapshot
     from rafter_kv.tools.backup.backup_source import BackupSource
-    from rafter_kv.tools.backup.fingerprints import Fingerprint
 
     with connect(0) as client, BackupSource(client) as node:
         at_ms = node.prepare() + _EXPIRY_MARGIN_MS

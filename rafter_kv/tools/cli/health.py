@@ -19,10 +19,8 @@ from rafter_kv.client.cluster_status import (
 from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.replica_placement.zones import zones_in
-from rafter_kv.terminal.output import cell_text
+from rafter_kv.terminal.output import EXPIRY_WARNING_DAYS, cell_text, expires_within, expiry_text
 from rafter_kv.terminal.printing import complain, printable
-from rafter_kv.terminal.units import EXPIRY_WARNING_DAYS, expires_within, expiry_text
-from rafter_kv.tools.cli.archive_status import archive_details, archive_problems, archives_of
 from rafter_kv.tools.cli.options import SECONDS, Settings, common_options
 from rafter_kv.tools.cli.quorum import (
     RECOVERY_ADVICE,
@@ -184,3 +182,42 @@ def _complete_replicas(group: Record) -> int:
     """Count the replicas that serve. While a group moves, one of them does not vote yet."""
     states = [cell_text(row.get("state")) for row in records_of(group["replicas"])]
     return states.count("serving") - bool(group.get("moving"))
+
+
+def archives_of(status: ClusterStatus) -> list[Record]:
+    """Return the archives that the cluster knows. There are none below feature level 4."""
+    return records_of(status.others.get("archives", []))
+
+
+def archive_problems(status: ClusterStatus) -> Iterator[str]:
+    """Yield a line for each late archive."""
+    for row in archives_of(status):
+        if row.get("late"):
+            yield f"archive {cell_text(row.get('name'))} is late: {_reach(row)}"
+
+
+def archive_ages(status: ClusterStatus) -> Iterator[str]:
+    """Yield the age of each archive, without what only authenticated users may see."""
+    for row in archives_of(status):
+        yield f"Archive {cell_text(row.get('name'))}: {_reach(row)}"
+
+
+def archive_details(status: ClusterStatus) -> Iterator[str]:
+    """Yield the location, age, archiver and last error of each archive."""
+    for row in archives_of(status):
+        name, location, archiver, error = (
+            cell_text(row.get(field)) for field in ("name", "location", "archiver", "error")
+        )
+        facts = [
+            ("late, " if row.get("late") else "") + _reach(row),
+            f"written by {archiver}" if archiver else "no archiver is active",
+            f"last error: {error}" if error else "",
+        ]
+        yield f"Archive {name} in {location}: {'; '.join(filter(None, facts))}"
+
+
+def _reach(row: Record) -> str:
+    age = number_of(row.get("age_seconds"))
+    if row.get("restorable_ms"):
+        return f"restorable up to {age:,} s ago"
+    return f"no restore point after {age:,} s"

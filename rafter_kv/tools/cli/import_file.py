@@ -18,7 +18,7 @@ from rafter_kv.client.url import Servers
 from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.file_reader import COMMANDS, FUNCTIONS, Entry, RdbFile
-from rafter_kv.terminal.file_names import FileName
+from rafter_kv.terminal.inputs import FileName
 from rafter_kv.terminal.output import Output, escaped
 from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.backup.eviction_check import EvictionCheck, eviction_check

@@ -11,7 +11,7 @@ from typing import Any, BinaryIO, Final, NoReturn
 
 import click
 
-from rafter_kv.terminal.file_names import FileName
+from rafter_kv.terminal.inputs import FileName
 from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.backup.file_store import file_store, is_folder, is_remote, split_location
 

@@ -17,10 +17,8 @@ from click.core import ParameterSource
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import DEFAULT_USER, Endpoint, EndpointError, reason_of
 from rafter_kv.client.url import Servers, parse_servers
-from rafter_kv.terminal.file_names import FileName
-from rafter_kv.terminal.hidden_arguments import hide_argument
+from rafter_kv.terminal.inputs import PASSWORD_FILE_BYTES_MAX, FileName, hide_argument, password_in
 from rafter_kv.terminal.output import Output
-from rafter_kv.terminal.password_file import PASSWORD_FILE_BYTES_MAX, password_in
 
 if TYPE_CHECKING:
     import ssl

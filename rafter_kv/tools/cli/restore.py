@@ -16,8 +16,7 @@ from rafter_kv.client.connection import RafterError
 from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
-from rafter_kv.tools.backup.backup_settings import restore_settings
-from rafter_kv.tools.backup.backup_users import restore_users
+from rafter_kv.tools.backup.backup_settings import restore_settings, restore_users
 from rafter_kv.tools.backup.eviction_check import eviction_check
 from rafter_kv.tools.backup.file_store import file_store
 from rafter_kv.tools.backup.importer import Importer, execute

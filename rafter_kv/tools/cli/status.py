@@ -15,10 +15,8 @@ from rafter_kv.client.cluster_status import (
     number_of,
     records_of,
 )
-from rafter_kv.terminal.output import Output, cell_text
-from rafter_kv.terminal.units import size_text
-from rafter_kv.tools.cli.archive_status import archive_details
-from rafter_kv.tools.cli.health import warnings_of
+from rafter_kv.terminal.output import Output, cell_text, size_text
+from rafter_kv.tools.cli.health import archive_details, warnings_of
 from rafter_kv.tools.cli.quorum import survival_text
 
 NODE_COLUMNS: Final = ("id", "state", "address", "client", "version", "shards")

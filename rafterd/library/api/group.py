@@ -24,11 +24,10 @@ from rafterd.library.api.errors import (
 from rafterd.library.api.integrity import Comparison
 from rafterd.library.api.machine import Result
 from rafterd.library.api.machine_thread import ThreadedMachine
-from rafterd.library.api.members import by_node
 from rafterd.library.api.operations import Operations
 from rafterd.library.api.runtime import Runtime
 from rafterd.library.api.session_machine import CHECK, COMMAND, QUERY, WANTED, SessionMachine
-from rafterd.library.api.status import GroupStatus
+from rafterd.library.api.status import GroupStatus, by_node
 from rafterd.library.api.targets import Lives
 from rafterd.library.api.values import pack_value
 from rafterd.multiraft.address import Address

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Coroutine, Iterator, Mapping
+import os
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
-import rafterd.library.api.forks as forks
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.snapshot_transfer import export_snapshot
 from rafterd.library.api.calls import ByteBudget, Call, in_time
@@ -32,6 +32,9 @@ from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.component_configs import peer_tls
 from rafterd.multiraft.reconciler import LEARNER
+
+_descriptor_owners: set[Callable[[], Iterable[int]]] = set()
+"""Each returns descriptors that a forked child has to give up."""
 
 
 class Node:
@@ -94,8 +97,8 @@ class Node:
         resources.push_async_callback(self._server.close)
         resources.push_async_callback(self._runtime.close)
         if self._environment.files is REAL_FILE_SYSTEM:
-            forks.owners.add(self._descriptors)
-            resources.callback(forks.owners.discard, self._descriptors)
+            _descriptor_owners.add(self._descriptors)
+            resources.callback(_descriptor_owners.discard, self._descriptors)
         await self._runtime.start()
         if self.config.socket is not None:
             await self._server.start(Path(self.config.socket))
@@ -389,3 +392,19 @@ async def _uninterrupted(work: Coroutine[Any, Any, None]) -> None:
     task.result()
     if cancellation is not None:
         raise cancellation
+
+
+def _give_up_descriptors() -> None:
+    """Keep a forked child from holding the lock and the ports of its parent's nodes."""
+    if not _descriptor_owners:
+        return
+    # They are replaced rather than closed, since inherited objects still have their numbers.
+    null = os.open(os.devnull, os.O_RDWR)
+    while _descriptor_owners:
+        for descriptor in _descriptor_owners.pop()():
+            if descriptor >= 0:
+                os.dup2(null, descriptor, inheritable=False)
+    os.close(null)
+
+
+os.register_at_fork(after_in_child=_give_up_descriptors)

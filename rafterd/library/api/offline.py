@@ -29,10 +29,10 @@ from rafter_storage.segment import draw_seed
 from rafter_storage.segment_manager import SEGMENT_BYTES
 from rafter_storage.shard_count import remove_other_layouts
 from rafter_storage.snapshot_files import read_manifest
+from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.library.api.config import NodeConfig, check_group, initial_members
-from rafterd.library.api.export import read_export
-from rafterd.library.api.session_machine import first_header
+from rafterd.library.api.session_machine import first_header, split_header
 from rafterd.library.api.storage import library_cluster_id, load_catalog, open_storage
 from rafterd.library.catalog.records import GroupRecord, Source, View, founded_record
 from rafterd.multiraft.placement import nodes_of
@@ -238,3 +238,19 @@ def import_group(
     open_storage(config.host_config(), REAL_FILE_SYSTEM).close()
     with stopped_node(config.data) as node:
         node.begin_group(number, nodes, manifest.index, manifest.term, read_export(Path(path)))
+
+
+def read_export(path: Path) -> Iterator[bytes]:
+    """Yield the state that `Group.export` has written to `path`, in chunks for `Machine.restore`.
+
+    Every chunk is verified. Raises `rafter_storage.errors.StorageError` if it is not a valid
+    export.
+    """
+    return exported_state(REAL_FILE_SYSTEM, path)
+
+
+def exported_state(files: FileSystem, path: Path) -> Iterator[bytes]:
+    """Like `read_export`, on any file system."""
+    with SnapshotReader(files, SnapshotInfo(path, read_manifest(files, path))) as reader:
+        _, state = split_header(reader.chunks(IMAGE_NAME))
+        yield from state

@@ -18,10 +18,10 @@ from rafter_storage.snapshot_directory import group_directory
 from rafterd.library.api.admission import listed, other_members
 from rafterd.library.api.calls import PATIENCE_SECONDS_MAX, ByteBudget, Call, value_of
 from rafterd.library.api.errors import GroupFailed, NotExecuted, OutcomeUnknown
-from rafterd.library.api.members import by_node, unpack_members
 from rafterd.library.api.replicas import NOT_OPEN, Opening
 from rafterd.library.api.runtime import Runtime
 from rafterd.library.api.session_machine import ROLE, WANT, WANTED
+from rafterd.library.api.status import by_node, unpack_members
 from rafterd.library.api.targets import DELETED, Life
 from rafterd.library.catalog.conflicts import best_to_join, deletions_in, prevailing, rivals
 from rafterd.library.catalog.records import (

@@ -23,12 +23,11 @@ from rafterd.library.api.errors import NodeClosed
 from rafterd.library.api.events import Notices, PeerDown, PeerUp
 from rafterd.library.api.integrity import Integrity
 from rafterd.library.api.machine_thread import ThreadedMachine, ThreadedService
-from rafterd.library.api.members import by_node
 from rafterd.library.api.planning import Planner
 from rafterd.library.api.replicas import Replicas
 from rafterd.library.api.session_machine import CHECK, SessionMachine, Wanted, check_commands
 from rafterd.library.api.settling import Settler
-from rafterd.library.api.status import GroupStatus, StoredGroup, status_of_replica
+from rafterd.library.api.status import GroupStatus, StoredGroup, by_node, status_of_replica
 from rafterd.library.api.storage import OpenedStorage
 from rafterd.library.api.targets import Lives
 from rafterd.library.catalog.gossip import Gossip

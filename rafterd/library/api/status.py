@@ -1,4 +1,4 @@
-"""The status of a group on one node."""
+"""The status and the members of a group, as one node reports them."""
 
 from __future__ import annotations
 
@@ -71,3 +71,15 @@ def status_of_replica(replica: Replica, members: Membership, warning: str) -> Gr
         learners=nodes_of(members.learners),
         warning=warning,
     )
+
+
+def by_node(members: Membership) -> Membership:
+    """Return a configuration with node IDs in place of IDs in Raft."""
+    voters, outgoing, learners, learners_next = map(nodes_of, members[:4])
+    return Membership(voters, outgoing, learners, learners_next, members.auto_leave)
+
+
+def unpack_members(answer: list[list[int]]) -> Membership:
+    """Return the configuration in a leader's answer."""
+    voters, outgoing, learners, learners_next = map(tuple, answer)
+    return Membership(voters, outgoing, learners, learners_next)

@@ -7,12 +7,11 @@ import contextlib
 from contextlib import AbstractContextManager
 from typing import Any
 
-from rafterd.testing.clocks import Clock
 from rafterd.testing.ledger import Difference, Ledger, WatchedMachine, watched
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.network import Network
 from rafterd.testing.report import Finding
-from rafterd.testing.world import World
+from rafterd.testing.world import Clock, World
 from tests.daemon.testing.faulty import Store
 
 DELAY_SECONDS = (1e-3, 2e-3)

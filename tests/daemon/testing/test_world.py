@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from rafterd.testing.world import Violation, World
+from rafterd.testing.world import Clock, Violation, World
 
 
 def test_events_happen_in_the_order_of_time_and_then_of_planning() -> None:
@@ -56,3 +56,25 @@ def test_drawn_numbers_are_within_their_bounds() -> None:
     assert sum(number < 0.1 for number in drawn) > 200
     assert not world.chance(0.0)
     assert world.chance(1.0)
+
+
+def test_a_fast_clock_gains_and_does_not_jump() -> None:
+    world = World(1)
+    clock = Clock(world)
+    start = clock.seconds()
+    clock.drift(1.5)
+    assert clock.seconds() == start
+    world.run_until(2.0)
+    assert clock.seconds() == pytest.approx(start + 3.0)
+    assert clock.world_seconds(start + 6.0) == pytest.approx(4.0)
+    clock.drift(1.0)
+    world.run_until(3.0)
+    assert clock.seconds() == pytest.approx(start + 4.0)
+
+
+def test_a_jump_affects_only_the_wall_clock() -> None:
+    clock = Clock(World(1))
+    seconds, wall = clock.seconds(), clock.wall_seconds()
+    clock.jump(-60.0)
+    assert clock.seconds() == seconds
+    assert clock.wall_seconds() == pytest.approx(wall - 60.0)

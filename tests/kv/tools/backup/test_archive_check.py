@@ -6,7 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.tools.backup.archive_check import ArchiveCheck, open_restore_point
+from rafter_core.sessions.batch import (
+    Batch,
+    pack_after_chunks,
+    pack_chunk,
+    pack_commands,
+    pack_payload,
+)
+from rafter_kv.data.machine.effects import pack_effects
+from rafter_kv.tools.backup.archive_check import ArchiveCheck, find_flushes, open_restore_point
 from rafter_kv.tools.backup.blocks import BackupError
 from tests.kv.tools.backup.archives import HOUR_MS, archiving, damage, names_of_marks, restored
 from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened
@@ -77,3 +85,28 @@ def test_missing_restore_points_are_reported(
         open_restore_point(opened(directory), 5)
     with pytest.raises(BackupError, match="the archive is missing"):
         open_restore_point(opened(tmp_path_factory.mktemp("empty")), None)
+
+
+def entry(timestamp_ms: int, *command: bytes) -> bytes:
+    return pack_payload(timestamp_ms, [Batch(1, 1, 1, 1, [[*command]])])
+
+
+def test_flushes_are_found_in_batches_scripts_and_chunks_but_not_in_values() -> None:
+    large = [[b"@5", b"FLUSHDB"]]
+    blob = pack_commands(large)
+    log = [
+        b"",
+        pack_chunk(1, 70, b"the log begins within a large batch"),
+        entry(2, b"SET", b"FLUSHALL", b"FLUSHDB"),
+        entry(3, b"FLUSHALL"),
+        entry(4, b"FLUSHALL"),
+        entry(5, *pack_effects(5, None, None, [pack_commands([[b"FLUSHDB"]])])),
+        pack_chunk(6, 0, blob[:-4]),
+        pack_chunk(6, len(blob) - 4, blob[-4:]),
+        pack_after_chunks(7, Batch(1, 1, 1, 1, [*large])),
+    ]
+    assert find_flushes(log) == {
+        "FLUSHALL": 3,
+        "FLUSHDB of database 0": 5,
+        "FLUSHDB of database 5": 7,
+    }

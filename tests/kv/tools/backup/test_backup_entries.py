@@ -16,11 +16,13 @@ from rafter_kv.data.rdb.values import (
     StreamData,
     Value,
 )
+from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.snapshots import PreparedSnapshot, write_image
-from rafter_kv.tools.backup.backup_entries import SnapshotCounts, snapshot_content
+from rafter_kv.tools.backup.backup_entries import Fingerprint, SnapshotCounts, snapshot_content
+from rafter_kv.tools.backup.backup_file import GroupSnapshot
 from rafter_kv.tools.backup.blocks import BackupError
 from tests.kv.data.state.kit import run, stored_values
-from tests.kv.tools.backup.backups import LONG, filled, image
+from tests.kv.tools.backup.backups import LINES, LONG, filled, image
 
 
 def joined(parts: list[Value]) -> Value:
@@ -115,3 +117,40 @@ def test_packed_data_yields_the_same_entries_and_counts() -> None:
         }
         found.append((entries, counts.by_type, counts.by_database))
     assert found[0] == found[1]
+
+
+FAR = b"4000000000000"
+
+
+def fingerprint(*groups: tuple[bytes, ...], at_ms: int = 0) -> Fingerprint:
+    images = []
+    for lines in groups:
+        databases = Databases()
+        for line in lines:
+            run(databases.first, line)
+        images.append(GroupSnapshot(1, 0, iter(image(databases))))
+    return Fingerprint(images, at_ms, {(0, b"skipped")})
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        b"SET string b", b"RENAME string other", b"DEL set", b"SET more 1",
+        b"LMOVE list list LEFT RIGHT",
+        b"SADD set c", b"HSET hash a 2 b 1", b"ZADD sorted 2 a", b"XDEL stream 1-1",
+        b"XREADGROUP GROUP group me STREAMS stream >", b"PEXPIREAT set " + FAR,
+        b"HPEXPIREAT hash %b FIELDS 1 a" % FAR,
+    ],
+)  # fmt: skip
+def test_each_change_is_a_difference(change: bytes) -> None:
+    assert len([*fingerprint(LINES).differences(fingerprint((*LINES, change)))]) == 1
+
+
+def test_groups_order_and_what_expires_meanwhile_make_no_difference() -> None:
+    expiring = (
+        b"SET short 1 PXAT " + FAR, b"HSET hash c 3", b"HPEXPIREAT hash %b FIELDS 1 c" % FAR,
+        b"HSET brief c 3", b"HPEXPIREAT brief %b FIELDS 1 c" % FAR, b"SET skipped 1",
+    )  # fmt: skip
+    source = fingerprint((*LINES, *expiring), at_ms=int(FAR))
+    assert (source.keys_read, source.keys) == (9, 6)
+    assert not [*source.differences(fingerprint(LINES[3:], (b"SADD set b", *LINES[:3])))]

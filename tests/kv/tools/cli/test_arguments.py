@@ -2,7 +2,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from rafter_kv.tools.cli.arguments import TextCommand
+from rafter_kv.tools.cli.commands import TextCommand
 
 
 @click.command(cls=TextCommand)

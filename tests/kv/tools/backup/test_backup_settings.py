@@ -3,7 +3,7 @@ from unittest.mock import Mock
 import pytest
 
 from rafter_kv.client.connection import ServerError
-from rafter_kv.tools.backup.backup_users import restore_users, users_for_backup
+from rafter_kv.tools.backup.backup_settings import restore_users, users_for_backup
 
 LINES = [b"user %b on -@all" % name for name in (b"default", b"me", b"old", b"new")]
 

@@ -1,7 +1,7 @@
 import io
 import socket
 
-from rafter_kv.tools.backup.export_process import serve
+from rafter_kv.tools.backup.rdb_export import serve
 
 
 def test_a_lost_connection_is_reported_and_not_opened_again() -> None:
