@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from rafterd.library.api.targets import Lives
-from rafterd.testing.life_cycles import simulate_life_cycles
+from tests.daemon.testing.life_cycles import simulate_life_cycles
 from tests.support.scale import scaled
 
 

@@ -27,8 +27,8 @@ from rafterd.testing.disks import ProcessFiles
 from rafterd.testing.hosts import DATA, SEGMENT_BYTES
 from rafterd.testing.network import Network
 from rafterd.testing.run import DELAY_SECONDS, outside_of_loops
-from rafterd.testing.tenants import ATTEMPT_SECONDS, Tenant, TenantHost, Tenants
 from rafterd.testing.world import Violation, World
+from tests.daemon.testing.tenants import ATTEMPT_SECONDS, Tenant, TenantHost, Tenants
 
 NODES: Final = 4
 REPLICAS: Final = 3
