@@ -274,7 +274,7 @@ class Client:
         reply = self.call(b"GET", key)
         if reply is None or isinstance(reply, bytes):
             return reply
-        raise _unexpected("GET", reply)
+        raise unexpected_reply("GET", reply)
 
     def put(
         self,
@@ -300,7 +300,7 @@ class Client:
         reply = self.call(b"SET", key, value, *options)
         if reply is None or reply == b"OK":
             return reply is not None
-        raise _unexpected("SET", reply)
+        raise unexpected_reply("SET", reply)
 
     def delete(self, *keys: bytes | str) -> int:
         """Remove keys; return how many of them existed."""
@@ -314,13 +314,13 @@ class Client:
         """Return the values of `keys`, in order, with None for a missing key."""
         reply = self.call(b"MGET", *keys)
         if not isinstance(reply, list) or len(reply) != len(keys):
-            raise _unexpected("MGET", reply)
+            raise unexpected_reply("MGET", reply)
         values: list[bytes | None] = []
         for value in reply:
             if isinstance(value, ServerError):
                 raise value
             if value is not None and not isinstance(value, bytes):
-                raise _unexpected("MGET", value)
+                raise unexpected_reply("MGET", value)
             values.append(value)
         return values
 
@@ -341,7 +341,7 @@ class Client:
                 case [bytes(cursor), list(keys)] if all(isinstance(key, bytes) for key in keys):
                     yield keys
                 case _:
-                    raise _unexpected("SCAN", reply)
+                    raise unexpected_reply("SCAN", reply)
             if cursor == b"0":
                 return
 
@@ -363,9 +363,9 @@ def _outcome(error: ServerError, read_only: bool) -> RafterError:
 def _integer(name: str, reply: object) -> int:
     if isinstance(reply, int) and not isinstance(reply, bool):
         return reply
-    raise _unexpected(name, reply)
+    raise unexpected_reply(name, reply)
 
 
-def _unexpected(name: str, reply: object) -> ServerError:
+def unexpected_reply(name: str, reply: object) -> ServerError:
     """Build the error for a reply whose type the command cannot have."""
     return ServerError(f"ERR unexpected reply to {name}: {reply!r:.100}")

@@ -37,7 +37,6 @@ QUESTIONS_AGAIN: Final = 5
 """The number of queries that are repeated on every node at the end."""
 FAULT_SECONDS: Final = 3.0
 SETTLE_SECONDS: Final = 30.0
-SETTLE_STEP_SECONDS: Final = 0.1
 CLOCKS_APART_SECONDS: Final = 3600.0
 STORY_LINES_MAX: Final = 40
 

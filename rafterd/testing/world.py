@@ -21,16 +21,6 @@ WAIT_STEP_SECONDS = 0.02
 EPOCH_SECONDS = 1_700_000_000.0
 
 
-class HostClocks(Protocol):
-    """Both clocks of a host: `rafterd.testing.world.Clock`."""
-
-    def seconds(self) -> float:
-        """Return the monotonic clock."""
-
-    def wall_seconds(self) -> float:
-        """Return the seconds since the epoch."""
-
-
 class Process(Protocol):
     """A process that runs in the world, or did: `rafterd.testing.loops.SimLoop`."""
 
@@ -70,7 +60,7 @@ class World:
         self.seed = seed
         self.now = 0.0
         """Seconds since the beginning."""
-        self.clocks: HostClocks | None = None
+        self.clocks: Clock | None = None
         """The clocks of the host whose code is running; None for the world's own."""
         self.draw = random.Random(seed)
         self.trace = Trace(show)

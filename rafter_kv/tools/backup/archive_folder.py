@@ -53,7 +53,7 @@ class ArchiveFolder:
     @property
     def last_ms(self) -> int:
         """The latest restore point that a file has in its name, 0 without any."""
-        return max(next(reversed(self.copies), 0), next(reversed(self.chunks), 0))
+        return max(self.newest_copies_ms, self.newest_chunk_ms)
 
     @property
     def newest_copies_ms(self) -> int:

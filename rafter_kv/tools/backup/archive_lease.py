@@ -20,7 +20,7 @@ from typing import BinaryIO, Final, Literal, Self
 import msgspec
 from xxhash import xxh3_64_hexdigest
 
-from rafter_kv.client.client import Client
+from rafter_kv.client.client import Client, unexpected_reply
 from rafter_kv.client.connection import RafterError, ServerError, Unavailable
 from rafter_kv.tools.backup.archive_folder import NAME_FILE, is_archive_name
 from rafter_kv.tools.backup.archive_source import patiently
@@ -196,7 +196,7 @@ class ArchiveLease:
         match reply:
             case [int(token), bytes(unfinished)]:
                 return token, unfinished.decode()
-        raise ServerError(f"ERR unexpected reply to a request for a lease: {reply!r:.100}")
+        raise unexpected_reply("a request for a lease", reply)
 
     def _renew(
         self,

@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
-from rafter_kv.client.client import Client
+from rafter_kv.client.client import Client, unexpected_reply
 from rafter_kv.client.cluster_status import fetch_status, number_of
 from rafter_kv.client.connection import (
     RafterError,
@@ -114,7 +114,7 @@ class ArchiveSource:
             case [bytes(seconds), bytes(microseconds)]:
                 return milliseconds(seconds, microseconds)
             case reply:
-                raise _unexpected(reply)
+                raise unexpected_reply("an archive command", reply)
 
     def users(self, warn: Callable[[str], None]) -> list[bytes] | None:
         return self._patiently(partial(users_for_backup, self._client, warn))
@@ -130,7 +130,7 @@ class ArchiveSource:
             case (name, [list(marks)]):
                 return Mark(name, self.now_ms(), _mark_indexes(marks, groups))
             case (_, reply):
-                raise _unexpected(reply)
+                raise unexpected_reply("an archive command", reply)
 
     def entries(self, group: int, since: Position, last: int) -> Generator[bytes, None, GroupEnd]:
         """Yield the entries of a group after a position up to the index `last`, in chunks.
@@ -281,7 +281,7 @@ class ArchiveSource:
                 case [bytes(data), int(index), int(term), int(ahead_ms)]:
                     return data, GroupEnd(Position(index, term), ahead_ms)
                 case reply:
-                    raise _unexpected(reply)
+                    raise unexpected_reply("an archive command", reply)
         except ServerError as error:
             if error.code == "NOLOG":
                 return None
@@ -294,7 +294,7 @@ class ArchiveSource:
             case [bytes(data), int(index), int(term), int(count)]:
                 return data, Position(index, term), count
             case reply:
-                raise _unexpected(reply)
+                raise unexpected_reply("an archive command", reply)
 
 
 def _mark_indexes(marks: list[object], founding: int) -> dict[int, int]:
@@ -310,7 +310,7 @@ def _mark_indexes(marks: list[object], founding: int) -> dict[int, int]:
                 if epoch > newest:
                     newest, groups = epoch, [*map(number_of, owners)]
             case _:
-                raise _unexpected(marks)
+                raise unexpected_reply("an archive command", marks)
     check_count(len(indexes), len(groups))
     return dict(zip(groups, indexes, strict=True))
 
@@ -325,7 +325,3 @@ def patiently(ask: Callable[[], Value]) -> Value:
             if time.monotonic() > end:
                 raise
             time.sleep(_PAUSE_SECONDS)
-
-
-def _unexpected(reply: object) -> ServerError:
-    return ServerError(f"ERR unexpected reply to an archive command: {reply!r:.100}")

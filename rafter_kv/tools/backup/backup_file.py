@@ -85,21 +85,8 @@ class BackupReader:
         self._blocks = BlockReader(file, MAGIC)
         self.header = self._blocks.block.decoded(Header)
         check_format(self.header.format, FORMAT, self.header.version)
-
-    @property
-    def users(self) -> list[bytes] | None:
-        """The users, if the backup includes them."""
-        return self.header.users
-
-    @property
-    def settings(self) -> dict[str, str] | None:
-        """The values of CONFIG SET, if the backup includes them."""
-        return self.header.settings
-
-    @property
-    def moment_ms(self) -> int:
-        """The backup's restore point."""
-        return self.header.moment_ms
+        self.moment_ms = self.header.moment_ms
+        self.users, self.settings = self.header.users, self.header.settings
 
     @property
     def offset(self) -> int:

@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, Self
 
 from rafter_core.features import PACKED_LEVEL, STREAM_OPTIONS_LEVEL
-from rafter_kv.client.client import Client
+from rafter_kv.client.client import Client, unexpected_reply
 from rafter_kv.client.cluster_status import ClusterStatus, fetch_status, members_of, number_of
 from rafter_kv.client.connection import (
     RafterError,
@@ -173,7 +173,7 @@ class BackupSource:
         match reply:
             case [[bytes(seconds), bytes(microseconds)], int(groups)]:
                 return milliseconds(seconds, microseconds), groups
-        raise _unexpected(reply)
+        raise unexpected_reply("a backup command", reply)
 
     def _find(self, group: int, nodes: Sequence[int]) -> int:
         """Return the node that keeps the snapshot of a group."""
@@ -227,7 +227,7 @@ class BackupSource:
         match reply:
             case [bytes(data), int(size_bytes), int(is_complete), int(ahead_ms)]:
                 return SnapshotChunk(data, size_bytes, is_complete, ahead_ms)
-        raise _unexpected(reply)
+        raise unexpected_reply("a backup command", reply)
 
 
 def _members(status: ClusterStatus) -> dict[int, list[int]]:
@@ -237,7 +237,3 @@ def _members(status: ClusterStatus) -> dict[int, list[int]]:
         nodes = dict.fromkeys([number_of(record.get("leader")), *members_of(record)])
         members[number_of(record.get("group"))] = [*filter(None, nodes)]
     return members
-
-
-def _unexpected(reply: object) -> ServerError:
-    return ServerError(f"ERR unexpected reply to a backup command: {reply!r:.100}")

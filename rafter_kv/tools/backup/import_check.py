@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from itertools import chain
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
@@ -16,28 +15,18 @@ from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
 
+if TYPE_CHECKING:
+    from rafter_kv.data.rdb.file_reader import RdbFile
+    from rafter_kv.tools.backup.append_only import AppendOnly
+
+Dump: TypeAlias = "RdbFile | AppendOnly"
+
 DATABASES: Final = 16
 KEY_BYTES_DEFAULT: Final = 64 << 10
 KEY_BYTES_MAX: Final = 16 << 20
 VALUE_BYTES_DEFAULT: Final = 64 << 20
 BYTES_MAX: Final = 512 << 20
 """No setting allows a longer string or member."""
-
-
-class Dump(Protocol):
-    """An `RdbFile`, or a reader with the same interface."""
-
-    passed_over: Counter[str]
-    unread_keys: list[bytes]
-    libraries: list[bytes]
-    is_of_cluster: bool
-
-    @property
-    def offset(self) -> int:
-        """How many bytes were read."""
-
-    def entries(self) -> Iterator[Entry]:
-        """Yield the keys."""
 
 
 def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
@@ -85,6 +74,13 @@ def name_omissions(dump: Dump) -> None:
         complain(f"not imported: {what} ({count:,})")
     for key in dump.unread_keys:
         complain(f"not imported: {escaped(key)}")
+
+
+def check_omissions(dump: Dump, may_skip: bool) -> None:
+    """Name what cannot be imported. Raises RdbError if that includes keys, unless it `may_skip`."""
+    name_omissions(dump)
+    if not may_skip and (text := unsupported_text(dump.passed_over)):
+        raise RdbError(text)
 
 
 def unsupported_text(passed_over: Mapping[str, int]) -> str:

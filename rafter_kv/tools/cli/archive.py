@@ -14,7 +14,7 @@ from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.backup.file_store import file_store
 from rafter_kv.tools.backup.timestamps import exact_text
 from rafter_kv.tools.cli.opened_files import Location, fail
-from rafter_kv.tools.cli.options import SECONDS, Settings, common_options
+from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
 from rafter_kv.tools.cli.termination import unwinding_on_sigterm
 
 if TYPE_CHECKING:
@@ -84,8 +84,7 @@ _HOUR_MILLISECONDS: Final = 3_600_000
     help="Stop monitoring a retired archive, and exit. Give its name in `rafter-cli status` "
     "instead of FOLDER. No file is removed.",
 )
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def archive(
     settings: Settings,
     name: str,

@@ -19,7 +19,7 @@ from rafter_kv.tools.backup.file_store import file_store, is_remote, split_locat
 from rafter_kv.tools.backup.timestamps import timestamp_text
 from rafter_kv.tools.cli.health import record_backup
 from rafter_kv.tools.cli.opened_files import Location, fail, is_archive, opened_input, opened_output
-from rafter_kv.tools.cli.options import Settings, common_options
+from rafter_kv.tools.cli.options import Settings, pass_settings
 
 if TYPE_CHECKING:
     from rafter_kv.tools.backup.backup_file import BackupWriter
@@ -63,8 +63,7 @@ def backup() -> None:
 @backup.command(_TAKE, hidden=True)
 @click.argument("name", metavar="FILE", type=Location(allow_dash=True))
 @click.option("--keep", metavar="N", type=click.IntRange(1), help="Keep the newest N backups.")
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def take(settings: Settings, name: str, keep: int | None) -> None:
     """Back up the whole cluster into FILE, or `-` for standard output."""
     from rafter_kv.tools.backup.backup_file import BackupWriter, Header
@@ -156,8 +155,7 @@ def _copy(source: BackupSource, writer: BackupWriter) -> int:
 
 @backup.command("list")
 @click.argument("name", metavar="FOLDER", type=Location(exists=True))
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def list_folder(settings: Settings, name: str) -> None:
     """List the backups and restore points in FOLDER, oldest first.
 
@@ -187,8 +185,7 @@ def list_folder(settings: Settings, name: str) -> None:
 
 @backup.command()
 @click.argument("name", metavar="FILE|FOLDER", type=Location(exists=True, allow_dash=True))
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def verify(settings: Settings, name: str) -> None:
     """Verify a backup or archive offline.
 
@@ -262,8 +259,7 @@ def check(file: BinaryIO, name: str) -> None:
     is_flag=True,
     help="Use the Valkey 9 format, which Valkey needs for hash field TTLs.",
 )
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def export(settings: Settings, name: str, valkey: bool) -> None:
     """Write all keys and functions to FILE, an RDB file for Redis or Valkey.
 

@@ -36,14 +36,21 @@ from rafter_kv.tools.cli.groups import balance, check, leader
 from rafter_kv.tools.cli.health import health
 from rafter_kv.tools.cli.import_file import import_file
 from rafter_kv.tools.cli.nodes import node, replicas
-from rafter_kv.tools.cli.options import BYTES, SECONDS, VARIABLES, Settings, common_options
+from rafter_kv.tools.cli.opened_files import EXIT_ERROR, fail
+from rafter_kv.tools.cli.options import (
+    BYTES,
+    SECONDS,
+    VARIABLES,
+    Settings,
+    common_options,
+    pass_settings,
+)
 from rafter_kv.tools.cli.quorum import RECOVERY_ADVICE, groups_without_quorum
 from rafter_kv.tools.cli.reshard import reshard
 from rafter_kv.tools.cli.restore import restore
 from rafter_kv.tools.cli.status import write_status
 from rafter_kv.tools.cli.watch import watch
 
-EXIT_ERROR: Final = 1
 EXIT_NOT_FOUND: Final = 3
 EXIT_CONDITION: Final = 4
 EXIT_UNAVAILABLE: Final = 5
@@ -112,12 +119,6 @@ def _awaits_value(argument: str, with_value: frozenset[str]) -> bool:
     return False
 
 
-def fail(message: str, exit_code: int) -> NoReturn:
-    """Print `message` to standard error and end the process with `exit_code`."""
-    complain(f"Error: {message}")
-    raise click.exceptions.Exit(exit_code)
-
-
 def _one_line(error: RafterError) -> str:
     # Much of it is the server's text, which may hold anything.
     return escaped(str(error).encode("utf-8", "surrogateescape"))
@@ -132,14 +133,13 @@ class _RafterGroup(PrintingGroup):
         try:
             return super().invoke(ctx)
         except ServerError as error:
-            hint = _LOGIN_HINT if error.code == "NOAUTH" else _one_line(error)
-            fail(hint, EXIT_ERROR)
+            fail(_LOGIN_HINT if error.code == "NOAUTH" else _one_line(error))
         except Unavailable as error:
             fail(_one_line(error), EXIT_UNAVAILABLE)
         except (TimedOut, UnknownOutcome) as error:
             fail(_one_line(error), EXIT_UNKNOWN)
         except RafterError as error:
-            fail(_one_line(error), EXIT_ERROR)
+            fail(_one_line(error))
 
 
 def _version() -> str:
@@ -188,8 +188,7 @@ def cli() -> None:
 
 @cli.command()
 @click.argument("key", type=BYTES)
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def get(settings: Settings, key: bytes) -> None:
     """Print the raw value of KEY.
 
@@ -216,8 +215,7 @@ def get(settings: Settings, key: bytes) -> None:
 @click.option("--ttl", type=SECONDS, help="Expire the key after this time.")
 @click.option("--nx", is_flag=True, help="Set only a new key; otherwise exit with code 4.")
 @click.option("--xx", is_flag=True, help="Set only an existing key; otherwise exit with code 4.")
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def put(
     settings: Settings,
     key: bytes,
@@ -256,22 +254,19 @@ def put(
 
 def _read_stdin() -> bytes:
     if sys.stdin is None:
-        fail("standard input is closed", EXIT_ERROR)
+        fail("standard input is closed")
     try:
         value = sys.stdin.buffer.read(VALUE_BYTES_MAX + 1)
     except OSError as error:
-        fail(f"standard input cannot be read: {error.strerror}", EXIT_ERROR)
+        fail(f"standard input cannot be read: {error.strerror}")
     if len(value) > VALUE_BYTES_MAX:
-        fail(
-            f"standard input is longer than {VALUE_BYTES_MAX} bytes, the largest value", EXIT_ERROR
-        )
+        fail(f"standard input is longer than {VALUE_BYTES_MAX} bytes, the largest value")
     return value
 
 
 @cli.command(name="del")
 @click.argument("keys", type=BYTES, nargs=-1, required=True)
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def delete(settings: Settings, keys: tuple[bytes, ...]) -> None:
     """Delete KEYS and print how many existed."""
     with settings.client() as client:
@@ -282,8 +277,7 @@ def delete(settings: Settings, keys: tuple[bytes, ...]) -> None:
 @cli.command()
 @click.argument("key", type=BYTES)
 @click.argument("by", type=click.IntRange(-(1 << 63), (1 << 63) - 1), default=1)
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def incr(settings: Settings, key: bytes, by: int) -> None:
     """Increment KEY and print the new value.
 
@@ -301,8 +295,7 @@ def incr(settings: Settings, key: bytes, by: int) -> None:
 )
 @click.option("--limit", type=click.IntRange(1), help="Stop after this many keys.")
 @click.option("--values", is_flag=True, help="Print the values too.")
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def scan(
     settings: Settings, pattern: bytes | None, count: int | None, limit: int | None, values: bool
 ) -> None:
@@ -340,8 +333,7 @@ def _scan_rows(
 
 
 @cli.command()
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def status(settings: Settings) -> None:
     """Show nodes, shards and groups.
 

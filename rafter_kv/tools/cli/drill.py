@@ -19,7 +19,7 @@ from rafter_kv.tools.backup.file_store import file_store
 from rafter_kv.tools.backup.timestamps import Timestamp, exact_text
 from rafter_kv.tools.cli.import_progress import shown_progress
 from rafter_kv.tools.cli.opened_files import Location, fail, is_archive
-from rafter_kv.tools.cli.options import Settings, common_options
+from rafter_kv.tools.cli.options import Settings, pass_settings
 from rafter_kv.tools.cli.restore import Restoring, Source, opened_archive, opened_file
 from rafter_kv.tools.cli.termination import unwinding_on_sigterm
 
@@ -34,8 +34,7 @@ _EXPIRY_MARGIN_MS: Final = 1000
 @click.option(
     "--to", "to_ms", type=Timestamp(), help="Use this restore point, as for `rafter-cli restore`."
 )
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def drill(settings: Settings, name: str, to_ms: int | None) -> None:
     """Restore into a temporary local node, and compare the result.
 

@@ -10,11 +10,11 @@ import click
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import (
-    ClusterStatus,
     Record,
     fetch_status,
     members_of,
     number_of,
+    records_of,
 )
 from rafter_kv.client.connection import RafterError, ServerError, Unavailable
 from rafter_kv.replica_placement.plan import all_moves
@@ -22,7 +22,7 @@ from rafter_kv.replica_placement.spread import Load, Move
 from rafter_kv.replica_placement.zones import zones_in
 from rafter_kv.terminal.output import cell_text
 from rafter_kv.terminal.printing import complain
-from rafter_kv.tools.cli.options import Settings, common_options
+from rafter_kv.tools.cli.options import Settings, pass_settings
 from rafter_kv.tools.cli.status import NO_LEADER_TEXT
 
 MOVE_COLUMNS: Final = ("group", "from", "to", "keys", "bytes", "role")
@@ -38,8 +38,7 @@ ATTEMPTS_PER_NODE: Final = 3
 
 @click.command()
 @click.option("--nodes", is_flag=True, help="Show each node's current and planned share.")
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def balance(settings: Settings, nodes: bool) -> None:
     """Show the planned replica and leader moves.
 
@@ -72,16 +71,11 @@ def balance(settings: Settings, nodes: bool) -> None:
         output.records(NODE_COLUMNS, rows)
     else:
         output.records(MOVE_COLUMNS, [row for move in moves for row in _move_rows(move, groups)])
-    if moves and not _is_followed(status):
+    if moves and status.others.get("balanced") == 0:  # older versions do not report it
         complain(
             "The cluster keeps its initial placement. To enable rebalancing, run: rafter-cli "
             f"replicas {copies}"
         )
-
-
-def _is_followed(status: ClusterStatus) -> bool:
-    """Whether automatic rebalancing is on. Older versions do not report that."""
-    return status.others.get("balanced") != 0
 
 
 def _ordered_members(group: Record) -> list[int]:
@@ -107,8 +101,7 @@ def _move_rows(move: Move, groups: Mapping[int, Record]) -> list[Record]:
     count = max(len(came), len(went))
     came += [None] * (count - len(came))
     went += [None] * (count - len(went))
-    replicas = groups[group]["replicas"]
-    assert isinstance(replicas, list), "parse_status made it one"
+    replicas = records_of(groups[group]["replicas"])
     size: Record = {
         "keys": max((number_of(replica.get("keys")) for replica in replicas), default=0),
         "bytes": number_of(groups[group].get("data_bytes")),
@@ -145,8 +138,7 @@ def leader() -> None:
 
 
 @leader.command(name="list")
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def list_leaders(settings: Settings) -> None:
     """Show the current and preferred leader of each group."""
     with settings.client() as client:
@@ -162,8 +154,7 @@ def list_leaders(settings: Settings) -> None:
 @leader.command()
 @click.argument("group", type=click.IntRange(1))
 @click.argument("node", type=click.IntRange(1, 65535))
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def move(settings: Settings, group: int, node: int) -> None:
     """Transfer leadership of GROUP to NODE.
 
@@ -177,8 +168,7 @@ def move(settings: Settings, group: int, node: int) -> None:
 
 @click.command()
 @click.argument("groups", type=click.IntRange(0), nargs=-1)
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def check(settings: Settings, groups: tuple[int, ...]) -> None:
     """Compare the replicas of GROUPS (default: all), and verify their files.
 

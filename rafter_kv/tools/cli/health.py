@@ -21,7 +21,7 @@ from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.replica_placement.zones import zones_in
 from rafter_kv.terminal.output import EXPIRY_WARNING_DAYS, cell_text, expires_within, expiry_text
 from rafter_kv.terminal.printing import complain, printable
-from rafter_kv.tools.cli.options import SECONDS, Settings, common_options
+from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
 from rafter_kv.tools.cli.quorum import (
     RECOVERY_ADVICE,
     critical_nodes,
@@ -52,8 +52,7 @@ _ALARMS: Final = {
     metavar="DAYS",
     help="Also fail if a TLS certificate of a node expires sooner; with 0, if one has expired.",
 )
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def health(
     settings: Settings,
     backup_age_max: float | None,

@@ -9,7 +9,7 @@ from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import Final, Protocol, Self
+from typing import Final, Self
 
 import click
 
@@ -26,6 +26,7 @@ from rafter_kv.tools.backup.import_check import (
     Dump,
     advise_standalone_mode,
     check_entries,
+    check_omissions,
     fault_text,
     name_omissions,
     refusal_of,
@@ -34,20 +35,10 @@ from rafter_kv.tools.backup.import_check import (
 from rafter_kv.tools.backup.importer import Importer, Outcome, load_libraries
 from rafter_kv.tools.cli.import_progress import Progress, shown_progress
 from rafter_kv.tools.cli.opened_files import Location, fail, opened_input
-from rafter_kv.tools.cli.options import BYTES, ENDPOINTS, Settings, common_options
+from rafter_kv.tools.cli.options import BYTES, ENDPOINTS, Settings, pass_settings
 
 _DATABASE: Final = click.IntRange(0, (1 << 31) - 1)
 _NOT_LOCAL: Final = "the commands of an append-only file are read only from a named local file"
-
-
-class _Receiver(Protocol):
-    """Receives the entries; see `Importer`."""
-
-    outcome: Outcome
-
-    def add(self, entry: Entry, database: int) -> None: ...
-
-    def finish(self) -> None: ...
 
 
 class _DryRun:
@@ -136,8 +127,7 @@ class _Choice:
     is_flag=True,
     help="Leave out keys of types that rafter lacks, such as JSON, instead of failing.",
 )
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def import_file(
     settings: Settings,
     name: str | None,
@@ -239,7 +229,7 @@ def _open_dump(
         file = RdbFile(opened, size_bytes, is_chosen=choice.has)
         check_entries(choice.entries(file))
         if not file.passed_over[COMMANDS]:
-            _check_omissions(file, may_skip)
+            check_omissions(file, may_skip)
             opened.seek(start)
             return RdbFile(opened, size_bytes, is_chosen=choice.has), size_bytes, True
     if not os.path.isfile(name):
@@ -257,15 +247,8 @@ def _open_append_only(name: str, choice: _Choice, files: ExitStack, may_skip: bo
         raise RdbError("this is only a part of an append-only directory: import the directory")
     dump = AppendOnly([files.enter_context(each.open("rb")) for each in paths], choice.has)
     check_entries(choice.entries(dump))
-    _check_omissions(dump, may_skip)
+    check_omissions(dump, may_skip)
     return dump
-
-
-def _check_omissions(dump: Dump, may_skip: bool) -> None:
-    """Name what cannot be imported. Raises RdbError if that includes keys, unless it `may_skip`."""
-    name_omissions(dump)
-    if not may_skip and (text := unsupported_text(dump.passed_over)):
-        raise RdbError(text)
 
 
 @dataclass
@@ -316,7 +299,7 @@ class _Report:
 def _read(
     file: Dump,
     choice: _Choice,
-    receiver: _Receiver,
+    receiver: Importer | _DryRun,
     check: EvictionCheck,
     take_libraries: Callable[[Dump], None],
     progress: Progress,
@@ -329,7 +312,7 @@ def _read(
         for keys, (entry, database) in enumerate(choice.entries(file), 1):
             if file.libraries:
                 take_libraries(file)
-            progress.show(keys, file.offset)
+            progress(keys, file.offset)
             if entry.expires_ms is not None and entry.expires_ms <= now_ms:
                 report.expired += 1
             else:

@@ -23,9 +23,8 @@ from rafter_kv.tools.backup.import_check import (
     DATABASES,
     advise_standalone_mode,
     check_entries,
+    check_omissions,
     fault_text,
-    name_omissions,
-    unsupported_text,
 )
 from rafter_kv.tools.backup.importer import Importer, load_libraries
 from rafter_kv.tools.backup.key_copies import ask, info_fields
@@ -120,9 +119,7 @@ class _Following:
         history.dump.seek(0)
         file = RdbFile(history.dump, size_bytes)
         check_entries((entry, entry.database) for entry in file.entries())
-        name_omissions(file)
-        if not self._may_skip and (text := unsupported_text(file.passed_over)):
-            raise RdbError(text)
+        check_omissions(file, self._may_skip)
         if not is_first:
             ExactWriter(self._target).write([(0, [b"FLUSHALL"])])
         load_libraries(self._connect, file.libraries, replace=True)
@@ -135,7 +132,7 @@ class _Following:
             shown_progress("loading", size_bytes) as progress,
         ):
             for keys, entry in enumerate(file.entries(), 1):
-                progress.show(keys, file.offset)
+                progress(keys, file.offset)
                 importer.add(entry, entry.database)
                 check.add(entry, entry.database)
             importer.finish()

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, Protocol
+from typing import Final
 
 from rafter_kv.terminal.printing import complain
 
@@ -15,39 +15,29 @@ LINE_SECONDS: Final = 10.0
 _BAR_SECONDS: Final = 0.1
 _KEYS_BETWEEN_LOOKS: Final = 100
 
-
-class Progress(Protocol):
-    """Receives the number of bytes read after each key."""
-
-    def show(self, keys: int, offset: int) -> None:
-        """Report the number of keys and bytes."""
+Progress = Callable[[int, int], None]
+"""Receives the number of keys and of bytes read, after each key."""
 
 
-class _Lines:
-    """Prints a line with the current speed every LINE_SECONDS."""
+def _lines(size_bytes: int | None) -> Progress:
+    """Print a line with the current speed every LINE_SECONDS."""
+    shown, shown_keys = time.monotonic(), 0
 
-    def __init__(self, size_bytes: int | None) -> None:
-        self._size_bytes = size_bytes
-        self._time = time.monotonic()
-        self._keys = 0
+    def show(keys: int, offset: int) -> None:
+        nonlocal shown, shown_keys
+        if not keys % _KEYS_BETWEEN_LOOKS and (seconds := time.monotonic() - shown) >= LINE_SECONDS:
+            share = f", {offset / size_bytes:.0%} of the file" if size_bytes else ""
+            complain(f"{keys:,} keys{share}, {(keys - shown_keys) / seconds:,.0f} keys/s")
+            shown, shown_keys = shown + seconds, keys
 
-    def show(self, keys: int, offset: int) -> None:
-        if keys % _KEYS_BETWEEN_LOOKS:
-            return
-        seconds = time.monotonic() - self._time
-        if seconds < LINE_SECONDS:
-            return
-        share = f", {offset / self._size_bytes:.0%} of the file" if self._size_bytes else ""
-        complain(f"{keys:,} keys{share}, {(keys - self._keys) / seconds:,.0f} keys/s")
-        self._time += seconds
-        self._keys = keys
+    return show
 
 
 @contextmanager
 def shown_progress(name: str, size_bytes: int | None) -> Iterator[Progress]:
     """Show on standard error how far the import of a file is, for the length of the block."""
     if sys.stderr is None or not sys.stderr.isatty():
-        yield _Lines(size_bytes)
+        yield _lines(size_bytes)
         return
     # Imported here: it is slow, and other commands do without.
     from rich.console import Console
@@ -66,13 +56,11 @@ def shown_progress(name: str, size_bytes: int | None) -> Iterator[Progress]:
         task = bars.add_task(name, total=size_bytes, keys=0, speed=0.0)
         started = shown = time.monotonic()
 
-        class _Bar:
-            def show(self, keys: int, offset: int) -> None:
-                nonlocal shown
-                now = time.monotonic()
-                if now - shown >= _BAR_SECONDS:
-                    shown = now
-                    speed = keys / (now - started)
-                    bars.update(task, completed=offset, keys=keys, speed=speed)
+        def show(keys: int, offset: int) -> None:
+            nonlocal shown
+            now = time.monotonic()
+            if now - shown >= _BAR_SECONDS:
+                shown = now
+                bars.update(task, completed=offset, keys=keys, speed=keys / (now - started))
 
-        yield _Bar()
+        yield show

@@ -16,12 +16,13 @@ from rafter_kv.client.cluster_status import (
     fetch_status,
     members_of,
     number_of,
+    records_of,
 )
 from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.terminal.output import cell_text
 from rafter_kv.terminal.printing import complain
-from rafter_kv.tools.cli.options import Settings, common_options
+from rafter_kv.tools.cli.options import Settings, pass_settings
 from rafter_kv.tools.cli.quorum import groups_that_need
 
 COLUMNS: Final = ("id", "state", "stage", "zone", "replicas", "address", "version")
@@ -37,8 +38,7 @@ def node() -> None:
 
 
 @node.command(name="list")
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def list_nodes(settings: Settings) -> None:
     """List the nodes and their target replica counts."""
     with settings.client() as client:
@@ -48,8 +48,7 @@ def list_nodes(settings: Settings) -> None:
 
 @node.command()
 @click.argument("address", metavar="HOST:PORT")
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def add(settings: Settings, address: str) -> None:
     """Add a node whose peer address is HOST:PORT.
 
@@ -61,8 +60,7 @@ def add(settings: Settings, address: str) -> None:
 
 @node.command()
 @click.argument("number", metavar="ID", type=_NODE)
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def token(settings: Settings, number: int) -> None:
     """Print the join settings of node ID again.
 
@@ -73,8 +71,7 @@ def token(settings: Settings, number: int) -> None:
 
 @node.command(name="wait-safe-to-stop")
 @click.argument("name", metavar="ID|HOST")
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def wait_safe_to_stop(settings: Settings, name: str) -> None:
     """Wait until a node can stop without costing a quorum.
 
@@ -119,8 +116,7 @@ def _invite(settings: Settings, action: bytes, argument: str | int) -> None:
 @click.option("--undo", is_flag=True, help="Allow replicas on the node again.")
 @_no_wait
 @_force
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def drain(settings: Settings, number: int, undo: bool, no_wait: bool, force: bool) -> None:
     """Move all replicas off node ID.
 
@@ -139,8 +135,7 @@ def drain(settings: Settings, number: int, undo: bool, no_wait: bool, force: boo
 @click.argument("number", metavar="ID", type=_NODE)
 @_no_wait
 @_force
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def remove(settings: Settings, number: int, no_wait: bool, force: bool) -> None:
     """Drain node ID and remove it permanently.
 
@@ -165,8 +160,7 @@ def remove(settings: Settings, number: int, no_wait: bool, force: bool) -> None:
     help="Replace only this incarnation (see `status -o json`), which makes retries safe.",
 )
 @_force
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def replace(settings: Settings, number: int, incarnation: str | None, force: bool) -> None:
     """Replace node ID after it has lost its data.
 
@@ -184,8 +178,7 @@ def replace(settings: Settings, number: int, incarnation: str | None, force: boo
 @click.argument("count", type=click.IntRange(1, 256))
 @_no_wait
 @_force
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def replicas(settings: Settings, count: int, no_wait: bool, force: bool) -> None:
     """Set the number of replicas per group to COUNT."""
 
@@ -226,9 +219,7 @@ def _groups_left(status: ClusterStatus, number: int, *, is_removed: bool = False
 
 
 def _has_replica(group: Record, number: int) -> bool:
-    replicas = group["replicas"]
-    assert isinstance(replicas, list), "parse_status made it one"
-    return any(replica.get("node") == number for replica in replicas)
+    return any(replica.get("node") == number for replica in records_of(group["replicas"]))
 
 
 def _wait(client: Client, progress: Callable[[ClusterStatus], str]) -> None:

@@ -15,7 +15,7 @@ from rafter_kv.terminal.inputs import FileName
 from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.backup.file_store import file_store, is_folder, is_remote, split_location
 
-_EXIT_ERROR: Final = 1
+EXIT_ERROR: Final = 1
 
 
 class Location(FileName):
@@ -33,10 +33,10 @@ class Location(FileName):
         return super().convert(value, param, ctx)
 
 
-def fail(message: str) -> NoReturn:
-    """Print why a file cannot be used, and end the process with an error."""
+def fail(message: str, exit_code: int = EXIT_ERROR) -> NoReturn:
+    """Print `message` to standard error and end the process with `exit_code`."""
     complain(f"Error: {message}")
-    raise click.exceptions.Exit(_EXIT_ERROR)
+    raise click.exceptions.Exit(exit_code)
 
 
 def is_archive(name: str) -> bool:

@@ -228,3 +228,9 @@ def common_options(top: bool) -> Callable[[Any], Any]:
         return function
 
     return decorate
+
+
+def pass_settings(function: Callable[..., None]) -> Callable[..., None]:
+    """Give a subcommand the common options, and pass their `Settings` as its first argument."""
+    decorated: Callable[..., None] = common_options(top=False)(click.pass_obj(function))
+    return decorated

@@ -25,7 +25,7 @@ from rafter_kv.slot_table import unpack_table
 from rafter_kv.slots import SLOT_COUNT
 from rafter_kv.terminal.output import cell_text
 from rafter_kv.terminal.printing import complain
-from rafter_kv.tools.cli.options import Settings, common_options
+from rafter_kv.tools.cli.options import Settings, pass_settings
 
 PLAN_COLUMNS: Final = ("source", "target", "slots", "data_bytes")
 POLL_SECONDS: Final = 0.2
@@ -41,8 +41,7 @@ Show = Callable[[int, str], None]
 @click.argument("groups", metavar="[N | auto]", required=False)
 @click.option("--dry-run", "is_dry", is_flag=True, help="Show what would move; change nothing.")
 @click.option("--cancel", is_flag=True, help="Cancel resharding. Completed moves are not undone.")
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def reshard(settings: Settings, groups: str | None, is_dry: bool, cancel: bool) -> None:
     """Reshard to N groups, or enable automatic sharding.
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from tempfile import gettempdir
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, TypeAlias
 
 import click
 
@@ -19,47 +19,19 @@ from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.backup.backup_settings import restore_settings, restore_users
 from rafter_kv.tools.backup.eviction_check import eviction_check
 from rafter_kv.tools.backup.file_store import file_store
+from rafter_kv.tools.backup.import_check import DATABASES
 from rafter_kv.tools.backup.importer import Importer, execute
 from rafter_kv.tools.backup.timestamps import Timestamp, exact_text, timestamp_text
 from rafter_kv.tools.cli.backup import check
 from rafter_kv.tools.cli.import_progress import Progress, shown_progress
 from rafter_kv.tools.cli.opened_files import Location, fail, is_archive, opened_input
-from rafter_kv.tools.cli.options import BYTES, Settings, common_options
+from rafter_kv.tools.cli.options import BYTES, Settings, pass_settings
 
 if TYPE_CHECKING:
-    from rafter_kv.tools.backup.backup_file import GroupSnapshot
+    from rafter_kv.tools.backup.archive_replay import RestorePoint
+    from rafter_kv.tools.backup.backup_file import BackupReader
 
-_DATABASES: Final = 16
-
-
-class Source(Protocol):
-    """The source of a restore: a backup file, or a restore point of an archive."""
-
-    @property
-    def moment_ms(self) -> int:
-        """Its point in time."""
-
-    @property
-    def offset(self) -> int:
-        """How many bytes were read."""
-
-    @property
-    def users(self) -> list[bytes] | None:
-        """The users, if it includes them."""
-
-    @property
-    def settings(self) -> dict[str, str] | None:
-        """The values of CONFIG SET, if it includes them."""
-
-    @property
-    def recorded_keys(self) -> int | None:
-        """The number of keys that it claims to have, once it was read; None for an archive."""
-
-    def groups(self) -> Iterator[GroupSnapshot]:
-        """Yield the images of the groups."""
-
-    def rewind(self) -> None:
-        """Prepare to yield the images again."""
+Source: TypeAlias = "BackupReader | RestorePoint"
 
 
 @click.command()
@@ -95,8 +67,7 @@ class Source(Protocol):
 @click.option(
     "--settings", "with_settings", is_flag=True, help="First apply the saved values of CONFIG SET."
 )
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def restore(
     settings: Settings,
     name: str,
@@ -208,7 +179,7 @@ def _refuse_keys(connect: Callable[[int], Client]) -> None:
         with connect(database) as client:
             return number_of(client.call(b"DBSIZE"))
 
-    for database in filter(count, range(_DATABASES)):
+    for database in filter(count, range(DATABASES)):
         streams = [found for found, _ in live_streams(connect)].count(database)
         if (keys := count(database) - streams) > 0:  # counted again, since a stream may be new
             fail(
@@ -253,7 +224,7 @@ class Restoring:
                         self._load([each for each in found if each not in self._loaded])
                         continue
                     keys += 1
-                    self._progress.show(keys, self._source.offset)
+                    self._progress(keys, self._source.offset)
                     if self._matches is not None and not self._matches(found.key):
                         continue
                     entry = deadlines.watched(found)

@@ -169,9 +169,7 @@ def _troubles(status: ClusterStatus) -> Iterator[str]:
     # Group 0 holds the cluster map, not client data.
     damaged = {cell_text(row.get("node")): ["0"] for row in status.shards if row.get("map_damaged")}
     for group in status.groups:
-        replicas = group["replicas"]
-        assert isinstance(replicas, list), "parse_status made it one"
-        for replica in replicas:
+        for replica in records_of(group["replicas"]):
             if cell_text(replica.get("state")) == "damaged":
                 damaged.setdefault(cell_text(replica.get("node")), []).append(
                     cell_text(group.get("group"))
@@ -189,9 +187,9 @@ def _next_level(status: ClusterStatus) -> tuple[int, list[str]]:
 
     There are none if the cluster has that level.
     """
-    levels = [_level(node) for node in status.nodes]
+    levels = [number_of(node.get("feature_level")) for node in status.nodes]
     highest = max(levels, default=0)
-    if "feature_level" not in status.others or _level(status.others) >= highest:
+    if number_of(status.others.get("feature_level", highest)) >= highest:
         return highest, []
     return highest, [
         cell_text(node.get("id"))
@@ -200,16 +198,10 @@ def _next_level(status: ClusterStatus) -> tuple[int, list[str]]:
     ]
 
 
-def _level(record: Record) -> int:
-    level = record.get("feature_level")
-    return level if isinstance(level, int) else 0
-
-
 def _group_rows(group: Record) -> list[list[str]]:
     """Return a row per replica, each with the group's fields, so that lines can be searched."""
     shared = _cells({**group, "leader": group.get("leader") or NO_LEADER_TEXT}, GROUP_COLUMNS)
-    replicas = group["replicas"]
-    assert isinstance(replicas, list), "parse_status made it one"
+    replicas = records_of(group["replicas"])
     return [shared + _cells(replica, REPLICA_COLUMNS) for replica in replicas or [{}]]
 
 

@@ -17,7 +17,7 @@ from rafter_kv.client.connection import RafterError
 from rafter_kv.terminal.output import escaped, json_value
 from rafter_kv.terminal.printing import complain
 from rafter_kv.tools.backup.exact_writer import patiently
-from rafter_kv.tools.cli.options import BYTES, Settings, common_options
+from rafter_kv.tools.cli.options import BYTES, Settings, pass_settings
 
 TTL_SECONDS: Final = 30
 RENEWAL_SECONDS: Final = 3.0
@@ -29,8 +29,7 @@ STREAM_BYTES_MAX: Final = 64 << 20
 @click.argument("pattern", type=BYTES)
 @click.option("--events", default="A", help="Event classes, as in notify-keyspace-events.")
 @click.option("--keys-only", is_flag=True, help="Do not print the values of strings.")
-@common_options(top=False)
-@click.pass_obj
+@pass_settings
 def watch(settings: Settings, pattern: bytes, events: str, keys_only: bool) -> None:
     """Print each change of the keys that match PATTERN, until interrupted.
 

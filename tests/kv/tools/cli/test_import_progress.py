@@ -13,12 +13,12 @@ def test_without_a_terminal_progress_is_printed_periodically(
     with shown_progress("dump.rdb", 4000) as progress:
         for keys in range(1, 2501):
             now += 0.01
-            progress.show(keys, keys)
+            progress(keys, keys)
     assert capsys.readouterr().err.splitlines() == [
         "1,000 keys, 25% of the file, 100 keys/s",
         "2,000 keys, 50% of the file, 100 keys/s",
     ]
     with shown_progress("-", None) as progress:
         now += 20
-        progress.show(100, 5)
+        progress(100, 5)
     assert capsys.readouterr().err == "100 keys, 5 keys/s\n"
