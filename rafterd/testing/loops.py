@@ -15,8 +15,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import Context
 from typing import Any, TypeVar
 
-from rafterd.testing.network import Network, PairEnd
-from rafterd.testing.transports import SimTransport
+from rafterd.testing.network import Network, PairEnd, SimTransport
 from rafterd.testing.world import Clock, World
 
 Result = TypeVar("Result")

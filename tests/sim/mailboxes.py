@@ -10,8 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from rafterd.mailboxes import Mailboxes
-from rafterd.testing.network import PairEnd
-from rafterd.testing.transports import SimTransport
+from rafterd.testing.network import PairEnd, SimTransport
 from rafterd.testing.world import World
 
 PASSED = "connections moved"

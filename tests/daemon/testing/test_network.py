@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from rafterd.testing.transports import HIGH_BYTES, WINDOW_BYTES
+from rafterd.testing.network import HIGH_BYTES, WINDOW_BYTES
 from tests.daemon.testing.kit import ADDRESS, Bench, Recorder
 
 NEAR, FAR = "127.0.1.1", ADDRESS[0]
