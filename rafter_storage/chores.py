@@ -12,7 +12,7 @@ import os
 from pathlib import Path
 from typing import Final, Protocol
 
-from rafter_storage.file_system import FileSystem, write_exactly
+from rafter_storage.file_system import FileSystem, opened, write_exactly
 from rafter_storage.index_dump import dump_path, encode_dump, write_dump
 from rafter_storage.recovery import SealedIndex
 from rafter_storage.segment import segment_path, spare_path
@@ -129,11 +129,8 @@ class PrewriteSpare:
         temporary = self.spare.with_suffix(".tmp")
         creation = 0 if self._written_bytes else os.O_CREAT | os.O_TRUNC
         try:
-            descriptor = self._files.open(temporary, os.O_RDWR | creation)
-            try:
+            with opened(self._files, temporary, os.O_RDWR | creation) as descriptor:
                 self._fill(descriptor)
-            finally:
-                self._files.close(descriptor)
             if self._written_bytes == self._segment_bytes:
                 self._files.rename(temporary, self.spare)
                 self._files.sync_directory(self._directory)

@@ -6,13 +6,10 @@ Files are only read. The lock is released at once, so that a node can start mean
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
-
-from xxhash import xxh3_64_intdigest
 
 from rafter_storage.data_directory import (
     IDENTITY_NAME,
@@ -25,8 +22,8 @@ from rafter_storage.data_directory import (
     snapshots_directory,
 )
 from rafter_storage.errors import Damage, DataDirectoryError, SnapshotCorrupted, StorageError
-from rafter_storage.file_system import FileSystem, read_exactly
-from rafter_storage.identity import IDENTITY_FORMAT
+from rafter_storage.file_system import FileSystem, opened, read_file
+from rafter_storage.identity import IDENTITY_FORMAT, json_checksum
 from rafter_storage.inspection import list_log
 from rafter_storage.log_verification import LogReport, verify_log
 from rafter_storage.privacy import access_fault
@@ -102,13 +99,10 @@ def holder_of(files: FileSystem, data_directory: Path) -> str | None:
     try:
         if files.status(path) is None:
             return None
-        descriptor = files.open(path, os.O_RDONLY)
-        try:
+        with opened(files, path) as descriptor:
             if files.lock(descriptor):
                 return None
             holder = files.pread(descriptor, _HOLDER_BYTES, 0).decode("ascii", "replace").strip()
-        finally:
-            files.close(descriptor)
     except OSError as error:
         raise DataDirectoryError(
             f"cannot tell from {path} whether a node is running: {error}"
@@ -261,15 +255,11 @@ def _read_identity(files: FileSystem, path: Path) -> tuple[int, int]:
     Raises `DataDirectoryError`.
     """
     try:
-        descriptor = files.open(path, os.O_RDONLY)
-        try:
-            data = read_exactly(files, descriptor, _IDENTITY_BYTES_MAX, 0)
-        finally:
-            files.close(descriptor)
+        data = read_file(files, path, _IDENTITY_BYTES_MAX)
         fields = json.loads(data)
         checksum = fields.pop("checksum")
         layout, shards = fields["layout"], fields["shards"]
-        expected = f"{xxh3_64_intdigest(json.dumps(fields, sort_keys=True).encode()):016x}"
+        expected = json_checksum(fields)
     except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         raise DataDirectoryError(f"the identity cannot be read: {error!r}") from error
     if checksum != expected:

@@ -5,12 +5,13 @@ system with faults, so the product has no code for tests. Most methods are the s
 same name; all of them raise `OSError`. Symbolic links in a data directory are never followed.
 """
 
+import contextlib
 import errno
 import fcntl
 import mmap
 import os
 import stat
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -214,18 +215,37 @@ class RealFileSystem:
 REAL_FILE_SYSTEM = RealFileSystem()
 
 
+@contextlib.contextmanager
+def opened(files: FileSystem, path: Path, flags: int = os.O_RDONLY) -> Iterator[int]:
+    """Open a file for a `with` block, which gets its descriptor. Raises `OSError`."""
+    descriptor = files.open(path, flags)
+    try:
+        yield descriptor
+    finally:
+        files.close(descriptor)
+
+
+def read_file(files: FileSystem, path: Path, bytes_max: int | None = None) -> bytes:
+    """Return a whole file, or its first `bytes_max` bytes. Raises `OSError`."""
+    with opened(files, path) as descriptor:
+        length = files.size(descriptor) if bytes_max is None else bytes_max
+        return read_exactly(files, descriptor, length, 0)
+
+
+def write_file(files: FileSystem, path: Path, data: bytes, flags: int) -> None:
+    """Write a file and sync its bytes, but not its name. Raises `OSError`."""
+    with opened(files, path, flags) as descriptor:
+        write_exactly(files, descriptor, [data], 0)
+        files.sync_data(descriptor)
+
+
 def replace_file(files: FileSystem, path: Path, temporary: Path, data: bytes) -> None:
     """Replace a file; durable on return.
 
     `temporary` is in the same directory. Raises `OSError`. Then the next start may find the old
     file or the new one.
     """
-    descriptor = files.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
-    try:
-        write_exactly(files, descriptor, [data], 0)
-        files.sync_data(descriptor)
-    finally:
-        files.close(descriptor)
+    write_file(files, temporary, data, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
     files.rename(temporary, path)
     files.sync_directory(path.parent)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from dataclasses import dataclass
 from operator import attrgetter
 from pathlib import Path
 
@@ -23,18 +24,14 @@ _first = attrgetter("first_index")
 _last = attrgetter("last_index")
 
 
+@dataclass(slots=True)
 class _Run:
     """Contiguous entries of one term; `location` is the record of the first entry."""
 
-    __slots__ = ("first_index", "last_index", "location", "term")
-
-    def __init__(
-        self, first_index: int, last_index: int, term: int, location: RecordLocation
-    ) -> None:
-        self.first_index = first_index
-        self.last_index = last_index
-        self.term = term
-        self.location = location
+    first_index: int
+    last_index: int
+    term: int
+    location: RecordLocation
 
 
 class Terms:

@@ -12,7 +12,6 @@ taken for a first start.
 """
 
 import json
-import os
 import secrets
 from collections.abc import Callable
 from typing import NamedTuple
@@ -21,7 +20,7 @@ from xxhash import xxh3_64_intdigest
 
 from rafter_storage.data_directory import IDENTITY_TEMPORARY_NAME, DataDirectory, is_directory
 from rafter_storage.errors import DataDirectoryError, IdentityError
-from rafter_storage.file_system import read_exactly, replace_file
+from rafter_storage.file_system import read_file, replace_file
 from rafter_storage.log_directory import find_loss
 
 IDENTITY_FORMAT = 2
@@ -171,18 +170,14 @@ def _encode(identity: Identity) -> bytes:
     }
     if not identity.recovered:
         del fields["recovered"]
-    fields["checksum"] = _checksum(fields)
+    fields["checksum"] = json_checksum(fields)
     return json.dumps(fields, indent=2).encode() + b"\n"
 
 
 def read_identity(directory: DataDirectory) -> Identity:
     """Read the identity, and check its format, checksum and values."""
     files, path = directory.files, directory.identity_path
-    descriptor = files.open(path, os.O_RDONLY)
-    try:
-        data = read_exactly(files, descriptor, _FILE_BYTES_MAX, 0)
-    finally:
-        files.close(descriptor)
+    data = read_file(files, path, _FILE_BYTES_MAX)
     try:
         fields = json.loads(data)
     except ValueError as error:
@@ -195,7 +190,7 @@ def read_identity(directory: DataDirectory) -> Identity:
             "start the version of rafterd that wrote it"
         )
     checksum = fields.pop("checksum", None)
-    if checksum != _checksum(fields):
+    if checksum != json_checksum(fields):
         raise IdentityError(f"{path} is damaged: its checksum does not match")
     try:
         identity = Identity(
@@ -248,5 +243,6 @@ def _lost(what: str, content: str) -> DataDirectoryError:
     )
 
 
-def _checksum(fields: dict[str, object]) -> str:
+def json_checksum(fields: dict[str, object]) -> str:
+    """Return the checksum that a JSON file of a data directory holds of its other fields."""
     return f"{xxh3_64_intdigest(json.dumps(fields, sort_keys=True).encode()):016x}"

@@ -24,7 +24,11 @@ from xxhash import xxh3_64_intdigest
 
 from rafter_core.entries import HardState
 from rafter_core.errors import DecodeError
-from rafter_storage.file_system import FileSystem, read_exactly, write_exactly
+from rafter_storage.file_system import (
+    FileSystem,
+    read_file,
+    write_file,
+)
 from rafter_storage.group_metadata import pack_metadata, unpack_metadata
 from rafter_storage.index import Slot, SlotColumns
 from rafter_storage.segment import SegmentHeader, segment_path, sequence_of
@@ -57,40 +61,22 @@ def encode_dump(index: SegmentIndex, header: SegmentHeader, end: int) -> bytes:
     body = msgpack.packb(
         [_section_to_wire(group, section) for group, section in sorted(index.sections.items())]
     )
+    return _dump_header(header, end, body) + bytes(body)
+
+
+def _dump_header(header: SegmentHeader, end: int, body: bytes | memoryview) -> bytes:
     seed = header.seed
+    checksum = xxh3_64_intdigest(body, seed)
     fields = _HEADER.pack(
-        _MAGIC,
-        DUMP_FORMAT_VERSION,
-        0,
-        header.sequence,
-        seed,
-        end,
-        len(body),
-        xxh3_64_intdigest(body, seed),
+        _MAGIC, DUMP_FORMAT_VERSION, 0, header.sequence, seed, end, len(body), checksum
     )
-    return fields + _CHECKSUM.pack(xxh3_64_intdigest(fields, seed)) + bytes(body)
+    return fields + _CHECKSUM.pack(xxh3_64_intdigest(fields, seed))
 
 
 def decode_dump(data: bytes, header: SegmentHeader, end: int) -> SegmentIndex | None:
     """Return the index in `data`; None unless it is whole, and of this segment up to `end`."""
-    if len(data) < _HEADER_BYTES:
-        return None
-    seed = header.seed
-    fields = data[: _HEADER.size]
-    (checksum,) = _CHECKSUM.unpack_from(data, _HEADER.size)
     body = memoryview(data)[_HEADER_BYTES:]
-    body_checksum = xxh3_64_intdigest(body, seed)
-    expected = (
-        _MAGIC,
-        DUMP_FORMAT_VERSION,
-        0,
-        header.sequence,
-        seed,
-        end,
-        len(body),
-        body_checksum,
-    )
-    if checksum != xxh3_64_intdigest(fields, seed) or _HEADER.unpack(fields) != expected:
+    if data[:_HEADER_BYTES] != _dump_header(header, end, body):
         return None
     index = SegmentIndex(header.sequence)
     try:
@@ -107,13 +93,8 @@ def write_dump(files: FileSystem, directory: Path, sequence: int, data: bytes) -
     """Write a dump. Raises `OSError`; then nothing of the dump stays on disk."""
     path = dump_path(directory, sequence)
     temporary = path.with_suffix(".index.tmp")
-    descriptor = files.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
     try:
-        try:
-            write_exactly(files, descriptor, [data], 0)
-            files.sync_data(descriptor)
-        finally:
-            files.close(descriptor)
+        write_file(files, temporary, data, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
         files.rename(temporary, path)
     except BaseException:
         with contextlib.suppress(OSError):
@@ -125,18 +106,11 @@ def load_dump(
     files: FileSystem, directory: Path, header: SegmentHeader, end: int
 ) -> SegmentIndex | None:
     """Return a sealed segment's index from its dump, None without a good dump."""
-    path = dump_path(directory, header.sequence)
     try:
-        descriptor = files.open(path, os.O_RDONLY)
-    except OSError:
-        return None
-    try:
-        data = read_exactly(files, descriptor, files.size(descriptor), 0)
+        data = read_file(files, dump_path(directory, header.sequence))
     except OSError:
         # Perhaps the segment itself can be read.
         return None
-    finally:
-        files.close(descriptor)
     return decode_dump(data, header, end)
 
 

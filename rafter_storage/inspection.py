@@ -18,7 +18,7 @@ from rafter_core.entries import Entry, HardState
 from rafter_core.errors import DecodeError
 from rafter_core.serializer import unpack_entries
 from rafter_storage.errors import StorageError
-from rafter_storage.file_system import FileSystem, read_exactly
+from rafter_storage.file_system import FileSystem, read_exactly, read_file
 from rafter_storage.group_metadata import GroupMetadata, unpack_metadata
 from rafter_storage.index_dump import decode_dump, dump_path, dumped_sequence_of
 from rafter_storage.record import (
@@ -324,11 +324,7 @@ def read_dump(
     try:
         if files.status(path) is None:
             return False
-        descriptor = files.open(path, os.O_RDONLY)
-        try:
-            data = read_exactly(files, descriptor, files.size(descriptor), 0)
-        finally:
-            files.close(descriptor)
+        data = read_file(files, path)
     except OSError as error:
         if error.errno == errno.EIO:
             return True

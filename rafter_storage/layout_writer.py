@@ -6,6 +6,7 @@ the caller replaces the identity, which commits the new layout.
 
 import contextlib
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from rafter_core.entries import Entry, HardState, entries_bytes
@@ -62,6 +63,7 @@ def group_copy(manager: SegmentManager, group: int) -> GroupCopy:
     return GroupCopy(group, log, log.initial_state()[0], manager.metadata(group))
 
 
+@dataclass(eq=False, repr=False)
 class LayoutWriter:
     """Writes the layout that the identity `target` names. Call `check_place`, then `write`.
 
@@ -69,26 +71,20 @@ class LayoutWriter:
     called periodically. `draw` generates the seeds of new segments.
     """
 
-    def __init__(
-        self,
-        directory: DataDirectory,
-        target: Identity,
-        segment_bytes: int,
-        report: Callable[[ReshardingProgress], None],
-        draw: Callable[[], int],
-    ) -> None:
-        self._directory = directory
-        self._target = target
-        self._segment_bytes = segment_bytes
-        self._report = report
-        self._draw = draw
+    directory: DataDirectory
+    target: Identity
+    segment_bytes: int
+    report: Callable[[ReshardingProgress], None]
+    draw: Callable[[], int]
+
+    def __post_init__(self) -> None:
         self._progress = ReshardingProgress(0, 0, 0, 0)
         self.wanted_bytes = 0
 
     def check_place(self) -> None:
         """Raise `DataDirectoryError` if the layout exists. Raises `OSError`."""
-        tree = self._directory.layout_directory(self._target.layout)
-        if self._directory.files.status(tree) is not None:
+        tree = self.directory.layout_directory(self.target.layout)
+        if self.directory.files.status(tree) is not None:
             raise DataDirectoryError(f"{tree} is in the way: remove it, nothing in it is used")
 
     def write(self, shards: list[list[GroupCopy]], live_bytes: int) -> None:
@@ -99,9 +95,9 @@ class LayoutWriter:
         groups = sum(map(len, shards))
         self._check_space(live_bytes + _RECORD_BYTES * groups)
         self._progress = self._progress._replace(groups_total=groups)
-        self._directory.make_layout(self._target.layout, self._target.shards)
+        self.directory.make_layout(self.target.layout, self.target.shards)
         for shard, sources in enumerate(shards):
-            self._manager(self._target.layout, shard).create()
+            self._manager(self.target.layout, shard).create()
             if sources:
                 self._fill(shard, sources)
                 self._verify(shard, sources)
@@ -116,30 +112,30 @@ class LayoutWriter:
     def _manager(self, layout: int, shard: int) -> SegmentManager:
         """Return a log without entries in memory and without spares, which are not needed here."""
         return SegmentManager(
-            self._directory.shard_directory(layout, shard),
-            segment_bytes=self._segment_bytes,
+            self.directory.shard_directory(layout, shard),
+            segment_bytes=self.segment_bytes,
             tail_bytes_max=0,
             spares_max=0,
-            files=self._directory.files,
-            draw=self._draw,
+            files=self.directory.files,
+            draw=self.draw,
         )
 
     def _check_space(self, live_bytes: int) -> None:
         """Raise `DataDirectoryError` if the disk has no space for the copy."""
-        self.wanted_bytes = live_bytes + self._target.shards * self._segment_bytes
-        free_bytes = self._directory.files.free_bytes(self._directory.path)
+        self.wanted_bytes = live_bytes + self.target.shards * self.segment_bytes
+        free_bytes = self.directory.files.free_bytes(self.directory.path)
         self._progress = self._progress._replace(bytes_total=live_bytes)
         if free_bytes < self.wanted_bytes:
             raise DataDirectoryError(
-                f"this takes about {self.wanted_bytes} bytes below {self._directory.path}, "
+                f"this takes about {self.wanted_bytes} bytes below {self.directory.path}, "
                 f"and {free_bytes} are free"
             )
 
     def _fill(self, shard: int, sources: list[GroupCopy]) -> None:
         """Copy groups to the log of one new shard, durable on return."""
         with contextlib.ExitStack() as stack:
-            manager = self.open_log(self._target.layout, shard, stack)
-            copier = _Copier(manager, min(_JOB_BYTES_MAX, self._segment_bytes // _JOBS_PER_SEGMENT))
+            manager = self.open_log(self.target.layout, shard, stack)
+            copier = _Copier(manager, min(_JOB_BYTES_MAX, self.segment_bytes // _JOBS_PER_SEGMENT))
             for number, source in enumerate(sources, self._progress.groups_done + 1):
                 for bytes_written in copier.copy(source):
                     self._advance(bytes_written)
@@ -150,7 +146,7 @@ class LayoutWriter:
     def _verify(self, shard: int, sources: list[GroupCopy]) -> None:
         """Recover a new log as a start does, and check it: the old log will be removed."""
         with contextlib.ExitStack() as stack:
-            manager = self.open_log(self._target.layout, shard, stack)
+            manager = self.open_log(self.target.layout, shard, stack)
             for source in sources:
                 _check_copy(manager, source)
             manager.close()
@@ -158,7 +154,7 @@ class LayoutWriter:
     def _advance(self, bytes_written: int) -> None:
         bytes_done = self._progress.bytes_done + bytes_written
         self._progress = self._progress._replace(bytes_done=bytes_done)
-        self._report(self._progress)
+        self.report(self._progress)
 
 
 class _Copier:

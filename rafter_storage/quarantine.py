@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from rafter_storage.data_directory import is_directory, remove_tree
-from rafter_storage.file_system import FileSystem, read_exactly, replace_file, write_exactly
+from rafter_storage.file_system import FileSystem, opened, read_exactly, replace_file, write_exactly
 
 QUARANTINE_NAME = "damaged"
 BYTES_MAX = 1 << 30
@@ -87,11 +87,8 @@ class Quarantine:
 
     def _copy(self, source: Path, target: Path) -> None:
         files = self._files
-        with contextlib.ExitStack() as stack:
-            reading = files.open(source, os.O_RDONLY)
-            stack.callback(files.close, reading)
-            writing = files.open(target, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
-            stack.callback(files.close, writing)
+        flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC
+        with opened(files, source) as reading, opened(files, target, flags) as writing:
             for offset in range(0, files.size(reading), _COPY_BYTES):
                 block = read_exactly(files, reading, _COPY_BYTES, offset)
                 write_exactly(files, writing, [block], offset)

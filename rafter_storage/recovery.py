@@ -11,13 +11,12 @@ Recovery changes no file.
 from __future__ import annotations
 
 import logging
-import os
 from pathlib import Path
 from typing import NamedTuple
 
 from rafter_core.log_event import LogEvent
 from rafter_storage.errors import Damage
-from rafter_storage.file_system import FileSystem, read_exactly
+from rafter_storage.file_system import FileSystem, read_file
 from rafter_storage.group_state import GroupLogState
 from rafter_storage.index_dump import load_dump
 from rafter_storage.log_directory import find_loss
@@ -128,11 +127,7 @@ class Recovery:
     def _read_header(self, sequence: int) -> SegmentHeader | None:
         """Read a segment's header, and check it against the file's name; None if it is damaged."""
         path = segment_path(self._directory, sequence)
-        descriptor = self._files.open(path, os.O_RDONLY)
-        try:
-            block = read_exactly(self._files, descriptor, HEADER_BYTES, 0)
-        finally:
-            self._files.close(descriptor)
+        block = read_file(self._files, path, HEADER_BYTES)
         header = decode_header(path, block)
         if header is None:
             self._damage_shard(Damage(path, 0, "the segment's header is damaged"))

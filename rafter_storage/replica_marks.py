@@ -12,15 +12,18 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 from pathlib import Path
 from typing import NamedTuple
 
-from xxhash import xxh3_64_intdigest
-
 from rafter_storage.data_directory import is_directory, replicas_directory
 from rafter_storage.errors import DataDirectoryError
-from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem, read_exactly, replace_file
+from rafter_storage.file_system import (
+    REAL_FILE_SYSTEM,
+    FileSystem,
+    read_file,
+    replace_file,
+)
+from rafter_storage.identity import json_checksum
 
 MARK_FORMAT = 1
 
@@ -53,17 +56,13 @@ class ReplicaMarks:
         try:
             if files.status(path) is None:
                 return None
-            descriptor = files.open(path, os.O_RDONLY)
-            try:
-                data = read_exactly(files, descriptor, _FILE_BYTES_MAX, 0)
-            finally:
-                files.close(descriptor)
+            data = read_file(files, path, _FILE_BYTES_MAX)
         except OSError as error:
             raise DataDirectoryError(f"cannot read {path}: {error}") from error
         try:
             fields = json.loads(data)
             checksum = fields.pop("checksum")
-            if fields["format"] != MARK_FORMAT or checksum != _checksum(fields):
+            if fields["format"] != MARK_FORMAT or checksum != json_checksum(fields):
                 raise ValueError("its format or its checksum is wrong")
             return ReplicaMark(int(fields["replica"]), bool(fields["is_gone"]))
         except (KeyError, TypeError, ValueError, AttributeError) as error:
@@ -74,7 +73,7 @@ class ReplicaMarks:
         files, directory = self._files, self._directory
         path, temporary = directory / str(group), directory / f"{group}.tmp"
         fields: dict[str, object] = {"format": MARK_FORMAT, "group": group, **mark._asdict()}
-        fields["checksum"] = _checksum(fields)
+        fields["checksum"] = json_checksum(fields)
         try:
             if not is_directory(files, directory):
                 _make(files, directory)
@@ -87,7 +86,3 @@ def _make(files: FileSystem, directory: Path) -> None:
     with contextlib.suppress(FileExistsError):  # another shard of the node was quicker
         files.make_directory(directory)
     files.sync_directory(directory.parent)
-
-
-def _checksum(fields: dict[str, object]) -> str:
-    return f"{xxh3_64_intdigest(json.dumps(fields, sort_keys=True).encode()):016x}"

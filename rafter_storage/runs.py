@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import errno
 import json
-import os
 import secrets
 import struct
 import time
@@ -21,7 +20,11 @@ from xxhash import xxh3_64_hexdigest
 
 from rafter_storage.data_directory import RUNS_NAME, RUNS_TEMPORARY_NAME
 from rafter_storage.errors import DataDirectoryError
-from rafter_storage.file_system import FileSystem, read_exactly, replace_file
+from rafter_storage.file_system import (
+    FileSystem,
+    read_file,
+    replace_file,
+)
 
 FORMAT: Final = 1
 RUNS_MAX: Final = 32
@@ -84,11 +87,7 @@ def load_runs(files: FileSystem, directory: Path) -> Runs | None:
     path = directory / RUNS_NAME
     if files.status(path) is None:
         return None
-    descriptor = files.open(path, os.O_RDONLY)
-    try:
-        data = bytes(read_exactly(files, descriptor, files.size(descriptor), 0))
-    finally:
-        files.close(descriptor)
+    data = read_file(files, path)
     checksum, _, body = data.partition(b"\n")
     if checksum != xxh3_64_hexdigest(body).encode():
         raise ValueError(f"{path}: its checksum does not match")

@@ -10,14 +10,13 @@ bad one. A bad record with such a proof is *damage*, and is never cut off.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from rafter_core.errors import DecodeError
 from rafter_storage.errors import StorageError
-from rafter_storage.file_system import FileSystem, read_exactly
+from rafter_storage.file_system import FileSystem, opened, read_exactly
 from rafter_storage.group_metadata import unpack_metadata
 from rafter_storage.index import Slot
 from rafter_storage.record import (
@@ -82,8 +81,7 @@ def scan_sealed(
     and `OSError` from reads.
     """
     path = segment_path(directory, header.sequence)
-    descriptor = files.open(path, os.O_RDONLY)
-    try:
+    with opened(files, path) as descriptor:
         offset, chain = HEADER_BYTES, header.seed
         window, window_offset = b"", 0
         while offset < end:
@@ -102,8 +100,6 @@ def scan_sealed(
             _enter(path, index, prefix, offset, body)
             offset += align(prefix.length)
             chain = prefix.checksum
-    finally:
-        files.close(descriptor)
     return None
 
 

@@ -12,7 +12,7 @@ The first start of a node is the change from no shards to the configured number.
 import contextlib
 import errno
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from rafter_core.log_event import LogEvent
 from rafter_storage.data_directory import DataDirectory, remove_tree
@@ -20,7 +20,6 @@ from rafter_storage.errors import CorruptionError, DataDirectoryError, StorageEr
 from rafter_storage.identity import Identity
 from rafter_storage.layout_writer import GroupCopy, LayoutWriter, ReshardingProgress, group_copy
 from rafter_storage.segment import draw_seed
-from rafter_storage.segment_manager import SegmentManager
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -51,13 +50,12 @@ def apply_shard_count(
     if identity.shards == shards:
         return identity
     target = identity._replace(layout=identity.layout + 1, shards=shards)
-    resharding = _Resharding(directory, identity, target, shard_of, segment_bytes, report, draw)
+    writer = LayoutWriter(directory, target, segment_bytes, report, draw)
     try:
-        with contextlib.ExitStack() as stack:
-            resharding.run(stack)
+        _copy_groups(writer, identity, shard_of)
     except (OSError, StorageError) as error:
         remove_other_layouts(directory, identity.layout)
-        wanted_bytes = resharding.wanted_bytes if _is_disk_full(error) else 0
+        wanted_bytes = writer.wanted_bytes if _is_disk_full(error) else 0
         raise _refusal(identity, shards, error, wanted_bytes) from error
     try:
         target.store(directory)
@@ -110,62 +108,33 @@ def _is_disk_full(error: BaseException | None) -> bool:
     return False
 
 
-class _Resharding:
-    """One copy of all groups from the old layout to the new one."""
+def _copy_groups(
+    writer: LayoutWriter, identity: Identity, shard_of: Callable[[int, int], int]
+) -> None:
+    """Copy all groups from the old layout. On return the new one is complete and durable.
 
-    def __init__(
-        self,
-        directory: DataDirectory,
-        identity: Identity,
-        target: Identity,
-        shard_of: Callable[[int, int], int],
-        segment_bytes: int,
-        report: Callable[[ReshardingProgress], None],
-        draw: Callable[[], int],
-    ) -> None:
-        self._directory = directory
-        self._identity = identity
-        self._target = target
-        self._shard_of = shard_of
-        self._writer = LayoutWriter(directory, target, segment_bytes, report, draw)
-
-    @property
-    def wanted_bytes(self) -> int:
-        """The size of the new layout in bytes; 0 while unknown."""
-        return self._writer.wanted_bytes
-
-    def run(self, stack: contextlib.ExitStack) -> None:
-        """Copy all groups. On return the new layout is complete and durable.
-
-        Raises `OSError` and `StorageError`.
-        """
-        self._writer.check_place()
-        managers = list(self._old_managers(stack))
-        shards: list[list[GroupCopy]] = [[] for _ in range(self._target.shards)]
-        for manager in managers:
-            for source in (group_copy(manager, group) for group in manager.groups()):
-                shards[self._shard_of(source.group, self._target.shards)].append(source)
-        self._writer.write(shards, sum(manager.statistics().live_bytes for manager in managers))
-        for manager in managers:
-            manager.close()
-
-    def _old_managers(self, stack: contextlib.ExitStack) -> Iterator[SegmentManager]:
-        """Recover the log of each shard."""
-        identity = self._identity
+    Raises `OSError` and `StorageError`.
+    """
+    writer.check_place()
+    with contextlib.ExitStack() as stack:
+        managers = []
+        shards: list[list[GroupCopy]] = [[] for _ in range(writer.target.shards)]
         for shard in range(identity.shards):
-            manager = self._writer.open_log(identity.layout, shard, stack)
-            if manager.shard_damage is not None:
-                raise CorruptionError(manager.shard_damage, None)
-            if manager.truncation is not None:
-                raise CorruptionError(manager.truncation, None)
+            manager = writer.open_log(identity.layout, shard, stack)
+            managers.append(manager)
+            if damage := manager.shard_damage or manager.truncation:
+                raise CorruptionError(damage, None)
             for group, damage in sorted(manager.damaged.items()):
                 raise CorruptionError(damage, group)
             for group in manager.groups():
-                owner = self._shard_of(group, identity.shards)
+                owner = shard_of(group, identity.shards)
                 if owner != shard:
-                    wal = self._directory.wal_directory(identity.layout, shard)
+                    wal = writer.directory.wal_directory(identity.layout, shard)
                     raise DataDirectoryError(
                         f"{wal} has the group {group}, which belongs to shard {owner}: the valid "
                         "copy is unknown"
                     )
-            yield manager
+                shards[shard_of(group, len(shards))].append(group_copy(manager, group))
+        writer.write(shards, sum(manager.statistics().live_bytes for manager in managers))
+        for manager in managers:
+            manager.close()

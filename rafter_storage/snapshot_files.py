@@ -12,7 +12,13 @@ from typing import NoReturn
 from xxhash import xxh3_64, xxh3_64_intdigest
 
 from rafter_storage.errors import Damage, SnapshotCorrupted, StorageError
-from rafter_storage.file_system import FileSystem, read_exactly, write_exactly
+from rafter_storage.file_system import (
+    FileSystem,
+    read_exactly,
+    read_file,
+    write_exactly,
+    write_file,
+)
 from rafter_storage.snapshot_manifest import (
     MANIFEST_BYTES_MAX,
     MANIFEST_NAME,
@@ -199,12 +205,7 @@ def write_manifest(
     `InvariantError` for an invalid manifest.
     """
     data = encode_manifest(manifest)
-    descriptor = files.open(directory / MANIFEST_NAME, os.O_WRONLY if is_existing else _CREATE)
-    try:
-        write_exactly(files, descriptor, [data], 0)
-        files.sync_data(descriptor)
-    finally:
-        files.close(descriptor)
+    write_file(files, directory / MANIFEST_NAME, data, os.O_WRONLY if is_existing else _CREATE)
 
 
 def read_manifest(
@@ -243,11 +244,7 @@ def _read_bounded(files: FileSystem, path: Path) -> bytes:
         raise InvalidManifest(0, "this is not a regular file")
     if status.size > MANIFEST_BYTES_MAX:
         raise InvalidManifest(0, f"a manifest cannot have {status.size} bytes")
-    descriptor = files.open(path, os.O_RDONLY)
-    try:
-        return read_exactly(files, descriptor, status.size, 0)
-    finally:
-        files.close(descriptor)
+    return read_file(files, path, status.size)
 
 
 def _raise_unreadable(path: Path, offset: int, error: OSError) -> NoReturn:

@@ -2,6 +2,7 @@
 
 import socket
 import struct
+from dataclasses import asdict, dataclass
 from typing import NamedTuple
 
 _TCP_INFO_BYTES = 104
@@ -11,6 +12,7 @@ _ROUND_TRIP = struct.Struct("=I")
 _ROUND_TRIP_OFFSET = 68
 
 
+@dataclass(eq=False, slots=True)
 class Counters:
     """Totals since the start of this shard's transport. Written on its loop only.
 
@@ -23,48 +25,29 @@ class Counters:
     did not accept the certificate of the other.
     """
 
-    __slots__ = (
-        "bad_frames_total",
-        "bytes_received_total",
-        "bytes_sent_total",
-        "connect_failures_total",
-        "connections_accepted_total",
-        "connections_idle_total",
-        "connections_over_limit_total",
-        "frames_received_total",
-        "frames_sent_total",
-        "handshakes_refused_total",
-        "items_oversized_total",
-        "links_down_total",
-        "links_up_total",
-        "posts_refused_total",
-        "raft_dropped_total",
-        "tls_refused_total",
-    )
-
-    def __init__(self) -> None:
-        self.frames_sent_total = 0
-        self.bytes_sent_total = 0
-        self.frames_received_total = 0
-        self.bytes_received_total = 0
-        self.bad_frames_total = 0
-        self.raft_dropped_total = 0
-        self.posts_refused_total = 0
-        self.items_oversized_total = 0
-        self.links_up_total = 0
-        self.links_down_total = 0
-        self.connect_failures_total = 0
-        self.connections_accepted_total = 0
-        self.connections_idle_total = 0
-        self.connections_over_limit_total = 0
-        self.handshakes_refused_total = 0
-        self.tls_refused_total = 0
+    bad_frames_total: int = 0
+    bytes_received_total: int = 0
+    bytes_sent_total: int = 0
+    connect_failures_total: int = 0
+    connections_accepted_total: int = 0
+    connections_idle_total: int = 0
+    connections_over_limit_total: int = 0
+    frames_received_total: int = 0
+    frames_sent_total: int = 0
+    handshakes_refused_total: int = 0
+    items_oversized_total: int = 0
+    links_down_total: int = 0
+    links_up_total: int = 0
+    posts_refused_total: int = 0
+    raft_dropped_total: int = 0
+    tls_refused_total: int = 0
 
     def as_dict(self) -> dict[str, int]:
         """Return all totals by name."""
-        return {name: getattr(self, name) for name in self.__slots__}
+        return asdict(self)
 
 
+@dataclass(eq=False, slots=True)
 class PeerCounters:
     """Totals of one node since the start of this shard's exchanger. Written on its loop only.
 
@@ -72,20 +55,11 @@ class PeerCounters:
     totals cover its other shards.
     """
 
-    __slots__ = (
-        "bytes_received_total",
-        "bytes_sent_total",
-        "frames_received_total",
-        "frames_sent_total",
-        "refused_total",
-    )
-
-    def __init__(self) -> None:
-        self.frames_sent_total = 0
-        self.bytes_sent_total = 0
-        self.frames_received_total = 0
-        self.bytes_received_total = 0
-        self.refused_total = 0
+    bytes_received_total: int = 0
+    bytes_sent_total: int = 0
+    frames_received_total: int = 0
+    frames_sent_total: int = 0
+    refused_total: int = 0
 
 
 class PeerState(NamedTuple):

@@ -6,7 +6,7 @@ and one for TLS and the handshake together.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, Protocol, cast
+from typing import NamedTuple, cast
 
 from rafter_transport.addresses import format_address
 from rafter_transport.handshake import (
@@ -37,16 +37,6 @@ class Dialled(NamedTuple):
 
     link: SocketLink
     remote: Hello
-
-
-class LaneHandler(Protocol):
-    """Uses a connection of a lane, in both directions."""
-
-    def received(self, payload: bytes) -> None:
-        """Process one frame."""
-
-    def lost(self, link: SocketLink) -> None:
-        """Handle the loss of the connection, for the reason in `link.error`. Called once."""
 
 
 async def dial(
@@ -108,41 +98,6 @@ async def dial(
         raise
     attempt.is_done = True
     return Dialled(link, remote)
-
-
-async def dial_lane(
-    node: int,
-    shard: int,
-    lane: Lane,
-    handler: LaneHandler,
-    *,
-    hello: Hello,
-    registry: Registry,
-    limits: Limits,
-    frame_bytes_max: int,
-    loop: asyncio.AbstractEventLoop,
-    tls: PeerTls | None = None,
-    connect: Connect | None = None,
-) -> SocketLink:
-    """Dial a connection that is used in both directions; `handler` gets its frames and its end.
-
-    Raises the errors of `dial`.
-    """
-    dialled = await dial(
-        node,
-        shard,
-        lane,
-        hello=hello,
-        registry=registry,
-        limits=limits,
-        tls=tls,
-        on_lost=handler.lost,
-        loop=loop,
-        connect=connect,
-    )
-    dialled.link.on_frame = handler.received
-    dialled.link.set_frame_bytes_max(frame_bytes_max)
-    return dialled.link
 
 
 class _Attempt:

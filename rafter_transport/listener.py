@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Protocol, cast
 
 from rafter_core.log_event import LogEvent, logfmt
@@ -51,6 +52,7 @@ class AcceptedLaneHandler(Protocol):
 OpenLane = Callable[[SocketLink, Hello], AcceptedLaneHandler]
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class Listener:
     """One shard's peer port.
 
@@ -67,26 +69,16 @@ class Listener:
     TLS and the handshake. The certificate must be that of the node which the hello names.
     """
 
-    def __init__(
-        self,
-        *,
-        hello: Hello,
-        registry: Registry,
-        limits: Limits,
-        counters: Counters,
-        receive: Receive,
-        on_hello: Callable[[Hello], None],
-        loop: asyncio.AbstractEventLoop,
-        tls: PeerTls | None = None,
-    ) -> None:
-        self.hello = hello
-        self.registry = registry
-        self.limits = limits
-        self.counters = counters
-        self.receive = receive
-        self.on_hello = on_hello
-        self.loop = loop
-        self.tls = tls
+    hello: Hello
+    registry: Registry
+    limits: Limits
+    counters: Counters
+    receive: Receive
+    on_hello: Callable[[Hello], None]
+    loop: asyncio.AbstractEventLoop
+    tls: PeerTls | None = None
+
+    def __post_init__(self) -> None:
         self.log = PeerLog(logger)
         self.lanes: dict[int, OpenLane] = {}
         self.on_refused: Callable[[Hello], None] | None = None

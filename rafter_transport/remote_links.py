@@ -4,11 +4,14 @@ Each side dials. The connection that a shard has dialled carries what the shard 
 shard receives comes on connections that its listener has accepted.
 """
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 import logging
 import random
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from rafter_core.log_event import LogEvent
 from rafter_transport.addresses import format_address
@@ -38,59 +41,30 @@ class PeerLink:
 
     `run` is its one task. It tries the newest address of the node first, and after each failure the
     next of the others that the registry knows: the newest may be wrong, and all nodes of a cluster
-    may have moved at once. `on_hello` is called with each hello that has passed all checks. Then
-    `on_up(self)` is called: `socket_link` can send. `on_down(self)` is called once for each
-    `on_up`, when that connection is lost.
+    may have moved at once. Each connection is reported to the owner's `on_up` and `on_down`.
 
     `has_tried`: at least one attempt has succeeded or failed. `refusal` is the code with which the
     peer has refused the last attempt, empty if it has not.
     """
 
-    __slots__ = ("_backoff", "_counters", "_failures", "_hello", "_limits", "_liveness", "_log",
-                 "_loop", "_on_down", "_on_hello", "_on_up", "_peer_seen", "_registry", "_tls",
-                 "has_tried", "node", "refusal", "shard", "socket_link")  # fmt: skip
-
-    def __init__(
-        self,
-        node: int,
-        shard: int,
-        *,
-        hello: Hello,
-        registry: Registry,
-        limits: Limits,
-        counters: Counters,
-        on_up: Callable[["PeerLink"], None],
-        on_down: Callable[["PeerLink"], None],
-        on_hello: Callable[[Hello], object],
-        loop: asyncio.AbstractEventLoop,
-        generator: random.Random,
-        tls: PeerTls | None = None,
-    ) -> None:
+    def __init__(self, owner: RemoteLinks, node: int, shard: int) -> None:
         self.node = node
         self.shard = shard
         self.socket_link: SocketLink | None = None
         self.has_tried = False
         self.refusal = ""
-        self._hello = hello
-        self._registry = registry
-        self._limits = limits
-        self._tls = tls
-        self._counters = counters
+        self._owner = owner
         # Failed attempts since the last connection; the number selects the address.
         self._failures = 0
-        self._on_up = on_up
-        self._on_down = on_down
-        self._on_hello = on_hello
-        self._loop = loop
         self._liveness: Liveness | None = None
         self._peer_seen = asyncio.Event()
         self._log = PeerLog(logger)
         self._backoff = Backoff(
-            limits.reconnect_base_seconds,
-            limits.reconnect_factor,
-            limits.reconnect_cap_seconds,
+            owner.limits.reconnect_base_seconds,
+            owner.limits.reconnect_factor,
+            owner.limits.reconnect_cap_seconds,
             None,
-            generator,
+            owner.generator,
         )
 
     @property
@@ -116,21 +90,22 @@ class PeerLink:
 
     async def run(self) -> None:
         """Keep the link up until cancelled. A cancelled run leaves no socket open."""
+        owner = self._owner
         while True:
             link = await retry(self._connect, self._backoff, self._delay, failures=FAILURES)
-            up_since_seconds = self._loop.time()
+            up_since_seconds = owner.loop.time()
             try:
                 # Shielded, as the future belongs to the link and not to this wait.
                 await asyncio.shield(link.lost)
             finally:
                 if not link.lost.done():
                     link.close()
-            if self._loop.time() - up_since_seconds > self._limits.reconnect_cap_seconds:
+            if owner.loop.time() - up_since_seconds > owner.limits.reconnect_cap_seconds:
                 self._backoff.reset()
             delay_seconds = self._backoff.next_delay()
             assert delay_seconds is not None
             # A peer that accepts and hangs up must not be dialled in a tight loop.
-            least_seconds = min(delay_seconds, self._limits.reconnect_base_seconds)
+            least_seconds = min(delay_seconds, owner.limits.reconnect_base_seconds)
             await asyncio.sleep(least_seconds)
             await self._delay(delay_seconds - least_seconds)
 
@@ -145,18 +120,19 @@ class PeerLink:
 
         The same failure is logged once a minute.
         """
-        addresses = self._registry.peer_addresses(self.node, self.shard)
+        owner = self._owner
+        addresses = owner.registry.peer_addresses(self.node, self.shard)
         try:
             dialled = await dial(
                 self.node,
                 self.shard,
                 Lane.EXCHANGE,
-                hello=self._hello,
-                registry=self._registry,
-                limits=self._limits,
-                tls=self._tls,
+                hello=owner.hello,
+                registry=owner.registry,
+                limits=owner.limits,
+                tls=owner.tls,
                 on_lost=self._lost,
-                loop=self._loop,
+                loop=owner.loop,
                 address=addresses[self._failures % len(addresses)],
             )
         except FAILURES as error:
@@ -165,14 +141,14 @@ class PeerLink:
             self.refusal = ""
             if isinstance(error, HandshakeRefusedError) and error.by_peer:
                 self.refusal = error.code
-            self._counters.connect_failures_total += 1
+            owner.counters.connect_failures_total += 1
             reason = type(error).__name__
             if isinstance(error, HandshakeError):
                 reason = error.code
             if isinstance(error, HandshakeRefusedError):
-                self._counters.handshakes_refused_total += 1
+                owner.counters.handshakes_refused_total += 1
             if isinstance(error, TlsRefusedError):
-                self._counters.tls_refused_total += 1
+                owner.counters.tls_refused_total += 1
             event = LogEvent("cannot connect", **self._facts, error=str(error) or reason)
             self._log.report(self.name, reason, event)
             raise
@@ -181,13 +157,17 @@ class PeerLink:
         self.refusal = ""
         link, remote = dialled
         self.socket_link = link
-        version = common_version(self._hello, remote)
+        version = common_version(owner.hello, remote)
         facts = self._facts
         logger.info(LogEvent("connected", **facts, address=link.peer_host, version=version))
         link.on_frame = self._received
-        self._liveness = Liveness(link, self._limits.idle_seconds, self._loop)
-        self._on_hello(remote)
-        self._on_up(self)
+        self._liveness = Liveness(link, owner.limits.idle_seconds, owner.loop)
+        owner.take_hello(remote)
+        owner.open_links.add(link)
+        if owner.is_closed:
+            link.abort()
+        else:
+            owner.on_up(self.node, self.shard, link)
         return link
 
     def _received(self, payload: bytes) -> None:
@@ -200,12 +180,14 @@ class PeerLink:
         if self._liveness is not None:
             self._liveness.stop()
         if isinstance(link.error, IdleError):
-            self._counters.connections_idle_total += 1
+            self._owner.counters.connections_idle_total += 1
         logger.info(LogEvent("connection lost", **self._facts, reason=link.error or "closed"))
-        self._on_down(self)
+        self._owner.open_links.discard(link)
+        self._owner.on_down(self.node, self.shard, link)
         self.socket_link = None
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class RemoteLinks:
     """The links that one shard dials. Every method is called on `loop`, its shard's.
 
@@ -213,33 +195,21 @@ class RemoteLinks:
     when it is lost.
     """
 
-    def __init__(
-        self,
-        *,
-        hello: Hello,
-        registry: Registry,
-        limits: Limits,
-        counters: Counters,
-        open_links: OpenLinks,
-        on_up: Callable[[int, int, SocketLink], None],
-        on_down: Callable[[int, int, SocketLink], None],
-        loop: asyncio.AbstractEventLoop,
-        generator: random.Random,
-        tls: PeerTls | None,
-    ) -> None:
-        self._hello = hello
-        self._registry = registry
-        self._limits = limits
-        self._counters = counters
-        self._open_links = open_links
-        self._on_up = on_up
-        self._on_down = on_down
-        self._loop = loop
-        self._generator = generator
-        self._tls = tls
+    hello: Hello
+    registry: Registry
+    limits: Limits
+    counters: Counters
+    open_links: OpenLinks
+    on_up: Callable[[int, int, SocketLink], None]
+    on_down: Callable[[int, int, SocketLink], None]
+    loop: asyncio.AbstractEventLoop
+    generator: random.Random
+    tls: PeerTls | None
+
+    def __post_init__(self) -> None:
         self._peer_links: dict[tuple[int, int], tuple[PeerLink, asyncio.Task[None]]] = {}
         self._is_started = False
-        self._is_closed = False
+        self.is_closed = False
 
     def start(self) -> None:
         """Begin to dial every other node of the registry."""
@@ -249,16 +219,16 @@ class RemoteLinks:
     def dial_new_nodes(self) -> None:
         """Dial newly registered nodes. Does nothing before `start`."""
         if self._is_started:
-            for node in self._registry.nodes():
+            for node in self.registry.nodes():
                 self._dial_node(node)
 
     def dial_known_shard(self, node: int, shard: int) -> None:
         """Dial the destination of an item, if that shard is known to exist."""
-        if node == self._hello.node_id:
-            if shard == self._hello.shard:
+        if node == self.hello.node_id:
+            if shard == self.hello.shard:
                 raise ValueError("a shard does not post to itself")
             return
-        shards = self._registry.shard_count(node)
+        shards = self.registry.shard_count(node)
         if shards is not None and 0 <= shard < shards:
             self._dial(node, shard)
 
@@ -281,7 +251,7 @@ class RemoteLinks:
 
     def take_accepted_hello(self, remote: Hello) -> None:
         """Handle the verified hello of an incoming node, which may have a new address."""
-        if not self._is_closed and self._take_hello(remote):
+        if not self.is_closed and self.take_hello(remote):
             address = format_address(remote.peer_host, remote.peer_port)
             logger.info(LogEvent("address of peer changed", peer=remote.node_id, address=address))
             self.redial(remote.node_id)
@@ -302,7 +272,7 @@ class RemoteLinks:
 
     def close(self) -> None:
         """Dial nothing from now on. `OpenLinks` waits for the tasks that are cancelled here."""
-        self._is_closed = True
+        self.is_closed = True
         for _, task in self._peer_links.values():
             task.cancel()
 
@@ -312,61 +282,33 @@ class RemoteLinks:
         Shard 0 reports the node's shard count. Its link is always kept, so that a restart with a
         different count is noticed.
         """
-        if node == self._hello.node_id:
+        if node == self.hello.node_id:
             return
         self._dial(node, 0)
-        shards = self._registry.shard_count(node)
+        shards = self.registry.shard_count(node)
         if shards is not None:
-            self._dial(node, self._hello.shard % shards)
+            self._dial(node, self.hello.shard % shards)
 
     def _dial(self, node: int, shard: int) -> None:
         """Start a persistent link to a remote shard, unless one exists."""
-        if self._is_closed or (node, shard) in self._peer_links:
+        if self.is_closed or (node, shard) in self._peer_links:
             return
-        peer_link = PeerLink(
-            node,
-            shard,
-            hello=self._hello,
-            registry=self._registry,
-            limits=self._limits,
-            counters=self._counters,
-            on_up=self._peer_link_up,
-            on_down=self._peer_link_down,
-            on_hello=self._take_hello,
-            loop=self._loop,
-            generator=self._generator,
-            tls=self._tls,
-        )
-        task = self._open_links.start_task(peer_link.run())
+        peer_link = PeerLink(self, node, shard)
+        task = self.open_links.start_task(peer_link.run())
         self._peer_links[node, shard] = (peer_link, task)
 
-    def _take_hello(self, remote: Hello) -> bool:
+    def take_hello(self, remote: Hello) -> bool:
         """Handle a verified hello, and dial this shard's partner on that node.
 
         Returns whether the node's address has changed.
         """
-        if self._is_closed:
+        if self.is_closed:
             return False
         node = remote.node_id
-        has_moved = self._registry.learn(remote)
+        has_moved = self.registry.learn(remote)
         gone = [key for key in self._peer_links if key[0] == node and key[1] >= remote.shards]
         for key in gone:
             # The node came back with fewer shards: this shard does not exist any more.
             self._end(key)
-        self._dial(node, self._hello.shard % remote.shards)
+        self._dial(node, self.hello.shard % remote.shards)
         return has_moved
-
-    def _peer_link_up(self, peer_link: PeerLink) -> None:
-        link = peer_link.socket_link
-        assert link is not None
-        self._open_links.add(link)
-        if self._is_closed:
-            link.abort()
-        else:
-            self._on_up(peer_link.node, peer_link.shard, link)
-
-    def _peer_link_down(self, peer_link: PeerLink) -> None:
-        link = peer_link.socket_link
-        assert link is not None
-        self._open_links.discard(link)
-        self._on_down(peer_link.node, peer_link.shard, link)

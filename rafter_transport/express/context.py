@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import TypeVar
 
 from rafter_transport.express.limits import ExpressLimits
@@ -46,6 +46,7 @@ class Throttle:
         return max(0.0, -self._level_bytes / self._rate)
 
 
+@dataclass(eq=False, slots=True)
 class ExpressCounters:
     """Totals since the start of this shard's express. Written on its loop only.
 
@@ -54,42 +55,30 @@ class ExpressCounters:
     chunk 0, `retried` the attempts after the first of each send.
     """
 
-    __slots__ = (
-        "bad_messages_total", "bytes_received_total", "bytes_sent_total", "chunks_received_total",
-        "chunks_sent_total", "connect_failures_total", "lanes_over_limit_total",
-        "receives_cancelled_total", "receives_failed_total", "receives_finished_total",
-        "receives_peer_gone_total", "receives_refused_total", "receives_resumed_total",
-        "receives_started_total", "receives_timed_out_total", "sends_cancelled_total",
-        "sends_failed_total", "sends_finished_total", "sends_peer_gone_total",
-        "sends_refused_total", "sends_resumed_total", "sends_retried_total",
-        "sends_started_total", "sends_timed_out_total",
-    )  # fmt: skip
-
-    def __init__(self) -> None:
-        self.bad_messages_total = 0
-        self.bytes_received_total = 0
-        self.bytes_sent_total = 0
-        self.chunks_received_total = 0
-        self.chunks_sent_total = 0
-        self.connect_failures_total = 0
-        self.lanes_over_limit_total = 0
-        self.receives_cancelled_total = 0
-        self.receives_failed_total = 0
-        self.receives_finished_total = 0
-        self.receives_peer_gone_total = 0
-        self.receives_refused_total = 0
-        self.receives_resumed_total = 0
-        self.receives_started_total = 0
-        self.receives_timed_out_total = 0
-        self.sends_cancelled_total = 0
-        self.sends_failed_total = 0
-        self.sends_finished_total = 0
-        self.sends_peer_gone_total = 0
-        self.sends_refused_total = 0
-        self.sends_resumed_total = 0
-        self.sends_retried_total = 0
-        self.sends_started_total = 0
-        self.sends_timed_out_total = 0
+    bad_messages_total: int = 0
+    bytes_received_total: int = 0
+    bytes_sent_total: int = 0
+    chunks_received_total: int = 0
+    chunks_sent_total: int = 0
+    connect_failures_total: int = 0
+    lanes_over_limit_total: int = 0
+    receives_cancelled_total: int = 0
+    receives_failed_total: int = 0
+    receives_finished_total: int = 0
+    receives_peer_gone_total: int = 0
+    receives_refused_total: int = 0
+    receives_resumed_total: int = 0
+    receives_started_total: int = 0
+    receives_timed_out_total: int = 0
+    sends_cancelled_total: int = 0
+    sends_failed_total: int = 0
+    sends_finished_total: int = 0
+    sends_peer_gone_total: int = 0
+    sends_refused_total: int = 0
+    sends_resumed_total: int = 0
+    sends_retried_total: int = 0
+    sends_started_total: int = 0
+    sends_timed_out_total: int = 0
 
     def add(self, name: str, count: int = 1) -> None:
         """Add to the total called `name` and `_total`."""
@@ -97,20 +86,21 @@ class ExpressCounters:
 
     def as_dict(self) -> dict[str, int]:
         """Return all totals by name."""
-        return {name: getattr(self, name) for name in self.__slots__}
+        return asdict(self)
 
 
-@dataclass(frozen=True, slots=True)
 class TransferContext:
     """The node, limits, throttle, counters, threads, log and event loop of one shard's express."""
 
-    node: int
-    limits: ExpressLimits
-    throttle: Throttle
-    counters: ExpressCounters
-    executor: ThreadPoolExecutor
-    log: PeerLog
-    loop: asyncio.AbstractEventLoop
+    def __init__(self, node: int, limits: ExpressLimits, loop: asyncio.AbstractEventLoop) -> None:
+        """Have as many threads as transfers may run at once. Raises ValueError for bad limits."""
+        limits.validate()
+        self.node, self.limits, self.loop = node, limits, loop
+        self.throttle = Throttle(limits.bytes_per_second, loop.time())
+        self.counters = ExpressCounters()
+        threads = limits.sends_max + limits.receives_max
+        self.executor = ThreadPoolExecutor(threads, thread_name_prefix="express")
+        self.log = PeerLog(logger)
 
     def run(self, function: Callable[[], Result], /) -> "asyncio.Future[Result]":
         """Run a function on a worker thread."""
@@ -119,21 +109,3 @@ class TransferContext:
     def report_error(self, message: str, error: BaseException) -> None:
         """Pass an internal error to the loop's exception handler. It ends only one transfer."""
         self.loop.call_exception_handler({"message": message, "exception": error})
-
-
-def make_transfer_context(
-    node: int, limits: ExpressLimits, loop: asyncio.AbstractEventLoop
-) -> TransferContext:
-    """Return a context with as many threads as transfers may run at once."""
-    limits.validate()
-    return TransferContext(
-        node=node,
-        limits=limits,
-        throttle=Throttle(limits.bytes_per_second, loop.time()),
-        counters=ExpressCounters(),
-        executor=ThreadPoolExecutor(
-            limits.sends_max + limits.receives_max, thread_name_prefix="express"
-        ),
-        log=PeerLog(logger),
-        loop=loop,
-    )

@@ -7,10 +7,11 @@ import asyncio
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable
+from dataclasses import KW_ONLY, dataclass
 
 from rafter_core.log_event import LogEvent
 from rafter_transport.backoff import Backoff
-from rafter_transport.dial import FAILURES, LaneHandler
+from rafter_transport.dial import FAILURES
 from rafter_transport.express.context import TransferContext
 from rafter_transport.express.messages import (
     Cancel,
@@ -27,7 +28,7 @@ from rafter_transport.link import SocketLink
 
 _READ_AHEAD_CHUNKS = 2
 
-Dial = Callable[[int, int, LaneHandler], Awaitable[SocketLink]]
+Dial = Callable[[int, int, "SendAttempt"], Awaitable[SocketLink]]
 
 
 class SendAttempt:
@@ -167,6 +168,7 @@ class SendAttempt:
             self.done.set_result(outcome)
 
 
+@dataclass(eq=False, repr=False)
 class SendTransfer:
     """One transfer, of one attempt or more.
 
@@ -175,36 +177,27 @@ class SendTransfer:
     may start in its place. The source is closed by then, unless a thread still reads it.
     """
 
-    def __init__(
-        self,
-        node: int,
-        shard: int,
-        offer: Offer,
-        source: Source,
-        *,
-        dial: Dial,
-        context: TransferContext,
-        generator: random.Random,
-        on_outcome: Callable[["SendTransfer", Outcome], None],
-        on_released: Callable[["SendTransfer"], None],
-    ) -> None:
-        self.node = node
-        self.shard = shard
-        self.offer = offer
+    node: int
+    shard: int
+    offer: Offer
+    source: Source
+    _: KW_ONLY
+    dial: Dial
+    context: TransferContext
+    generator: random.Random
+    on_outcome: Callable[["SendTransfer", Outcome], None]
+    on_released: Callable[["SendTransfer"], None]
+
+    def __post_init__(self) -> None:
         self.outcome: Outcome | None = None
         self.acknowledged = 0
         self.task: asyncio.Task[None] | None = None
-        limits = context.limits
-        self._source = source
-        self._dial = dial
-        self._context = context
-        self._on_outcome = on_outcome
-        self._on_released = on_released
+        limits = self.context.limits
         self._attempt: SendAttempt | None = None
         self._reading: asyncio.Future[bytes] | None = None
         self._backoff = Backoff(
             limits.retry_base_seconds, limits.retry_factor, limits.retry_cap_seconds,
-            limits.tries_max, generator,
+            limits.tries_max, self.generator,
         )  # fmt: skip
 
     @property
@@ -220,7 +213,7 @@ class SendTransfer:
 
     def start(self) -> None:
         """Begin the first attempt."""
-        self.task = self._context.loop.create_task(self._run())
+        self.task = self.context.loop.create_task(self._run())
         self.task.add_done_callback(self._task_done)
 
     def cancel(self, text: str, *, tells_receiver: bool = True) -> None:
@@ -229,8 +222,8 @@ class SendTransfer:
         if self._attempt is not None:
             self._attempt.cancel(text, tells_receiver=tells_receiver)
         elif self.task is None:
-            self._source.close()
-            self._on_released(self)
+            self.source.close()
+            self.on_released(self)
         elif self._reading is None:
             # The task dials, or waits for the next attempt.
             self.task.cancel()
@@ -245,7 +238,7 @@ class SendTransfer:
             delay_seconds = self._backoff.next_delay()
             if delay_seconds is None:
                 break
-            self._context.counters.sends_retried_total += 1
+            self.context.counters.sends_retried_total += 1
             outcome = None
             await asyncio.sleep(delay_seconds)
         self._set_outcome(outcome)
@@ -254,8 +247,8 @@ class SendTransfer:
         """Read the manifest and complete the offer; return the outcome if that fails."""
         if self.outcome is not None:
             return self.outcome
-        context = self._context
-        self._reading = context.run(self._source.read_manifest)
+        context = self.context
+        self._reading = context.run(self.source.read_manifest)
         try:
             # Shielded: if this task is cancelled, `_reading` still tells when the thread is done.
             manifest = await asyncio.shield(self._reading)
@@ -275,18 +268,18 @@ class SendTransfer:
 
     async def _run_attempt(self) -> Outcome:
         """Make one attempt on a new connection."""
-        attempt = SendAttempt(self.offer, self._source, self._context)
+        attempt = SendAttempt(self.offer, self.source, self.context)
         try:
-            link = await self._dial(self.node, self.shard, attempt)
+            link = await self.dial(self.node, self.shard, attempt)
         except FAILURES as error:
-            self._context.counters.connect_failures_total += 1
+            self.context.counters.connect_failures_total += 1
             name = f"node {self.node} shard {self.shard}"
             reason = type(error).__name__
             event = LogEvent(
                 "cannot connect for a transfer",
                 peer=self.node, peer_shard=self.shard, error=str(error) or reason,
             )  # fmt: skip
-            self._context.log.report(name, reason, event)
+            self.context.log.report(name, reason, event)
             return Outcome(Ending.PEER_GONE, str(error) or reason, is_retried=True)
         except (LookupError, ValueError) as error:
             return Outcome(Ending.FAILED, str(error))
@@ -301,7 +294,7 @@ class SendTransfer:
                 link.abort()
         machine = attempt.machine
         if machine.resumed_at:
-            self._context.counters.sends_resumed_total += 1
+            self.context.counters.sends_resumed_total += 1
         if machine.acknowledged > self.acknowledged:
             self.acknowledged = machine.acknowledged
             self._backoff.reset()
@@ -309,7 +302,7 @@ class SendTransfer:
 
     async def _outcome_of(self, attempt: SendAttempt) -> Outcome:
         """Wait for the end of an attempt, but not for a disk that does not answer."""
-        limits = self._context.limits
+        limits = self.context.limits
         while not attempt.done.done():
             await asyncio.wait((attempt.done,), timeout=limits.progress_seconds)
             outcome = attempt.machine.outcome
@@ -322,19 +315,19 @@ class SendTransfer:
     def _set_outcome(self, outcome: Outcome) -> None:
         if self.outcome is None:
             self.outcome = outcome
-            self._on_outcome(self, outcome)
+            self.on_outcome(self, outcome)
 
     def _task_done(self, task: "asyncio.Task[None]") -> None:
         """Release everything, however the task has ended."""
         error = None if task.cancelled() else task.exception()
         if error is not None:
-            self._context.report_error("a transfer failed", error)
+            self.context.report_error("a transfer failed", error)
         self._set_outcome(
             Outcome(Ending.FAILED, "internal error" if error else "express is closing")
         )
         if self._reading is None:
-            self._source.close()
+            self.source.close()
         else:
             # A thread still reads the source: close it afterwards.
-            self._reading.add_done_callback(lambda _: self._source.close())
-        self._on_released(self)
+            self._reading.add_done_callback(lambda _: self.source.close())
+        self.on_released(self)

@@ -10,15 +10,16 @@ import contextlib
 import random
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from rafter_transport.dial import Connect, LaneHandler, dial_lane
-from rafter_transport.express.context import make_transfer_context
+from rafter_transport.dial import Connect, dial
+from rafter_transport.express.context import TransferContext
 from rafter_transport.express.limits import ExpressLimits
 from rafter_transport.express.messages import BUSY, NUMBER_MAX, Offer
 from rafter_transport.express.receive_transfer import ReceiveTransfer
 from rafter_transport.express.send_machine import Ending, Outcome
-from rafter_transport.express.send_transfer import SendTransfer
+from rafter_transport.express.send_transfer import SendAttempt, SendTransfer
 from rafter_transport.express.snapshot_io import Sink, SinkError, Source
 from rafter_transport.handshake import NODE_ID_MAX, U64_MAX, Hello, Lane
 from rafter_transport.limits import Limits
@@ -43,6 +44,7 @@ class Transfer(NamedTuple):
     chunk_count: int
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class Express:
     """Sends and receives snapshots for one shard. Every method is called on `loop`, its shard's.
 
@@ -51,41 +53,26 @@ class Express:
     when a snapshot of `node` is verified, durable and in use; it is called again if the sender did
     not get the answer and repeats the transfer. `on_sent(group, node, outcome)` is called exactly
     once for each `send` that returned True. Neither is called from within `send`.
+
+    `tls` is for dialled connections; accepted connections come from the listener, to which the
+    caller gives `open_lane` for Lane.EXPRESS. Invalid limits raise ValueError.
     """
 
-    def __init__(
-        self,
-        *,
-        hello: Hello,
-        registry: Registry,
-        limits: ExpressLimits,
-        link_limits: Limits,
-        open_sink: OpenSink,
-        on_sent: OnSent,
-        on_received: OnReceived,
-        loop: asyncio.AbstractEventLoop,
-        generator: random.Random | None = None,
-        tls: PeerTls | None = None,
-        connect: Connect | None = None,
-    ) -> None:
-        """Create the service of one shard. Raises ValueError for invalid limits.
+    hello: Hello
+    registry: Registry
+    limits: ExpressLimits
+    link_limits: Limits
+    open_sink: OpenSink
+    on_sent: OnSent
+    on_received: OnReceived
+    loop: asyncio.AbstractEventLoop
+    generator: random.Random = field(default_factory=random.Random)
+    tls: PeerTls | None = None
+    connect: Connect | None = None
 
-        `tls` is for dialled connections; accepted connections come from the listener, to which the
-        caller gives `open_lane` for Lane.EXPRESS.
-        """
-        self._context = make_transfer_context(hello.node_id, limits, loop)
+    def __post_init__(self) -> None:
+        self._context = TransferContext(self.hello.node_id, self.limits, self.loop)
         self.counters = self._context.counters
-        self._hello = hello
-        self._registry = registry
-        self._limits = limits
-        self._link_limits = link_limits
-        self._open_sink = open_sink
-        self._on_sent = on_sent
-        self._on_received = on_received
-        self._loop = loop
-        self._generator = generator or random.Random()
-        self._tls = tls
-        self._connect = connect
         self._sends: dict[tuple[int, int], SendTransfer] = {}
         self._waiting: deque[SendTransfer] = deque()
         self._running: set[SendTransfer] = set()
@@ -102,7 +89,7 @@ class Express:
         already, `waiting_max` transfers wait, the message or a chunk is too long, or express is
         closed.
         """
-        limits = self._limits
+        limits = self.limits
         if (
             self._is_closed
             or (group, node) in self._sends
@@ -111,17 +98,17 @@ class Express:
             or (len(self._running) >= limits.sends_max and len(self._waiting) >= limits.waiting_max)
         ):
             return False
-        if node == self._hello.node_id or not 1 <= node <= NODE_ID_MAX:
+        if node == self.hello.node_id or not 1 <= node <= NODE_ID_MAX:
             raise ValueError(f"node {node} is not another node")
         if not 0 <= group <= NUMBER_MAX:
             raise ValueError(f"group {group} is out of range")
         offer = Offer(
-            self._generator.randint(0, U64_MAX), group, self._hello.node_id, node,
+            self.generator.randint(0, U64_MAX), group, self.hello.node_id, node,
             source.chunk_count, message, b"",
         )  # fmt: skip
         sending = SendTransfer(
             node, shard, offer, source,
-            dial=self._dial, context=self._context, generator=self._generator,
+            dial=self._dial, context=self._context, generator=self.generator,
             on_outcome=self._send_ended, on_released=self._send_released,
         )  # fmt: skip
         self.counters.sends_started_total += 1
@@ -176,7 +163,7 @@ class Express:
         receiving = ReceiveTransfer(link, hello.node_id, owner=self, context=self._context)
         if self._is_closed:
             receiving.drop()
-        elif len(self._accepted) >= _CONNECTIONS_PER_RECEIVE * self._limits.receives_max:
+        elif len(self._accepted) >= _CONNECTIONS_PER_RECEIVE * self.limits.receives_max:
             self.counters.lanes_over_limit_total += 1
             receiving.drop()
         else:
@@ -198,8 +185,8 @@ class Express:
         for receiving in [*self._accepted]:
             receiving.drop()
         tasks = self._tasks()
-        deadline_seconds = self._loop.time() + self._limits.close_seconds
-        while tasks and (left_seconds := deadline_seconds - self._loop.time()) > 0:
+        deadline_seconds = self.loop.time() + self.limits.close_seconds
+        while tasks and (left_seconds := deadline_seconds - self.loop.time()) > 0:
             await asyncio.wait(tasks, timeout=left_seconds)
             # A transfer that has ended may have started a task to clean up.
             await asyncio.sleep(0)
@@ -212,7 +199,7 @@ class Express:
             link.abort()
         if self._links:
             lost = [link.lost for link in self._links]
-            await asyncio.wait(lost, timeout=self._limits.close_seconds)
+            await asyncio.wait(lost, timeout=self.limits.close_seconds)
         self._context.executor.shutdown(wait=False, cancel_futures=True)
 
     # Called by the transfers ----------------------------------------------------------------------
@@ -226,7 +213,7 @@ class Express:
         assert offer is not None
         older = self._receives.get(offer.group)
         if older is None or older.released.done():
-            if len(self._receives) >= self._limits.receives_max:
+            if len(self._receives) >= self.limits.receives_max:
                 raise SinkError(BUSY, f"{len(self._receives)} snapshots are being received")
         elif older.peer != receiving.peer and older.outcome is None:
             raise SinkError(BUSY, f"node {older.peer} is sending a snapshot of this group")
@@ -235,12 +222,12 @@ class Express:
             # The sender has a new connection before this side noticed the loss of the old one.
             older.replace()
             await asyncio.shield(older.released)
-        return self._open_sink(offer.group, offer.manifest)
+        return self.open_sink(offer.group, offer.manifest)
 
     def received(self, offer: Offer) -> None:
         """Report a snapshot that is in use."""
         if not self._is_closed:
-            self._on_received(offer.group, offer.sender, offer.message)
+            self.on_received(offer.group, offer.sender, offer.message)
 
     def release(self, receiving: ReceiveTransfer) -> None:
         """Forget a transfer that has ended, and count its ending."""
@@ -253,20 +240,21 @@ class Express:
         if self._receives.get(offer.group) is receiving:
             del self._receives[offer.group]
 
-    async def _dial(self, node: int, shard: int, user: LaneHandler) -> SocketLink:
-        link = await dial_lane(
+    async def _dial(self, node: int, shard: int, attempt: SendAttempt) -> SocketLink:
+        link, _ = await dial(
             node,
             shard,
             Lane.EXPRESS,
-            user,
-            hello=self._hello,
-            registry=self._registry,
-            limits=self._link_limits,
-            frame_bytes_max=self._limits.frame_bytes_max,
-            loop=self._loop,
-            tls=self._tls,
-            connect=self._connect,
+            hello=self.hello,
+            registry=self.registry,
+            limits=self.link_limits,
+            on_lost=attempt.lost,
+            loop=self.loop,
+            tls=self.tls,
+            connect=self.connect,
         )
+        link.on_frame = attempt.received
+        link.set_frame_bytes_max(self.limits.frame_bytes_max)
         self._track(link)
         return link
 
@@ -276,7 +264,7 @@ class Express:
         link.lost.add_done_callback(lambda _: self._links.discard(link))
 
     def _start_waiting(self) -> None:
-        while self._waiting and len(self._running) < self._limits.sends_max:
+        while self._waiting and len(self._running) < self.limits.sends_max:
             sending = self._waiting.popleft()
             self._running.add(sending)
             sending.start()
@@ -286,7 +274,7 @@ class Express:
         if self._sends.get(sending.key) is sending:
             del self._sends[sending.key]
         self.counters.add(f"sends_{_name(outcome.ending)}")
-        self._on_sent(*sending.key, outcome)
+        self.on_sent(*sending.key, outcome)
 
     def _send_released(self, sending: SendTransfer) -> None:
         """Start the next transfer in place of one that is cleaned up."""

@@ -172,7 +172,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.multiraft.snapshot.sender:SnapshotSender._send",
-                "self._take_snapshot(group)",
+                "self.take_snapshot(group)",
                 "pass",
             ),
         ),

@@ -32,7 +32,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.multiraft.leaders.leadership:Leadership._is_unwilling",
-                " or self._is_sick()",
+                " or self.is_sick()",
                 "",
             ),
         ),

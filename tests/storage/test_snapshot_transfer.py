@@ -5,9 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from rafter_core.membership import Membership
 from rafter_storage.errors import (
-    Damage,
     SnapshotCorrupted,
     SnapshotFailed,
     SnapshotRefused,
@@ -18,13 +16,11 @@ from rafter_storage.snapshot_directory import temporary_name
 from rafter_storage.snapshot_files import write_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
-from rafter_storage.snapshot_transfer import export_snapshot, import_snapshot, verify_path
+from rafter_storage.snapshot_transfer import export_snapshot, verify_path
 from rafterd.testing.fake_disk import CrashMode
 from rafterd.testing.fake_faults import Crashed
 from rafterd.testing.fake_file_system import FakeFileSystem
 from tests.storage.snapshot_support import GROUP, contents, open_store, read_all, take
-
-ALONE = Membership((2,))
 
 
 def exported() -> tuple[FakeFileSystem, SnapshotStore, SnapshotInfo]:
@@ -33,12 +29,6 @@ def exported() -> tuple[FakeFileSystem, SnapshotStore, SnapshotInfo]:
     info = export_snapshot(take(store, 10), files.base / "copy", files=files)
     files.settle()
     return files, store, info
-
-
-def imported(files: FakeFileSystem, store: SnapshotStore, group: int = 9) -> SnapshotInfo:
-    return import_snapshot(
-        store, files.base / "copy", group, ALONE, membership_index=10, files=files
-    )
 
 
 def test_an_exported_snapshot_is_identical_and_self_contained() -> None:
@@ -52,59 +42,15 @@ def test_an_exported_snapshot_is_identical_and_self_contained() -> None:
     assert (report.faults, report.manifest) == ((), original.manifest)
 
 
-def test_import_brings_the_snapshot_in_with_another_membership() -> None:
-    files, store, source = exported()
-    info = imported(files, store)
-    assert store.newest(9) == info
-    assert read_all(files, info) == contents(10)
-    manifest = info.manifest
-    assert (manifest.group, manifest.index, manifest.term) == (9, 10, 3)
-    assert (manifest.membership, manifest.is_imported) == (ALONE, True)
-    assert open_store(files, files.base).newest(9) == info
-    assert not source.manifest.is_imported
-
-
-def test_index_of_the_membership_is_not_that_of_the_snapshot() -> None:
-    """An import once took the snapshot's index for it (matrixone issue 24966)."""
-    files, store, source = exported()
-    assert source.membership_index == 4
-    info = import_snapshot(store, source.path, GROUP + 1, ALONE, membership_index=6, files=files)
-    assert (info.index, info.membership_index) == (10, 6)
-    with pytest.raises(SnapshotRefused, match="would look older than the one that it replaces"):
-        import_snapshot(store, source.path, 20, ALONE, membership_index=3, files=files)
-    with pytest.raises(SnapshotRefused, match="is of index 11, the snapshot of index 10"):
-        import_snapshot(store, source.path, 20, ALONE, membership_index=11, files=files)
-    with pytest.raises(SnapshotRefused, match="no voters"):
-        import_snapshot(store, source.path, 20, Membership(()), membership_index=5, files=files)
-
-
-def test_import_is_refused_where_another_snapshot_would_win() -> None:
+@pytest.mark.parametrize("name", ["state", "extra.1"])
+def test_damaged_source_is_not_exported(name: str) -> None:
     files, store, _ = exported()
-    with pytest.raises(SnapshotRefused, match="group 7 has a snapshot of index 10"):
-        imported(files, store, GROUP)
-    newer = take(store, 20, group=9)
-    store.mark_damaged(newer, Damage(newer.path, 0, "rotten"))
-    with pytest.raises(SnapshotRefused, match="damaged snapshot of index 20: remove the group"):
-        imported(files, store)
-    store.remove_group(9).run()
-    assert imported(files, store) == store.newest(9)
-
-
-@pytest.mark.parametrize("name", ["state", "extra.1", "manifest"])
-def test_damaged_source_is_neither_exported_nor_imported(name: str) -> None:
-    files, store, info = exported()
-    files.flip_bit(info.path / name, 3, 3)
-    with pytest.raises(SnapshotCorrupted, match=f"copy/{name}"):
-        imported(files, store)
-    assert store.groups() == [GROUP]
-    if name != "manifest":
-        original = store.newest(GROUP)
-        assert original is not None
-        files.flip_bit(original.path / name, 3, 3)
-        with pytest.raises(SnapshotCorrupted, match=name):
-            export_snapshot(original, files.base / "other", files=files)
-    leftovers = [path for path in files.paths() if path.suffix in {".importing", ".exporting"}]
-    assert leftovers == []
+    original = store.newest(GROUP)
+    assert original is not None
+    files.flip_bit(original.path / name, 3, 3)
+    with pytest.raises(SnapshotCorrupted, match=name):
+        export_snapshot(original, files.base / "other", files=files)
+    assert [path for path in files.paths() if path.suffix == ".exporting"] == []
 
 
 def test_nothing_is_overwritten_by_an_export() -> None:
@@ -194,7 +140,6 @@ def test_round_trip_on_the_real_file_system(tmp_path: Path) -> None:
     store = open_store(REAL_FILE_SYSTEM, tmp_path)
     info = export_snapshot(take(store, 10), tmp_path / "copy")
     assert verify_path(info.path).faults == ()
-    back = import_snapshot(store, info.path, 9, ALONE, membership_index=5)
-    assert read_all(REAL_FILE_SYSTEM, back) == contents(10)
+    assert read_all(REAL_FILE_SYSTEM, info) == contents(10)
     assert {path.stat().st_mode & 0o777 for path in (tmp_path / "copy").iterdir()} == {0o600}
     assert (tmp_path / "copy").stat().st_mode & 0o777 == 0o700

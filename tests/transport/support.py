@@ -13,7 +13,7 @@ import pytest
 import uvloop
 
 from rafter_transport import Channel, Exchanger, Hello, Limits, Registry
-from rafter_transport.dial import dial_lane
+from rafter_transport.dial import dial as dial_peer
 from rafter_transport.framing import HEADER_BYTES, frame_header
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Lane
 from rafter_transport.link import SocketLink
@@ -294,10 +294,13 @@ async def dial(
     limits: Limits = QUICK,
     lane: Lane = Lane.EXPRESS,
 ) -> SocketLink:
-    return await dial_lane(
-        2, 0, lane, user, hello=make_hello(1), registry=Registry(1, nodes),
-        limits=limits, frame_bytes_max=10000, loop=asyncio.get_running_loop(),
+    link, _ = await dial_peer(
+        2, 0, lane, hello=make_hello(1), registry=Registry(1, nodes),
+        limits=limits, tls=None, on_lost=user.lost, loop=asyncio.get_running_loop(),
     )  # fmt: skip
+    link.on_frame = user.received
+    link.set_frame_bytes_max(10000)
+    return link
 
 
 class RecordingLink:

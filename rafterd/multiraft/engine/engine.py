@@ -45,8 +45,7 @@ from rafter_storage.group_state import GroupChange
 from rafter_storage.portable import elapsed_seconds
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.multiraft.counters import Counter
-from rafterd.multiraft.engine.environment import MakeFlusher
-from rafterd.multiraft.engine.flusher import Job, make_flusher
+from rafterd.multiraft.engine.flusher import Job, MakeFlusher, make_flusher
 from rafterd.multiraft.engine.interfaces import (
     Buggify,
     EngineOwner,

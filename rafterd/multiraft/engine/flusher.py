@@ -10,6 +10,7 @@ large.
 import asyncio
 import queue
 import threading
+from collections.abc import Callable
 from time import perf_counter
 from typing import Final, Protocol
 
@@ -47,11 +48,10 @@ class Flusher(Protocol):
         """Wait for the running job and end the thread. Nothing is announced any more."""
 
 
-class OnDone(Protocol):
-    """Called by a flusher on the loop when a job has ended; `Engine._write_ended` is one."""
-
-    def __call__(self, job: Job, error: Exception | None, /) -> None:
-        """Record the end of `job`, and the error that it ended with."""
+OnDone = Callable[[Job, Exception | None], None]
+"""Called by a flusher on the loop when a job has ended, with its error if it has failed."""
+MakeFlusher = Callable[[str, asyncio.AbstractEventLoop, OnDone], Flusher]
+"""Makes a flusher for `storage.sync`, as `make_flusher` does."""
 
 
 class InlineFlusher:

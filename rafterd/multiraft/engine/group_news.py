@@ -6,6 +6,7 @@ A node that connects receives the full state, and then each change. An idle clus
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import KW_ONLY, dataclass
 from itertools import islice
 from typing import Annotated
 
@@ -26,6 +27,7 @@ class News(AdminMessage):
     """[group, number, …, group, number, …]"""
 
 
+@dataclass(eq=False, repr=False)
 class GroupNews:
     """Sends and receives the updates of one kind. On the event loop of shard 0.
 
@@ -33,24 +35,16 @@ class GroupNews:
     have any. `telling` are the connected nodes that have sent an item; older versions send none.
     """
 
-    def __init__(
-        self,
-        kind: type[News],
-        links: PeerLinks,
-        schedule: Callable[[], None],
-        *,
-        width: int,
-        numbers_of: Callable[[int], Sequence[int]],
-        known_groups: Callable[[], Iterable[int]],
-        groups_per_item_max: int,
-    ) -> None:
-        self._kind = kind
-        self._links = links
-        self._schedule = schedule
-        self._width = width
-        self._numbers_of = numbers_of
-        self._known_groups = known_groups
-        self._groups_per_item_max = groups_per_item_max
+    kind: type[News]
+    links: PeerLinks
+    schedule: Callable[[], None]
+    _: KW_ONLY
+    width: int
+    numbers_of: Callable[[int], Sequence[int]]
+    known_groups: Callable[[], Iterable[int]]
+    groups_per_item_max: int
+
+    def __post_init__(self) -> None:
         # By connected node: the groups with unsent updates.
         self._unsent: dict[int, set[int]] = {}
         # Nodes that this one has to ask, and to answer.
@@ -66,7 +60,7 @@ class GroupNews:
 
     def connected(self, node: int) -> None:
         """Send a node all groups, and request its own."""
-        self._unsent[node] = {*self._known_groups()}
+        self._unsent[node] = {*self.known_groups()}
         self._to_request.add(node)
 
     def disconnected(self, node: int) -> None:
@@ -87,22 +81,22 @@ class GroupNews:
         Ignores nodes that are not connected: they are asked for everything once they are. Raises
         PayloadError.
         """
-        numbers, size = news.numbers, 1 + self._width
+        numbers, size = news.numbers, 1 + self.width
         if len(numbers) % size or max(numbers, default=0) > WORD_MASK:
-            raise PayloadError(f"{type(news).__name__} has {self._width} counters for each group")
+            raise PayloadError(f"{type(news).__name__} has {self.width} counters for each group")
         if node not in self._unsent:
             return []
         self.telling.add(node)
         if news.is_request:
             self._to_answer.add(node)
-            self._unsent[node].update(self._known_groups())
+            self._unsent[node].update(self.known_groups())
         return [numbers[at : at + size] for at in range(0, len(numbers), size)]
 
     def _send_to(self, node: int, groups: set[int]) -> None:
-        sent = [*islice(groups, self._groups_per_item_max)]
-        numbers = [number for group in sent for number in (group, *self._numbers_of(group))]
-        if self._kind(int(node in self._to_request), numbers).post(self._links, node, 0):
+        sent = [*islice(groups, self.groups_per_item_max)]
+        numbers = [number for group in sent for number in (group, *self.numbers_of(group))]
+        if self.kind(int(node in self._to_request), numbers).post(self.links, node, 0):
             groups.difference_update(sent)
             self._to_request.discard(node)
             self._to_answer.discard(node)
-            self._schedule()
+            self.schedule()

@@ -17,8 +17,7 @@ from rafter_storage.group_state import GroupChange, GroupWrite
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.write_job import WriteJob
 from rafterd.multiraft.counters import Counter
-from rafterd.multiraft.engine.environment import MakeFlusher
-from rafterd.multiraft.engine.flusher import Flusher, Job, OnDone
+from rafterd.multiraft.engine.flusher import Flusher, Job, MakeFlusher, OnDone
 from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler
 from rafterd.multiraft.engine.replica import Replica
 

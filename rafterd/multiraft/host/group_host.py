@@ -173,8 +173,7 @@ class GroupHost(EngineOwner):
 
     def _make_snapshots(self, groups_max: int) -> SnapshotService:
         return SnapshotService(
-            limits=self._config.snapshot,
-            express_limits=self._config.express_limits,
+            config=self._config,
             hello=self._surroundings.hello,
             link_limits=self._link_limits,
             tls=self._surroundings.tls,
@@ -234,7 +233,7 @@ class GroupHost(EngineOwner):
             rule=config.raft.first_leader,
             timeout_ticks=config.raft.election_timeout_ticks,
             preferred_leader=self._owner.preferred_leader,
-            replicas=self.engine,
+            engine=self.engine,
             links=self.exchanger,
             shard_counts=self.registry,
             is_welcome=self._owner.is_welcome,

@@ -8,6 +8,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from typing import Any
 
 from rafter_core import Membership
@@ -48,6 +49,7 @@ MakeListener = Callable[[RecoveredReplica[Machine]], ReplicaListener]
 """Returns the listener for a replica's entries and reads."""
 
 
+@dataclass(eq=False, repr=False)
 class Groups:
     """Opens, watches and closes the groups of one host. All methods are called on its loop.
 
@@ -55,32 +57,22 @@ class Groups:
     `services` are those of the open groups, which this class keeps up to date.
     """
 
-    def __init__(
-        self,
-        surroundings: Surroundings,
-        owner: HostOwner,
-        *,
-        snapshot_store: SnapshotStore,
-        engine: Engine,
-        leadership: Leadership,
-        router: Router,
-        watch: PeerWatch,
-        services: dict[int, GroupService],
-        serve: Callable[[Replica, ServedMachine], GroupService],
-    ) -> None:
-        self._surroundings = surroundings
-        self._owner = owner
-        self._node = surroundings.config.node.id
-        self._loop = surroundings.loop
-        self._shared = surroundings.shared
-        self._counters = self._shared.counter_words(surroundings.hello.shard)
-        self._snapshot_store = snapshot_store
-        self._engine = engine
-        self._leadership = leadership
-        self._router = router
-        self._watch = watch
-        self._services = services
-        self._serve = serve
+    surroundings: Surroundings
+    owner: HostOwner
+    _: KW_ONLY
+    snapshot_store: SnapshotStore
+    engine: Engine
+    leadership: Leadership
+    router: Router
+    watch: PeerWatch
+    services: dict[int, GroupService]
+    serve: Callable[[Replica, ServedMachine], GroupService]
+
+    def __post_init__(self) -> None:
+        self._node = self.surroundings.config.node.id
+        self._loop = self.surroundings.loop
+        self._shared = self.surroundings.shared
+        self._counters = self._shared.counter_words(self.surroundings.hello.shard)
         self._replay_targets: dict[int, int] = {}
         # By group: the members and the index of the snapshot that the owner knows of.
         self._told: dict[int, tuple[Membership, int]] = {}
@@ -96,8 +88,8 @@ class Groups:
 
     def introduce(self, group: int, initial: Membership) -> None:
         """Prepare for `open` a group that the host was not built with. Raises StorageError."""
-        self._snapshot_store.open([group])
-        self._router.add_group(group, nodes_of(initial.nodes))
+        self.snapshot_store.open([group])
+        self.router.add_group(group, nodes_of(initial.nodes))
         self._watch_members(group, nodes_of(initial.nodes))
 
     def open(
@@ -138,10 +130,10 @@ class Groups:
         ValueError if the group is open or opening. Raises Unservable as `open` does, or if the host
         closes meanwhile.
         """
-        if group in self._engine.replicas or group in self._opening or group in self._closing:
+        if group in self.engine.replicas or group in self._opening or group in self._closing:
             raise ValueError(f"group {group} is open already, or about to be")
         self.introduce(group, initial)
-        store = self._surroundings.store
+        store = self.surroundings.store
         if store.damage_of(group) is None:
             store.group_log(group, initial)  # here, since the loop iterates over the groups
         recovering = self._loop.run_in_executor(
@@ -192,7 +184,7 @@ class Groups:
         """
         words = self._shared.group_words(group)
         words[GroupCounter.STATE] = GroupState.STARTING
-        surroundings = self._surroundings
+        surroundings = self.surroundings
         try:
             return make_replica(
                 surroundings.config,
@@ -200,11 +192,11 @@ class Groups:
                 initial,
                 own_id=own_id or self._node,
                 store=surroundings.store,
-                snapshot_store=self._snapshot_store,
+                snapshot_store=self.snapshot_store,
                 make_machine=make_machine,
                 words=words,
                 on_leader=self._leader_changed,
-                progress=self._owner.show_life,
+                progress=self.owner.show_life,
                 generator=random.Random(surroundings.environment.random_bits(128)),
             )
         except Unservable:
@@ -221,7 +213,7 @@ class Groups:
         group = replica.group
         if make_listener is None:
             assert isinstance(machine, ServedMachine), "a router sends commands to these alone"
-            replica.listener = self._services[group] = self._serve(replica, machine)
+            replica.listener = self.services[group] = self.serve(replica, machine)
         else:
             replica.listener = make_listener(recovered)
         self._reasons.pop(group, None)
@@ -230,7 +222,7 @@ class Groups:
             self._take_members(group, nodes_of(members.nodes))
         self._told[group] = members, replica.snapshot_index
         self._replay_targets[group] = replica.hard_state.commit
-        self._engine.add(replica)
+        self.engine.add(replica)
 
     def _give_up(self, group: int, recovering: asyncio.Future[RecoveredReplica[Machine]]) -> None:
         """Close the machine of a replica whose opening was cancelled."""
@@ -242,7 +234,7 @@ class Groups:
 
     def find(self, group: int) -> Replica:
         """Return the replica of an open group. Raises Unservable, which says why there is none."""
-        replica = self._engine.replicas.get(group)
+        replica = self.engine.replicas.get(group)
         if replica is None:
             raise Unservable(self._reasons.get(group, "it is not open here"))
         return replica
@@ -250,11 +242,11 @@ class Groups:
     def is_group_replayed(self, group: int) -> bool:
         """Return whether a group has applied the entries that were committed at startup."""
         target = self._replay_targets.get(group)
-        return target is None or self._engine.replicas[group].node.applied >= target
+        return target is None or self.engine.replicas[group].node.applied >= target
 
     def is_replayed(self) -> bool:
         """Return whether every group has applied the entries that were committed at startup."""
-        replicas = self._engine.replicas
+        replicas = self.engine.replicas
         targets = self._replay_targets
         for group in [g for g in targets if replicas[g].node.applied >= targets[g]]:
             del targets[group]
@@ -264,7 +256,7 @@ class Groups:
         """Publish the changes of awake groups. Called several times a second."""
         told = self._told
         is_replayed = self.is_replayed()
-        for replica in self._engine.active:
+        for replica in self.engine.active:
             group = replica.group
             if is_replayed or self.is_group_replayed(group):
                 replica.publish()
@@ -275,9 +267,9 @@ class Groups:
             told[group] = members, snapshot_index
             if members != known_members:
                 self._take_members(group, nodes_of(members.nodes))
-                self._owner.tell(MembershipChanged(group, members))
+                self.owner.tell(MembershipChanged(group, members))
             if snapshot_index != known_index:
-                self._owner.tell(SnapshotTaken(group, snapshot_index))
+                self.owner.tell(SnapshotTaken(group, snapshot_index))
         self._end_poll()
 
     async def next_look(self) -> None:
@@ -290,22 +282,22 @@ class Groups:
         look.set_result(None)
 
     def _take_members(self, group: int, nodes: tuple[int, ...]) -> None:
-        if group in self._services:
-            self._router.set_members(group, nodes)
+        if group in self.services:
+            self.router.set_members(group, nodes)
         self._watch_members(group, nodes)
 
     def _watch_members(self, group: int, nodes: tuple[int, ...]) -> None:
-        self._watch.add_group(group, [node for node in nodes if node != self._node])
+        self.watch.add_group(group, [node for node in nodes if node != self._node])
 
     def _leader_changed(self, group: int, leader: int, term: int) -> None:
         if leader:
             self._counters[Counter.LEADER_CHANGES_TOTAL] += 1
             logger.info(LogEvent("leader changed", group=group, leader=leader, term=term))
         self._shared.set_route(group, leader, term)
-        self._leadership.route_changed(group, leader)
+        self.leadership.route_changed(group, leader)
         if leader:
-            self._router.leader_changed(group)
-        self._owner.tell(LeaderChanged(group, leader or None, term))
+            self.router.leader_changed(group)
+        self.owner.tell(LeaderChanged(group, leader or None, term))
 
     def publish_leader(self, replica: Replica) -> None:
         """Tell the router a replica's leader again, after `Router.forget_leader`."""
@@ -319,10 +311,10 @@ class Groups:
 
     def _stopped(self, group: int, reason: str) -> None:
         self._reasons[group] = reason
-        self._owner.tell(GroupStopped(group, reason))
+        self.owner.tell(GroupStopped(group, reason))
 
     def _forget(self, group: int) -> None:
-        service = self._services.pop(group, None)
+        service = self.services.pop(group, None)
         if service is not None:
             service.close()
         self._replay_targets.pop(group, None)
@@ -335,7 +327,7 @@ class Groups:
 
         Cancelling the caller does not stop the closing.
         """
-        replica = self._engine.replicas.get(group)
+        replica = self.engine.replicas.get(group)
         if replica is not None and group not in self._closing:
             self._closing[group] = self._loop.create_task(self._close(replica))
         if group in self._closing:
@@ -345,13 +337,13 @@ class Groups:
         group = replica.group
         try:
             if replica.is_leader and len(replica.voters) > 1:
-                self._leadership.hand_over_one(replica)
+                self.leadership.hand_over_one(replica)
                 await self.next_look()
             if replica.is_condemned:
                 return
             self._forget(group)
-            self._engine.release(replica)
-            while self._engine.is_writing and not self._is_ended:  # noqa: ASYNC110 - rare
+            self.engine.release(replica)
+            while self.engine.is_writing and not self._is_ended:  # noqa: ASYNC110 - rare
                 await asyncio.sleep(WRITE_SECONDS)
             _close_machine(replica)
         finally:
@@ -362,15 +354,15 @@ class Groups:
 
         Raises StorageError, and SnapshotRefused while a snapshot is being written.
         """
-        if group in self._surroundings.store.groups():
+        if group in self.surroundings.store.groups():
             removed: asyncio.Future[bool] = self._loop.create_future()
-            self._engine.remove_log(group, removed.set_result)
+            self.engine.remove_log(group, removed.set_result)
             while not removed.done():
                 if self._is_ended:
                     raise StorageError(f"group {group} is not removed yet: the node was closed")
                 await asyncio.wait([removed], timeout=REPLAY_SECONDS_MAX)
-        self._snapshot_store.open([group])
-        await self._loop.run_in_executor(None, self._snapshot_store.remove_group(group).run)
+        self.snapshot_store.open([group])
+        await self._loop.run_in_executor(None, self.snapshot_store.remove_group(group).run)
         logger.info(LogEvent("replica removed", group=group))
 
     def end(self) -> None:
@@ -384,7 +376,7 @@ class Groups:
         pending = [*self._opening.values(), *self._closing.values()]
         if pending:
             await asyncio.wait(pending)
-        for replica in self._engine.replicas.values():
+        for replica in self.engine.replicas.values():
             _close_machine(replica)
 
 

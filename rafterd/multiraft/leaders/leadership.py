@@ -19,10 +19,12 @@ Older versions ignore the messages of this module.
 
 import contextlib
 from collections.abc import Callable, Iterable
-from typing import Final, Protocol
+from dataclasses import dataclass
+from typing import Final
 
 from rafter_core import NO_NODE, NotLeader, ProgressMode, TransferRefused
-from rafterd.multiraft.admin import AdminLinks, AdminMessage, Handlers
+from rafter_transport.exchanger import Exchanger
+from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.raft_sender import ShardCounts
@@ -59,13 +61,7 @@ class Lead(AdminMessage, tag="lead"):
     group: int
 
 
-class Links(AdminLinks, Protocol):
-    """The part of the exchanger that `Leadership` uses."""
-
-    def is_up(self, node: int, shard: int) -> bool:
-        """Whether a link to this shard is up."""
-
-
+@dataclass(eq=False, repr=False, kw_only=True)
 class Leadership:
     """Decides when the groups of one shard change their leader. Call it on the shard's event loop.
 
@@ -73,30 +69,18 @@ class Leadership:
     start.
     """
 
-    def __init__(
-        self,
-        *,
-        node: int,
-        preferred_leader: Callable[[int], int],
-        shard: int,
-        engine: Engine,
-        links: Links,
-        shard_counts: ShardCounts,
-        counters: memoryview,
-        now_seconds: Callable[[], float],
-        is_replayed: Callable[[], bool],
-        is_sick: Callable[[], bool],
-    ) -> None:
-        self._node = node
-        self._shard = shard
-        self._preferred_leader = preferred_leader
-        self._engine = engine
-        self._links = links
-        self._shard_counts = shard_counts
-        self._counters = counters
-        self._now_seconds = now_seconds
-        self._is_replayed = is_replayed
-        self._is_sick = is_sick
+    node: int
+    preferred_leader: Callable[[int], int]
+    shard: int
+    engine: Engine
+    links: Exchanger
+    shard_counts: ShardCounts
+    counters: memoryview
+    now_seconds: Callable[[], float]
+    is_replayed: Callable[[], bool]
+    is_sick: Callable[[], bool]
+
+    def __post_init__(self) -> None:
         self._rank: Callable[[int], int] = lambda _node: 0
         self._recovered_seconds = 0.0
         self._is_stopping = self._is_handing_over = False
@@ -125,15 +109,15 @@ class Leadership:
         had_leader = group in self._had_leader
         if leader:
             self._had_leader.add(group)
-        if leader != self._node:
+        if leader != self.node:
             self._misplaced.discard(group)
             self._pinned.discard(group)
             if leader and self._is_better(leader, group):
                 self._begin_pause(group)
             return
-        if had_leader and not self._engine.replicas[group].node.is_successor:
-            self._counters[Counter.LEADERS_LOST_TOTAL] += 1
-        if self._manual_until.pop(group, 0.0) > self._now_seconds():
+        if had_leader and not self.engine.replicas[group].node.is_successor:
+            self.counters[Counter.LEADERS_LOST_TOTAL] += 1
+        if self._manual_until.pop(group, 0.0) > self.now_seconds():
             self._pinned.add(group)
         self._judge(group)
 
@@ -142,19 +126,19 @@ class Leadership:
         self._rank = rank
         self._pinned.clear()
         self._pauses.clear()
-        self.preference_changed(self._engine.replicas)
+        self.preference_changed(self.engine.replicas)
 
     def preference_changed(self, groups: Iterable[int]) -> None:
         """Record that these groups may have another preferred leader."""
         for group in groups:
-            replica = self._engine.replicas.get(group)
+            replica = self.engine.replicas.get(group)
             if replica is not None and replica.is_leader:
                 self._judge(group)
 
     def _judge(self, group: int) -> None:
         """Decide whether a group that this node leads should go elsewhere."""
-        is_home = self._preferred_leader(group) in (NO_NODE, self._node)
-        if group in self._pinned or (is_home and not self._rank(self._node)):
+        is_home = self.preferred_leader(group) in (NO_NODE, self.node)
+        if group in self._pinned or (is_home and not self._rank(self.node)):
             self._misplaced.discard(group)
         else:
             self._misplaced.add(group)
@@ -162,12 +146,12 @@ class Leadership:
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Record that the link to a shard has come up or gone down."""
         if is_up:
-            self._connected_since[node, shard] = self._now_seconds()
+            self._connected_since[node, shard] = self.now_seconds()
             # The shard may have restarted. If it is still unwilling, it repeats that every second.
             self._unwilling_until.pop((node, shard), None)
 
     def _on_unwilling(self, node: int, shard: int, _message: Unwilling) -> None:
-        self._unwilling_until[node, shard] = self._now_seconds() + UNWILLING_SECONDS
+        self._unwilling_until[node, shard] = self.now_seconds() + UNWILLING_SECONDS
 
     # Manual transfers -------------------------------------------------------------------------
 
@@ -176,29 +160,29 @@ class Leadership:
 
         Returns False if the node cannot be reached now.
         """
-        count = self._shard_counts.shard_count(node)
+        count = self.shard_counts.shard_count(node)
         if not count:
             return False
         shard = shard_of_group(group, count)
-        if (node, shard) == (self._node, self._shard):
+        if (node, shard) == (self.node, self.shard):
             self.take_over(group)
             return True
-        return Lead(group).post(self._links, node, shard)
+        return Lead(group).post(self.links, node, shard)
 
     def take_over(self, group: int) -> None:
         """Ask the leader of a group for the leadership, on the request of an operator.
 
         If this node leads already, the group stays here until its next election.
         """
-        replica = self._engine.replicas.get(group)
+        replica = self.engine.replicas.get(group)
         if replica is None or self._is_unwilling():
             return
         if replica.is_leader:
             self._pinned.add(group)
             self._misplaced.discard(group)
             return
-        self._manual_until[group] = self._now_seconds() + MANUAL_SECONDS
-        self._engine.for_each_of((replica,), lambda replica: _transfer(replica, self._node))
+        self._manual_until[group] = self.now_seconds() + MANUAL_SECONDS
+        self.engine.for_each_of((replica,), lambda replica: _transfer(replica, self.node))
 
     # Transfers away from this node ------------------------------------------------------------
 
@@ -209,15 +193,15 @@ class Leadership:
 
     def housekeep(self) -> None:
         """Transfer the groups that another node should lead. Call it once a second."""
-        was_sick = self._now_seconds() < self._recovered_seconds
-        if self._is_sick():
-            self._recovered_seconds = self._now_seconds() + RECOVERY_SECONDS
+        was_sick = self.now_seconds() < self._recovered_seconds
+        if self.is_sick():
+            self._recovered_seconds = self.now_seconds() + RECOVERY_SECONDS
         # Peers that fall sick too get a second to say so.
-        self._is_handing_over = self._is_unwilling() and (was_sick or not self._is_sick())
+        self._is_handing_over = self._is_unwilling() and (was_sick or not self.is_sick())
         if self._is_unwilling():
             self._send_unwilling()
             self.poll()
-        elif was_sick or not self._is_replayed():
+        elif was_sick or not self.is_replayed():
             # A new leader would keep commands waiting until it has applied its log.
             self._send_unwilling()
         else:
@@ -230,44 +214,44 @@ class Leadership:
 
     def hand_over(self) -> None:
         """Transfer each group that this node leads to its best follower, if one can lead."""
-        self._engine.for_each(self._hand_over)
+        self.engine.for_each(self._hand_over)
 
     def hand_over_one(self, replica: Replica) -> None:
         """Transfer one group, if this node leads it, to its best follower, if one can lead."""
-        self._engine.for_each_of((replica,), self._hand_over)
+        self.engine.for_each_of((replica,), self._hand_over)
 
     def has_successors(self) -> bool:
         """Whether this node leads a group that another node could lead."""
         return any(
             replica.is_leader and any(self._is_fit(node, replica.group) for node in replica.voters)
-            for replica in self._engine.replicas.values()
+            for replica in self.engine.replicas.values()
         )
 
     def _is_unwilling(self) -> bool:
         # With a full disk here, other nodes may still have space.
-        return self._is_stopping or self._engine.is_disk_full or self._is_sick()
+        return self._is_stopping or self.engine.is_disk_full or self.is_sick()
 
     def _send_unwilling(self) -> None:
         neighbours = set()
-        for replica in self._engine.replicas.values():
+        for replica in self.engine.replicas.values():
             for node in replica.members:
-                count = self._shard_counts.shard_count(node)
-                if count and node != self._node:
+                count = self.shard_counts.shard_count(node)
+                if count and node != self.node:
                     neighbours.add((node, shard_of_group(replica.group, count)))
         for node, shard in sorted(neighbours):
             # A post without a link would dial the shard, maybe before this shard has a map.
-            if self._links.is_up(node, shard):
-                Unwilling().post(self._links, node, shard)
+            if self.links.is_up(node, shard):
+                Unwilling().post(self.links, node, shard)
 
     def _is_fit(self, node: int, group: int, connected_seconds: float = 0.0) -> bool:
         """Whether another node may lead a group: it is willing, and connected for long enough."""
-        count = self._shard_counts.shard_count(node)
-        if not count or node == self._node:
+        count = self.shard_counts.shard_count(node)
+        if not count or node == self.node:
             return False
         peer = node, shard_of_group(group, count)
-        now_seconds = self._now_seconds()
+        now_seconds = self.now_seconds()
         return (
-            self._links.is_up(*peer)
+            self.links.is_up(*peer)
             and self._connected_since.get(peer, 0.0) + connected_seconds <= now_seconds
             and self._unwilling_until.get(peer, 0.0) <= now_seconds
         )
@@ -287,16 +271,16 @@ class Leadership:
     # Transfers to preferred leaders -----------------------------------------------------------
 
     def _return_groups(self) -> None:
-        now_seconds = self._now_seconds()
+        now_seconds = self.now_seconds()
         due = [
-            self._engine.replicas[group]
+            self.engine.replicas[group]
             for group in sorted(self._misplaced)
             if self._pauses.get(group, (0.0, 0.0))[0] <= now_seconds
-            and group in self._engine.replicas
-            and self._better_leaders(self._engine.replicas[group])
+            and group in self.engine.replicas
+            and self._better_leaders(self.engine.replicas[group])
         ]
         if due:
-            self._engine.for_each_of(due, self._return_group)
+            self.engine.for_each_of(due, self._return_group)
 
     def _return_group(self, replica: Replica) -> None:
         for node in self._better_leaders(replica) if replica.is_leader else ():
@@ -307,12 +291,12 @@ class Leadership:
 
     def _is_better(self, node: int, group: int) -> bool:
         """Whether another node should lead a group rather than this one."""
-        rank, own_rank = self._rank(node), self._rank(self._node)
-        return rank < own_rank or (rank == own_rank and node == self._preferred_leader(group))
+        rank, own_rank = self._rank(node), self._rank(self.node)
+        return rank < own_rank or (rank == own_rank and node == self.preferred_leader(group))
 
     def _better_leaders(self, replica: Replica) -> list[int]:
         """Return the settled voters that should lead rather than this node, the best first."""
-        group, preferred = replica.group, self._preferred_leader(replica.group)
+        group, preferred = replica.group, self.preferred_leader(replica.group)
         found = [
             node
             for node in replica.voters
@@ -322,7 +306,7 @@ class Leadership:
 
     def _begin_pause(self, group: int) -> None:
         """Begin the pause after a transfer to the preferred leader, unless one has begun."""
-        now_seconds = self._now_seconds()
+        now_seconds = self.now_seconds()
         until_seconds, pause_seconds = self._pauses.get(group, (0.0, PAUSE_SECONDS))
         if until_seconds > now_seconds:
             return

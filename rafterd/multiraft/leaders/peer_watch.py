@@ -13,6 +13,7 @@ groups sleep, so they are not watched.
 from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol
 
+from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.multiraft.placement import shard_of_group
 
 WATCH_VERSION = 4
@@ -36,13 +37,6 @@ class KeepaliveExchanger(Protocol):
 
     def version_of(self, node: int) -> int:
         """Return the highest protocol version of a node, 0 if the node has never connected."""
-
-
-class ShardCounts(Protocol):
-    """The part of the registry that `PeerWatch` uses."""
-
-    def shard_count(self, node: int) -> int | None:
-        """Return the number of shards of a node, None if the node has never connected."""
 
 
 class _Peer:

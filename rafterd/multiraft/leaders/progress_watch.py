@@ -10,6 +10,7 @@ shard is slow only compared with its peers, which report their delays.
 import logging
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from statistics import median_low
 from typing import Final, NamedTuple
 
@@ -51,20 +52,16 @@ SLOW: Final = Delays(100, 10_000)
 """Below these a shard is never slow. It stays slow until it is under half of the thresholds."""
 
 
+@dataclass(eq=False, repr=False)
 class ProgressWatch:
     """Keeps Counter.CONDITION of one shard current. `tell` sends a report to its peers."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        shard_counts: ShardCounts,
-        counters: memoryview,
-        tell: Callable[[DelayReport], None],
-    ) -> None:
-        self._engine = engine
-        self._shard_counts = shard_counts
-        self._counters = counters
-        self._tell = tell
+    engine: Engine
+    shard_counts: ShardCounts
+    counters: memoryview
+    tell: Callable[[DelayReport], None]
+
+    def __post_init__(self) -> None:
         self._checks = self._idle_checks = self._slow_until = 0
         self._sync_ms = deque([0] * WINDOW_CHECKS, maxlen=WINDOW_CHECKS)
         # By group: the applied index, and the commit indexes at past checks that are beyond it.
@@ -79,28 +76,28 @@ class ProgressWatch:
         """Take a measurement and update the condition. Call it once a second."""
         self._checks += 1
         self._idle_checks += 1
-        syncs, stuck_seconds = self._engine.take_sync_times()
+        syncs, stuck_seconds = self.engine.take_sync_times()
         if syncs or stuck_seconds:
             self._sync_ms.append(int(1000 * (stuck_seconds or median_low(syncs))))
             self._idle_checks = 0
         own = Delays(min(self._sync_ms), 1000 * self._apply_seconds() if is_replayed else 0)
         # The median rises before the minimum, so disks that slow down together accuse none.
-        self._tell(DelayReport(median_low(self._sync_ms), own.apply_ms))
+        self.tell(DelayReport(median_low(self._sync_ms), own.apply_ms))
         condition = Condition.SLOW if self._is_slow(own) else Condition.HEALTHY
         if stuck_seconds >= STALLED_SECONDS:
             condition = Condition.STALLED
-        if condition != self._counters[Counter.CONDITION]:
-            self._counters[Counter.CONDITION] = condition
+        if condition != self.counters[Counter.CONDITION]:
+            self.counters[Counter.CONDITION] = condition
             logger.warning(
                 LogEvent("shard condition changed", to=condition.name.lower(), **own._asdict())
             )
         if self._idle_checks >= (0 if condition else IDLE_PROBE_CHECKS):
-            self._engine.probe_disk()
+            self.engine.probe_disk()
 
     def _apply_seconds(self) -> int:
         """Return the age of the oldest backlog. Time within one long command does not count."""
         before, self._backlogs = self._backlogs, {}
-        for replica in self._engine.active:
+        for replica in self.engine.active:
             applied, commit = replica.node.applied, replica.node.commit
             if applied < commit and not replica.is_installing:
                 last_applied, commits = before.get(replica.group, (0, []))
@@ -126,10 +123,10 @@ class ProgressWatch:
         }
         verdicts = [
             2 * sum(self._peer(node, group) in faster for node in voters) > len(voters)
-            for group, replica in self._engine.replicas.items()
+            for group, replica in self.engine.replicas.items()
             if len(voters := replica.voters) > 2
         ]
         return bool(verdicts) and all(verdicts)
 
     def _peer(self, node: int, group: int) -> tuple[int, int]:
-        return node, shard_of_group(group, self._shard_counts.shard_count(node) or 1)
+        return node, shard_of_group(group, self.shard_counts.shard_count(node) or 1)

@@ -75,47 +75,34 @@ class TransferService(Protocol):
         """Return the active and queued transfers."""
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class SnapshotSender(SnapshotHandler):
-    """Sends and installs snapshots for the engine, receives them from express. On the loop."""
+    """Sends and installs snapshots for the engine, receives them from express. On the loop.
 
-    def __init__(
-        self,
-        *,
-        engine: Engine,
-        store: SnapshotStore,
-        files: ExpressFiles,
-        shard_counts: ShardCounts,
-        take_snapshot: Callable[[int], object],
-        run: Run,
-        now_seconds: Callable[[], float],
-        loop: asyncio.AbstractEventLoop,
-        counters: memoryview,
-        on_fatal: Callable[[BaseException], None],
-        buggify: Buggify = never,
-    ) -> None:
-        """Begin with nothing to do. `express` must be set before the first call.
+    `take_snapshot` schedules a snapshot of a group. `express` must be set before the first call.
+    """
 
-        `take_snapshot` schedules a snapshot of a group.
-        """
+    engine: Engine
+    store: SnapshotStore
+    files: ExpressFiles
+    shard_counts: ShardCounts
+    take_snapshot: Callable[[int], object]
+    run: Run
+    now_seconds: Callable[[], float]
+    loop: asyncio.AbstractEventLoop
+    counters: memoryview
+    on_fatal: Callable[[BaseException], None]
+    buggify: Buggify = never
+
+    def __post_init__(self) -> None:
         self.express: TransferService
-        self._engine = engine
-        self._store = store
-        self._files = files
-        self._shard_counts = shard_counts
-        self._take_snapshot = take_snapshot
-        self._run = run
-        self._now_seconds = now_seconds
-        self._loop = loop
-        self._counters = counters
-        self._on_fatal = on_fatal
-        self._buggify = buggify
         # By group and node: the term in which a transfer was begun, when the next one may be.
         self._terms: dict[tuple[int, int], int] = {}
         self._retry_at_seconds: dict[tuple[int, int], float] = {}
         # The error of the last transfer, so that repeated failures are logged once.
         self._told: dict[tuple[int, int], str] = {}
         self._installs: dict[int, asyncio.Task[None]] = {}
-        self._catching_up = CatchingUp(engine.replicas, now_seconds)
+        self._catching_up = CatchingUp(self.engine.replicas, self.now_seconds)
         self._is_closed = False
 
     # Sending ----------------------------------------------------------------------------------
@@ -123,30 +110,30 @@ class SnapshotSender(SnapshotHandler):
     def send(self, group: int, message: Message) -> None:
         """Send a snapshot, as the core asks, or report soon that none can be sent."""
         if not self._send(group, message):
-            self._loop.call_soon(self._report, group, node_of(message.to), False)
+            self.loop.call_soon(self._report, group, node_of(message.to), False)
 
     def _send(self, group: int, message: Message) -> bool:
         node = node_of(message.to)
-        if self._now_seconds() < self._retry_at_seconds.get((group, node), 0.0):
+        if self.now_seconds() < self._retry_at_seconds.get((group, node), 0.0):
             return False
-        shards = self._shard_counts.shard_count(node)
+        shards = self.shard_counts.shard_count(node)
         info = self._snapshot_to_send(group)
-        if shards is None or info is None or self._buggify("courier.refusal"):
+        if shards is None or info is None or self.buggify("courier.refusal"):
             return False
         if message.to not in info.membership.nodes:
             # It was taken before that node joined the group, which would receive all of it and not
             # install it.
-            self._take_snapshot(group)
+            self.take_snapshot(group)
             return False
         # The core continues after the snapshot that it has asked for, which may be an older one.
         asked = 0 if message.snapshot is None else message.snapshot.index
-        oldest = next((each for each in self._store.snapshots(group) if each.index == asked), info)
+        oldest = next((each for each in self.store.snapshots(group) if each.index == asked), info)
         message.snapshot = info.snapshot
         packed = pack_item(messages_to_wire([(group, message)]))
-        source = self._files.source(info)
+        source = self.files.source(info)
         if self.express.send(node, shard_of_group(group, shards), group, packed, source):
             self._terms[group, node] = message.term
-            self._catching_up.begin(group, node, self._store.read(oldest))
+            self._catching_up.begin(group, node, self.store.read(oldest))
             logger.log(
                 logging.DEBUG if (group, node) in self._told else logging.INFO,
                 LogEvent(
@@ -164,8 +151,8 @@ class SnapshotSender(SnapshotHandler):
         The core asks for the snapshot that the log names. That may have proved damaged, or a crash
         may have kept the log from naming a newer one.
         """
-        index = self._engine.replicas[group].snapshot_index
-        found = [info for info in self._store.snapshots(group) if info.index <= index]
+        index = self.engine.replicas[group].snapshot_index
+        found = [info for info in self.store.snapshots(group) if info.index <= index]
         return found[-1] if found else None
 
     def sent(self, group: int, node: int, outcome: Outcome) -> None:
@@ -175,15 +162,15 @@ class SnapshotSender(SnapshotHandler):
         self._terms.pop(key, None)
         self._retry_at_seconds.pop(key, None)
         if is_ok:
-            self._counters[Counter.SNAPSHOTS_SENT_TOTAL] += 1
+            self.counters[Counter.SNAPSHOTS_SENT_TOTAL] += 1
             self._told.pop(key, None)
             logger.info(LogEvent("snapshot transfer finished", group=group, peer=node))
         else:
             self._catching_up.end(group, node)
             if outcome.ending is not Ending.PEER_GONE:
                 # Raft sends nothing to a node that is gone until that node is heard again.
-                self._retry_at_seconds[key] = self._now_seconds() + RETRY_SECONDS
-            self._counters[Counter.SNAPSHOTS_UNSENT_TOTAL] += 1
+                self._retry_at_seconds[key] = self.now_seconds() + RETRY_SECONDS
+            self.counters[Counter.SNAPSHOTS_UNSENT_TOTAL] += 1
             logger.log(
                 logging.DEBUG if self._told.get(key) == outcome.reason else logging.WARNING,
                 LogEvent("snapshot transfer failed", group=group, peer=node, reason=outcome.reason),
@@ -192,7 +179,7 @@ class SnapshotSender(SnapshotHandler):
         self._report(group, node, is_ok)
 
     def _report(self, group: int, node: int, is_ok: bool) -> None:
-        self._engine.report_snapshot(group, node, is_ok=is_ok)
+        self.engine.report_snapshot(group, node, is_ok=is_ok)
 
     def poll(self) -> None:
         """End transfers of deposed leaders. Called several times a second.
@@ -203,7 +190,7 @@ class SnapshotSender(SnapshotHandler):
         self._catching_up.poll()
         for transfer in self.express.transfers():
             group, node = transfer.group, transfer.node
-            replica = self._engine.replicas.get(group)
+            replica = self.engine.replicas.get(group)
             if transfer.is_sent:
                 term = self._terms.get((group, node))
                 if replica is None or not replica.is_leader or replica.node.term != term:
@@ -215,18 +202,18 @@ class SnapshotSender(SnapshotHandler):
 
     def open_sink(self, group: int, manifest: bytes) -> Sink:
         """Accept a snapshot that another shard offers, or raise SinkError."""
-        replica = self._engine.replicas.get(group)
+        replica = self.engine.replicas.get(group)
         if replica is None:
             raise SinkError("refused", f"group {group} has no replica that is served here")
         if replica.is_installing:
             raise SinkError("busy", f"group {group} is installing an earlier snapshot")
         # A library node may have another group with this number than the sender.
         receiver = 0 if replica.admitted is None else replica.node.node_id
-        return self._files.sink(group, manifest, receiver)
+        return self.files.sink(group, manifest, receiver)
 
     def received(self, group: int, node: int, packed: bytes) -> None:
         """Pass a snapshot's message to the core, once the snapshot is durable."""
-        replica = self._engine.replicas.get(group)
+        replica = self.engine.replicas.get(group)
         if replica is None:
             return
         try:
@@ -236,12 +223,12 @@ class SnapshotSender(SnapshotHandler):
                 LogEvent("snapshot message unreadable", group=group, peer=node, error=error)
             )
             return
-        self._counters[Counter.SNAPSHOTS_RECEIVED_TOTAL] += 1
+        self.counters[Counter.SNAPSHOTS_RECEIVED_TOTAL] += 1
         try:
-            shards = self._shard_counts.shard_count(node) or 1
-            self._engine.step(replica, message, shard_of_group(group, shards))
+            shards = self.shard_counts.shard_count(node) or 1
+            self.engine.step(replica, message, shard_of_group(group, shards))
         except Exception as error:  # noqa: BLE001 - a broken invariant stops the shard
-            self._on_fatal(error)
+            self.on_fatal(error)
             return
         assert message.snapshot is not None, "that has been checked"
         if replica.node.commit < message.snapshot.index:
@@ -258,22 +245,22 @@ class SnapshotSender(SnapshotHandler):
             raise DecodeError(f"is a {message.kind.name}")
         if named != group or node_of(message.sender) != node:
             raise DecodeError(f"speaks of group {named} in the name of node {message.sender}")
-        if not any(info.snapshot == message.snapshot for info in self._store.snapshots(group)):
+        if not any(info.snapshot == message.snapshot for info in self.store.snapshots(group)):
             raise DecodeError(f"speaks of {message.snapshot}, which has not come with it")
         return message
 
     def _set_aside(self, group: int, snapshot: Snapshot) -> None:
-        for info in self._store.snapshots(group):
+        for info in self.store.snapshots(group):
             if info.snapshot == snapshot:
-                set_aside(self._store, info)
+                set_aside(self.store, info)
 
     def install(self, replica: Replica, snapshot: Snapshot) -> None:
         """Let the state machine recover from a snapshot that `received` has announced."""
         group = replica.group
-        (info,) = [info for info in self._store.snapshots(group) if info.snapshot == snapshot]
+        (info,) = [info for info in self.store.snapshots(group) if info.snapshot == snapshot]
         # The reader keeps the snapshot on disk until it is closed.
-        reader = self._store.read(info)
-        task = self._loop.create_task(self._install(replica, reader, self._installs.get(group)))
+        reader = self.store.read(info)
+        task = self.loop.create_task(self._install(replica, reader, self._installs.get(group)))
         self._installs[group] = task
         task.add_done_callback(functools.partial(self._installed, group))
 
@@ -294,30 +281,30 @@ class SnapshotSender(SnapshotHandler):
         finally:
             reader.close()
         if is_there:
-            self._engine.snapshot_installed(replica, log_position(info))
+            self.engine.snapshot_installed(replica, log_position(info))
             change = GroupChange(
                 info.group,
                 membership=(info.membership_index, info.membership),
                 snapshot=(info.index, info.term),
             )
-            await record_snapshot(change, engine=self._engine, store=self._store, run=self._run)
+            await record_snapshot(change, engine=self.engine, store=self.store, run=self.run)
 
     async def _recover(self, replica: Replica, reader: SnapshotReader) -> bool:
         """Let a state machine recover; return False if it has not, and the group is dealt with."""
         info, machine = reader.info, replica.machine
         chunks = self._checking(paced_snapshot(reader))
-        started_seconds = self._now_seconds()
+        started_seconds = self.now_seconds()
         try:
             # Optional, so that two states are never in memory. A failure ends the replica.
             if hasattr(machine, "drop_keys"):
-                await self._run(machine.drop_keys)
-            await self._run(lambda: machine.recover_from_snapshot(chunks))
+                await self.run(machine.drop_keys)
+            await self.run(lambda: machine.recover_from_snapshot(chunks))
         except SnapshotAbandoned:
             return False
         except SnapshotCorrupted as error:
-            self._store.mark_damaged(info, error.damage)
+            self.store.mark_damaged(info, error.damage)
             # The log starts after this snapshot, so the group cannot recover from the log.
-            self._engine.condemn(replica, CorruptionError(error.damage, replica.group))
+            self.engine.condemn(replica, CorruptionError(error.damage, replica.group))
             return False
         except (StorageError, MemoryError):
             raise
@@ -325,10 +312,10 @@ class SnapshotSender(SnapshotHandler):
             # A later version may have written it. The other groups go on.
             logger.exception(LogEvent("snapshot not usable", group=info.group, path=info.path))
             damage = Damage(info.path, 0, f"the state machine rejects it: {error}")
-            self._engine.condemn(replica, CorruptionError(damage, replica.group))
+            self.engine.condemn(replica, CorruptionError(damage, replica.group))
             return False
-        self._counters[Counter.SNAPSHOTS_INSTALLED_TOTAL] += 1
-        seconds = round(self._now_seconds() - started_seconds, 1)
+        self.counters[Counter.SNAPSHOTS_INSTALLED_TOTAL] += 1
+        seconds = round(self.now_seconds() - started_seconds, 1)
         logger.info(
             LogEvent(
                 "snapshot installed",
@@ -342,7 +329,7 @@ class SnapshotSender(SnapshotHandler):
             del self._installs[group]
         error = None if task.cancelled() else task.exception()
         if error is not None:
-            self._on_fatal(error)
+            self.on_fatal(error)
 
     def _checking(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
         for chunk in chunks:

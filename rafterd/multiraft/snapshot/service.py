@@ -17,7 +17,6 @@ from rafter_storage.group_log import GroupLog
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
 from rafter_transport.exchanger import Exchanger
-from rafter_transport.express.limits import ExpressLimits
 from rafter_transport.express.service import Express
 from rafter_transport.handshake import Hello, Lane
 from rafter_transport.limits import Limits
@@ -27,9 +26,10 @@ from rafterd.multiraft.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.interfaces import Buggify, never
 from rafterd.multiraft.engine.replica import LOG_START, LogPosition
+from rafterd.multiraft.settings import HostConfig, SnapshotSection
 from rafterd.multiraft.snapshot.express_files import ExpressFiles
 from rafterd.multiraft.snapshot.sender import SnapshotSender, log_position, set_aside
-from rafterd.multiraft.snapshot.taker import IMAGE_NAME, SnapshotLimits, SnapshotTaker
+from rafterd.multiraft.snapshot.taker import IMAGE_NAME, SnapshotTaker
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
@@ -56,7 +56,7 @@ class Recovered(NamedTuple, Generic[Machine]):
 
 
 def open_snapshots(
-    data_directory: Path, limits: SnapshotLimits, groups: list[int], files: FileSystem
+    data_directory: Path, limits: SnapshotSection, groups: list[int], files: FileSystem
 ) -> SnapshotStore:
     """Open the snapshots of a shard's groups. Raises DataDirectoryError and StorageError."""
     store = SnapshotStore(
@@ -141,8 +141,7 @@ class SnapshotService:
     def __init__(
         self,
         *,
-        limits: SnapshotLimits,
-        express_limits: ExpressLimits,
+        config: HostConfig,
         hello: Hello,
         link_limits: Limits,
         tls: PeerTls | None,
@@ -182,7 +181,7 @@ class SnapshotService:
         self._express = sender.express = Express(
             hello=hello,
             registry=registry,
-            limits=express_limits,
+            limits=config.express_limits,
             link_limits=link_limits,
             open_sink=sender.open_sink,
             on_sent=sender.sent,
@@ -196,7 +195,7 @@ class SnapshotService:
         self._taker = SnapshotTaker(
             engine=engine,
             store=store,
-            limits=limits,
+            limits=config.snapshot,
             groups_max=groups_max,
             run=self._run,
             now_seconds=loop.time,

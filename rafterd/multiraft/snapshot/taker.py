@@ -17,7 +17,8 @@ import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing
-from typing import Final, NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
 from rafter_core.log_event import LogEvent
 from rafter_storage.errors import SnapshotFailed, SnapshotRefused, StorageError
@@ -31,6 +32,7 @@ from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.interfaces import Buggify, never
 from rafterd.multiraft.engine.replica import LogPosition, Replica
+from rafterd.multiraft.settings import SnapshotSection
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
@@ -56,26 +58,6 @@ class _Thread(threading.local):
 _thread: Final = _Thread()
 
 
-class SnapshotLimits(Protocol):
-    """Retention limits for a group, from the [snapshot] section of the configuration."""
-
-    @property
-    def log_bytes(self) -> int:
-        """How much log may be applied before the next snapshot is due."""
-
-    @property
-    def log_entries(self) -> int:
-        """The same, as a number of entries."""
-
-    @property
-    def retained(self) -> int:
-        """How many snapshots of a group stay on disk."""
-
-    @property
-    def chunk_bytes(self) -> int:
-        """The size of the parts that have a checksum each, and travel one by one."""
-
-
 class SnapshotAbandoned(Exception):
     """The shard ends, or the state is being replaced: this snapshot is not needed any more."""
 
@@ -89,29 +71,20 @@ class _StartedSnapshot(NamedTuple):
     image: Generator[bytes, None, None]
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class SnapshotTaker:
-    """Takes the snapshots of one shard's groups. All but the writing runs on its loop."""
+    """Takes the snapshots of up to `groups_max` groups. All but the writing runs on their loop."""
 
-    def __init__(
-        self,
-        *,
-        engine: Engine,
-        store: SnapshotStore,
-        limits: SnapshotLimits,
-        groups_max: int,
-        run: Run,
-        now_seconds: Callable[[], float],
-        counters: memoryview,
-        buggify: Buggify = never,
-    ) -> None:
-        """Begin with nothing to do, for up to `groups_max` groups."""
-        self._engine = engine
-        self._store = store
-        self._limits = limits
-        self._run = run
-        self._now_seconds = now_seconds
-        self._counters = counters
-        self._buggify = buggify
+    engine: Engine
+    store: SnapshotStore
+    limits: SnapshotSection
+    groups_max: int
+    run: Run
+    now_seconds: Callable[[], float]
+    counters: memoryview
+    buggify: Buggify = never
+
+    def __post_init__(self) -> None:
         self.is_delayed: Callable[[int, int], bool] = lambda _group, _index: False
         """Whether the owner takes over the compaction of a group's log up to an index."""
         self._requested: set[int] = set()
@@ -123,7 +96,7 @@ class SnapshotTaker:
         # Groups that another component snapshots, and those whose snapshot was aborted for it.
         self._lent: set[int] = set()
         self._disturbed: set[int] = set()
-        self._worker: Worker[int] = Worker(self._take_each, capacity=max(1, groups_max))
+        self._worker: Worker[int] = Worker(self._take_each, capacity=max(1, self.groups_max))
 
     async def work(self) -> None:
         """Take the requested snapshots until `close`. The owner runs this as a task."""
@@ -135,11 +108,11 @@ class SnapshotTaker:
         Sleeping groups are checked less often: they need a snapshot only if the last has failed, or
         has proved damaged.
         """
-        now_seconds = self._now_seconds()
-        replicas: Iterable[Replica] = self._engine.active
+        now_seconds = self.now_seconds()
+        replicas: Iterable[Replica] = self.engine.active
         if now_seconds >= self._next_full_check_seconds:
             self._next_full_check_seconds = now_seconds + RETRY_SECONDS
-            replicas = self._engine.replicas.values()
+            replicas = self.engine.replicas.values()
         for replica in replicas:
             group = replica.group
             if now_seconds >= self._retry_at_seconds.get(group, 0.0) and self._is_due(replica):
@@ -166,9 +139,9 @@ class SnapshotTaker:
 
     def compactable_index(self, group: int) -> int:
         """Return up to where neither a retained snapshot nor a transfer needs a group's log."""
-        index = self._store.compactable_index(group)
-        read_index = self._store.oldest_read_index(group)
-        return index if read_index is None or self._engine.is_disk_full else min(index, read_index)
+        index = self.store.compactable_index(group)
+        read_index = self.store.oldest_read_index(group)
+        return index if read_index is None or self.engine.is_disk_full else min(index, read_index)
 
     def close(self) -> None:
         """Stop taking snapshots, and abort the one in progress; `work` returns soon."""
@@ -178,13 +151,13 @@ class SnapshotTaker:
     def _is_due(self, replica: Replica) -> bool:
         if replica.is_installing or replica.group in self._lent:
             return False
-        newest = self._store.newest(replica.group)
+        newest = self.store.newest(replica.group)
         newest_index = 0 if newest is None else newest.index
         if newest_index < replica.snapshot_index:
             # The snapshot at that index has proved damaged. A follower that lags needs another
             # one, and the log of an idle group does not grow until the next would be due.
             return True
-        limits = self._limits
+        limits = self.limits
         log_bytes = limits.log_bytes
         if newest is not None:
             log_bytes = max(log_bytes, newest.manifest.size_bytes)
@@ -192,12 +165,12 @@ class SnapshotTaker:
         return entries > 0 and (
             entries >= limits.log_entries
             or replica.logged_bytes >= log_bytes
-            or self._buggify("taker.early_snapshot")
+            or self.buggify("taker.early_snapshot")
         )
 
     async def _take_each(self, groups: list[int]) -> None:
         for group in groups:
-            replica = self._engine.replicas.get(group)
+            replica = self.engine.replicas.get(group)
             if replica is not None and not self._is_closed:
                 await self._take(replica)
             self._requested.discard(group)
@@ -208,7 +181,7 @@ class SnapshotTaker:
         if replica.is_installing or position.index < replica.snapshot_index or group in self._lent:
             return None
         try:
-            writer = self._store.begin(
+            writer = self.store.begin(
                 group,
                 position.index,
                 position.term,
@@ -216,7 +189,7 @@ class SnapshotTaker:
                 position.membership_index,
             )
         except SnapshotRefused as error:
-            self._retry_at_seconds[group] = self._now_seconds() + RETRY_SECONDS
+            self._retry_at_seconds[group] = self.now_seconds() + RETRY_SECONDS
             logger.info(
                 LogEvent("snapshot put off", group=group, index=position.index, reason=error)
             )
@@ -254,19 +227,19 @@ class SnapshotTaker:
         def is_given_up() -> bool:
             return is_useless() or group in self._disturbed
 
-        started_seconds = self._now_seconds()
+        started_seconds = self.now_seconds()
         try:
-            info = await self._run(lambda: _write(writer, image, is_given_up))
+            info = await self.run(lambda: _write(writer, image, is_given_up))
         except Exception as error:  # noqa: BLE001 - it costs a snapshot, and not the shard
-            await self._run(writer.abort)
+            await self.run(writer.abort)
             self._failed(group, position.index, SnapshotAbandoned() if is_given_up() else error)
             return
-        self._store.admit(writer)
-        self._counters[Counter.SNAPSHOTS_TAKEN_TOTAL] += 1
+        self.store.admit(writer)
+        self.counters[Counter.SNAPSHOTS_TAKEN_TOTAL] += 1
         self._disk_full_groups.discard(group)
         if info.manifest.size_bytes >= LARGE_BYTES:
             self._retry_at_seconds[group] = started_seconds + INTERVAL_SECONDS
-        seconds = round(self._now_seconds() - started_seconds, 1)
+        seconds = round(self.now_seconds() - started_seconds, 1)
         logger.info(
             LogEvent(
                 "snapshot taken",
@@ -276,15 +249,15 @@ class SnapshotTaker:
         if not is_useless():
             replica.snapshot_taken(position.index, covered_bytes)
             await record_snapshot(
-                self._cut(info), engine=self._engine, store=self._store, run=self._run
+                self._cut(info), engine=self.engine, store=self.store, run=self.run
             )
 
     def _failed(self, group: int, index: int, error: Exception) -> None:
         if isinstance(error, SnapshotAbandoned):
             logger.info(LogEvent("snapshot given up", group=group, index=index))
             return
-        self._retry_at_seconds[group] = self._now_seconds() + RETRY_SECONDS
-        self._counters[Counter.SNAPSHOTS_FAILED_TOTAL] += 1
+        self._retry_at_seconds[group] = self.now_seconds() + RETRY_SECONDS
+        self.counters[Counter.SNAPSHOTS_FAILED_TOTAL] += 1
         if isinstance(error, SnapshotFailed) and error.is_disk_full:
             # Snapshots are tried again all the time, since they free the log; log this once.
             if group in self._disk_full_groups:

@@ -130,7 +130,7 @@ def test_after_a_failed_transfer_to_the_preferred_leader_there_is_a_pause(
         async with leading(tmp_path) as (services, second, third):
             node, leadership = services.engine.replicas[1].node, services.host.leadership
             seconds = services._loop.time()
-            leadership._now_seconds = lambda: seconds
+            leadership.now_seconds = lambda: seconds
             say(second, 2, MessageKind.APPEND_RESPONSE, 1)
             await until(lambda: node.status().progress[2].match == 1)
             seconds += SETTLED_SECONDS
