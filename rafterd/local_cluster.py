@@ -19,9 +19,8 @@ from typing import BinaryIO
 import click
 
 from rafter_kv.terminal.inputs import FileName
-from rafterd.supervisor.example_commands import rafter_cli, redis_cli
-from rafterd.supervisor.select_loop import run_once
-from rafterd.supervisor.signals import SignalPipe
+from rafterd.supervisor.select_loop import SignalPipe, run_once
+from rafterd.supervisor.status import rafter_cli, redis_cli
 
 NODES = (1, 2, 3)
 PORT_STEP = 100

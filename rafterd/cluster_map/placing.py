@@ -9,14 +9,22 @@ separately, so that the node can start the new one. That step also serves the sy
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from rafter_core.conf_change import ChangeKind
-from rafterd.cluster_map.layout import GroupReport, GroupSettled, Placement, ReplicaRemoved
+from rafterd.cluster_map.layout import (
+    GroupReport,
+    GroupSettled,
+    GroupUnsettled,
+    Placement,
+    ReplicaRemoved,
+)
 from rafterd.multiraft.engine.member_changes import Replicas, confirm, take_step, view_of
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
 from rafterd.multiraft.reconciler import NOTHING, VOTER, next_step
+
+GROUPS_PER_POLL = 16
 
 
 class GroupPlacer:
@@ -55,3 +63,44 @@ class GroupPlacer:
             kind is ChangeKind.REMOVE_NODE for kind, _ in step.changes
         ):
             take_step(replica, step)
+
+
+class MemberCheck:
+    """Compares the data groups that this shard leads with the map, in turns. Wakes none of them.
+
+    Call `poll` several times a second, on the shard's event loop. `report` sends a message to the
+    leader of the system group; the message may be lost.
+
+    A leader whose map is outdated may undo the last step of a move or a replacement. The leader
+    that notices only reports it, since its own map may be outdated too: it could add a node that
+    has just been given up. If the map agrees, the placement is unsettled, and `GroupPlacer` takes
+    the steps.
+    """
+
+    def __init__(
+        self,
+        *,
+        replicas: Mapping[int, Replica],
+        placement: Callable[[int], Placement],
+        report: Callable[[GroupUnsettled], None],
+    ) -> None:
+        self._replicas = replicas
+        self._placement = placement
+        self._report = report
+        self._unchecked: list[int] = []
+
+    def poll(self) -> None:
+        """Check the next GROUPS_PER_POLL groups."""
+        groups = self._unchecked = self._unchecked or [*self._replicas]
+        for group in groups[-GROUPS_PER_POLL:]:
+            replica = self._replicas.get(group)
+            if group != SYSTEM_GROUP and replica is not None and replica.is_leader:
+                self._check(replica, self._placement(group))
+        del groups[-GROUPS_PER_POLL:]
+
+    def _check(self, replica: Replica, placement: Placement) -> None:
+        members = replica.node.membership
+        differs = bool(members.learners) or {*members.voters} != {*placement.replicas}
+        # A new leader may not have applied the last changes yet.
+        if differs and placement.is_settled and replica.applied.term == replica.node.term:
+            self._report(GroupUnsettled(placement.group, placement.version))

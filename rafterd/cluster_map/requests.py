@@ -4,10 +4,13 @@ The client's shard repeats the request, each time to the current leader, until a
 time is up. Requests are idempotent: they name the incarnation to retire, or a node's target state.
 """
 
+from __future__ import annotations
+
 import logging
 import secrets
 from collections.abc import Callable
-from typing import Any, NamedTuple, Protocol
+from itertools import pairwise
+from typing import Any, Final, NamedTuple, Protocol
 
 from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_core.log_event import LogEvent
@@ -15,6 +18,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.slot_table import MigrationReport
+from rafter_kv.slots import SLOT_COUNT
 from rafter_transport.payload import Channel
 from rafterd.cluster_map.layout import LayoutCommand, SetReplication
 from rafterd.cluster_map.messages import (
@@ -28,13 +32,21 @@ from rafterd.cluster_map.messages import (
     ReshardRequest,
     ShardingQuery,
 )
-from rafterd.cluster_map.reshard_requests import parse_reshard
 from rafterd.cluster_map.resharder import Resharder
-from rafterd.cluster_map.sharding import TEXT_LENGTH_MAX, MigrationProgress
+from rafterd.cluster_map.sharding import (
+    TEXT_LENGTH_MAX,
+    CancelResharding,
+    MigrationProgress,
+    MoveSlots,
+    OperatorCommand,
+    SetAutomatic,
+    SpreadSlots,
+)
 from rafterd.cluster_map.sharding_changes import NOT_UPGRADED
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.kv_service.router_errors import REMOVED
 from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.multiraft.settings import GROUPS_MAX
 from rafterd.multiraft.shared import SharedState
 from rafterd.rpc import Answers, RpcTracker
 
@@ -48,6 +60,11 @@ ATTEMPT_SECONDS = 0.5
 TOO_MANY = "-BUSY too many requests of this kind are waiting; nothing was executed"
 UNKNOWN_OUTCOME = (
     "-TIMEOUT The system group has no leader, or it did not answer in time: the outcome is unknown"
+)
+
+_USAGE: Final = (
+    "syntax error; expected <groups> [DRYRUN], AUTO, CANCEL, STATE, "
+    "or MOVE <group> <first>[-<last>] ..."
 )
 
 
@@ -240,3 +257,42 @@ class MapRequests:
         # requesting shard repeats its request, so it gets another reply.
         if self._sender.post(node, shard, Channel.CLUSTER_MAP, message):
             self._schedule()
+
+
+def parse_reshard(arguments: list[bytes]) -> OperatorCommand | ShardingQuery:
+    """Parse the arguments of RAFTER.RESHARD. Raises ValueError with a message for the client."""
+    if len(arguments) > SLOT_COUNT + 2:
+        raise ValueError(_USAGE)
+    match [argument.lower() for argument in arguments]:
+        case [b"auto"]:
+            return SetAutomatic()
+        case [b"cancel"]:
+            return CancelResharding()
+        case [b"state"]:
+            return ShardingQuery()
+        case [b"move", target, *ranges] if ranges:
+            return MoveSlots(_number(target, "a group", 1, GROUPS_MAX), _ranges(ranges))
+        case [count, *rest] if count.isdigit() and rest in ([], [b"dryrun"]):
+            groups = _number(count, "the count of groups", 1, GROUPS_MAX)
+            return ShardingQuery(groups) if rest else SpreadSlots(groups)
+    raise ValueError(_USAGE)
+
+
+def _ranges(texts: list[bytes]) -> list[tuple[int, int]]:
+    ranges = []
+    for text in texts:
+        start, dash, end = text.partition(b"-")
+        first = _number(start, "a slot", 0, SLOT_COUNT - 1)
+        last = _number(end, "the end of the range", first, SLOT_COUNT - 1) if dash else first
+        ranges.append((first, last))
+    ranges.sort()
+    for (_, last), (first, _) in pairwise(ranges):
+        if first <= last:
+            raise ValueError(f"slot {first} is named more than once")
+    return ranges
+
+
+def _number(text: bytes, name: str, lowest: int, highest: int) -> int:
+    if not (len(text) < 10 and text.isdigit() and lowest <= int(text) <= highest):
+        raise ValueError(f"{name} must be a number from {lowest} to {highest}")
+    return int(text)

@@ -13,7 +13,7 @@ from rafter_kv.server.commands.user_rules import described, edited_line
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, digest_of
 from rafterd.config.parameters import PARSERS, parameter_values
 from rafterd.config.schema import Config
-from rafterd.config.users import read_users
+from rafterd.config.secret_file import read_users
 from rafterd.multiraft.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")

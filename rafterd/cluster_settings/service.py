@@ -37,7 +37,7 @@ from rafterd.cluster_settings.files import (
     shared_files,
 )
 from rafterd.cluster_settings.writer import COMMIT_SECONDS, SettingsWriter
-from rafterd.config.users import UsersError
+from rafterd.config.secret_file import UsersError
 from rafterd.counters import Counter
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.counters import GroupCounter, GroupState

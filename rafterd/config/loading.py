@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import contextlib
 import difflib
+import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from rafter_kv.terminal.inputs import at_home
 from rafterd.config.check import check_config
 from rafterd.config.describe import describe_type
-from rafterd.config.joined import with_joined
 from rafterd.config.joining import read_token
 from rafterd.config.schema import (
     REPLICATION_DEFAULT,
@@ -31,6 +31,8 @@ from rafterd.config.size_limits import default_sizes
 from rafterd.config.sources import Setting, read_environment, read_file, section_hint, show_value
 from rafterd.multiraft.declarations import PATH
 from rafterd.multiraft.engine.resources import usable_cores
+
+JOINED_FILE: Final = "joined.json"
 
 
 class ConfigError(Exception):
@@ -138,3 +140,38 @@ def _build(values: dict[str, Any]) -> Config:
         return config
     cluster = msgspec.convert(sections["cluster"] | {"groups": 1}, OpenCluster)
     return msgspec.structs.replace(config, cluster=cluster)
+
+
+class Joined(msgspec.Struct, frozen=True):
+    """What `--join` stores: the invitation, and settings that count unless set elsewhere."""
+
+    token: str
+    join: list[str]
+    defaults: dict[str, str]
+
+
+def with_joined(
+    settings: Mapping[str, Setting], data_dir: str, problems: list[str]
+) -> dict[str, Setting]:
+    """Add the stored settings, unless a token is configured. They decide the node's identity."""
+    path, configured = Path(data_dir, JOINED_FILE), settings.get("cluster.token")
+    if (configured and configured.value) or not os.path.exists(path):
+        return dict(settings)
+    try:
+        joined = msgspec.json.decode(path.read_bytes(), type=Joined)
+        token = read_token(joined.token)
+    except (OSError, ValueError, msgspec.MsgspecError) as error:
+        problems.append(f"{path}: {error}; configure what `rafter-cli node token ID` prints")
+        return dict(settings)
+    fixed = {
+        **token.settings(),
+        "cluster.raise_replication": "false",
+        "cluster.initial": "",
+        "cluster.join": ",".join(joined.join),
+        "cluster.token": joined.token,
+    }
+
+    def stored(values: Mapping[str, object]) -> dict[str, Setting]:
+        return {key: Setting(str(value), str(path), is_text=True) for key, value in values.items()}
+
+    return {**stored(joined.defaults), **settings, **stored(fixed)}

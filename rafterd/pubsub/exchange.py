@@ -7,24 +7,35 @@ connection gets it at most once, and messages of one connection to one channel k
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+import logging
+from collections.abc import Callable, Iterable
+from typing import Any, Final
 
+from rafter_core.log_event import LogEvent
+from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
 from rafter_kv.results import Result
-from rafter_kv.server.front_end.in_flight.reply_slot import Replies
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
 from rafter_kv.server.front_end.message_hub import KINDS
 from rafter_kv.server.pubsub.local_hub import LocalHub, counted_names
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.payload import PayloadError
+from rafter_transport.peer_log import PeerLog
 from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.announcements import Announcements
 from rafterd.pubsub.caches import Invalidations
 from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, OwnInterest, Peer
-from rafterd.pubsub.peers import UNCOUNTED, Item, MessageLinks, Peers, ShardCounts
-from rafterd.pubsub.publications import Publications
+from rafterd.pubsub.peers import UNCOUNTED, WAIT_SECONDS, Item, MessageLinks, Peers, ShardCounts
 from rafterd.pubsub.surveys import Surveys
-from rafterd.rpc import TickTimers
+from rafterd.rpc import Answers, RpcTracker, TickTimers
+
+logger: Final = logging.getLogger(f"rafter.{__name__}")
+
+PENDING_BYTES_MAX: Final = 32 << 20
+"""Bytes that may wait for a shard when a message is sent there. Raft uses the same link, and its
+heartbeats must not come late."""
+LATE_SECONDS: Final = 60.0
+"""How long a message that was not confirmed in time counts as in flight."""
 
 
 class MessageExchange(LocalHub):
@@ -196,3 +207,61 @@ class MessageExchange(LocalHub):
                 self._surveys.answer(peer, number, bool(is_last), values)
             case _:
                 self.caches.receive(peer, item)
+
+
+class Publications:
+    """Sends messages, and counts their receivers. `dropped_total` are those that links refused."""
+
+    def __init__(self, peers: Peers, timers: TickTimers, now_seconds: Callable[[], float]) -> None:
+        self._peers = peers
+        self._now_seconds = now_seconds
+        # The flow control of connections bounds these.
+        self.requests = RpcTracker(_reply, WAIT_SECONDS, timers.call_later)
+        self.requests.on_timeout = self._note_late
+        self._log = PeerLog(logger)
+        self.dropped_total = 0
+        self._late_until_seconds = 0.0
+
+    def has_late_messages(self) -> bool:
+        """Return whether a recent PUBLISH was answered without some shard's confirmation."""
+        return self._now_seconds() < self._late_until_seconds
+
+    def publish(
+        self,
+        peers: Iterable[Peer],
+        message: tuple[int, bytes, bytes],
+        count: int,
+        slot: Replies,
+        position: int,
+    ) -> Result:
+        """Send (kind, channel, message) to other shards; `count` connections have it already.
+
+        Returns the number of all receivers, or PENDING until the others have answered.
+        """
+        number = self.requests.next_number()
+        item: list[object] = [Item.MESSAGE, number, *message]
+        waiting = {peer for peer in peers if self.send(peer, item)}
+        if not waiting:
+            return count
+        self.requests.begin(number, waiting, (slot, position, count))
+        return PENDING
+
+    def send(self, peer: Peer, item: list[object]) -> bool:
+        """Send an item to a shard. If its link is down or full, drop it and return False."""
+        if peer not in self._peers.connected:
+            return False
+        if self._peers.pending_bytes(peer) <= PENDING_BYTES_MAX and self._peers.post(peer, item):
+            return True
+        self.dropped_total += 1
+        node, shard = peer
+        event = LogEvent("message dropped", peer=node, peer_shard=shard)
+        self._log.report(f"node {node} shard {shard}", "full", event)
+        return False
+
+    def _note_late(self) -> None:
+        self._late_until_seconds = self._now_seconds() + LATE_SECONDS
+
+
+def _reply(publish: tuple[Replies, int, int], counts: Answers) -> None:
+    slot, position, local_count = publish
+    deliver((slot,), (position,), (local_count + sum(counts.values()),))

@@ -24,8 +24,7 @@ from rafterd.config.schema import Config
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.offline_tools.data_owner import path_as_owner
 from rafterd.recovery.recovery import Recovery, open_recovery
-from rafterd.recovery.skipped_entry import CannotSkip
-from rafterd.recovery.skipping import skip_entry
+from rafterd.recovery.skipping import CannotSkip, skip_entry
 from rafterd.recovery.sole_member import CannotRecover
 from rafterd.supervisor.node_identity import describe_mismatch
 

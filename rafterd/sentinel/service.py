@@ -10,7 +10,7 @@ Silence is counted in polls: a process that was stopped does not blame the other
 import logging
 import math
 from collections import Counter as Counts
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -31,7 +31,6 @@ from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.condition import condition_of
-from rafterd.sentinel.choice import MasterChoice, Vote
 from rafterd.sentinel.port import SentinelPort
 from rafterd.serving.front import ClientFront
 
@@ -47,6 +46,70 @@ _GROUPS_MAX: Final = 256
 """At most this many groups are considered, to bound the work of a poll."""
 _IDLE_LOAD: Final = 10
 """The base load of leading a group, added to its commands per second."""
+
+HANDOVER_FACTOR: Final = 1.5
+HANDOVER_SECONDS: Final = 10.0
+"""How long another node must lead more than HANDOVER_FACTOR times the master's load."""
+_COMPARE_SECONDS: Final = 1.0
+
+
+class Vote(NamedTuple):
+    """The master that a node names; 0 for none."""
+
+    epoch: int = 0
+    master: int = 0
+
+
+class MasterChoice:
+    """One node's vote for the master. `loads` returns the load that each node leads.
+
+    Every node accepts every command, so the choice needs no consensus: disagreement is never
+    unsafe. But clients reconnect when the master changes, so the nodes converge on one and rarely
+    change it.
+
+    - A node follows the vote with the highest epoch among those for nodes that it finds ready.
+    - Without such a vote it picks the node that leads the most load, with epoch 0. So a node that
+      has just started, or that alone cannot reach the master, does not overrule the others.
+    - A master with epoch 0 takes a new epoch once a majority votes for it.
+    - Only the master itself hands over to a node that leads more load.
+    """
+
+    def __init__(self, node: int, loads: Callable[[], Mapping[int, int]]) -> None:
+        self.vote = Vote()
+        self._node = node
+        self._loads = loads
+        self._epoch_max = 0
+        self._compare_at_seconds = 0.0
+        self._suitable_seconds = 0.0  # when there was last no reason to hand over
+
+    def update(self, ready: Mapping[int, Vote], quorum: int, now_seconds: float) -> None:
+        """Vote again, given the votes of the nodes that are ready, which may include this one."""
+        before = self.vote
+        votes = [before, *ready.values()]
+        self._epoch_max = max(self._epoch_max, max(votes).epoch)
+        usable = [vote for vote in votes if vote.master in ready]
+        self.vote = max(usable, default=Vote())
+        if not self.vote.epoch:
+            self.vote = Vote(0, self._busiest({vote.master for vote in usable} or ready))
+        if self.vote.master != self._node or before.master != self._node:
+            self._suitable_seconds = now_seconds
+        elif not self.vote.epoch:
+            if sum(vote.master == self._node for vote in ready.values()) >= quorum:
+                self.vote = Vote(self._epoch_max + 1, self._node)
+        elif now_seconds >= self._compare_at_seconds:
+            self._compare_at_seconds = now_seconds + _COMPARE_SECONDS
+            self._consider_handover(ready, now_seconds)
+
+    def _busiest(self, nodes: Iterable[int]) -> int:
+        loads = self._loads()
+        return max(sorted(nodes), key=lambda node: loads.get(node, 0), default=0)
+
+    def _consider_handover(self, ready: Mapping[int, Vote], now_seconds: float) -> None:
+        loads, busiest = self._loads(), self._busiest(ready)
+        if loads.get(busiest, 0) <= HANDOVER_FACTOR * loads.get(self._node, 0):
+            self._suitable_seconds = now_seconds
+        elif now_seconds - self._suitable_seconds >= HANDOVER_SECONDS:
+            self.vote = Vote(self._epoch_max + 1, busiest)
 
 
 class PackedReport(AdminMessage, tag="sentinel-report"):

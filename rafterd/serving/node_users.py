@@ -14,8 +14,13 @@ from rafter_kv.server.commands.user_rules import RulesError, lines_of, list_text
 from rafter_kv.server.front_end.acl.user_list import UserList
 from rafter_kv.server.front_end.monitoring.command_watch import Later
 from rafterd.config.schema import Config
-from rafterd.config.secret_file import SecretFileError, write_secret_file
-from rafterd.config.users import FILE_BYTES_MAX, UsersError, read_users
+from rafterd.config.secret_file import (
+    FILE_BYTES_MAX,
+    SecretFileError,
+    UsersError,
+    read_users,
+    write_secret_file,
+)
 from rafterd.multiraft.shared_text import SharedText
 
 NO_FILE: Final = (

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from rafter_core.features import COLLECTIONS_LEVEL
+from rafter_core.log_event import LogEvent
+from rafter_kv.data.legacy.interface import ScriptEngine
+from rafter_kv.data.lua_runtime.runtime import prepare_interpreter
 from rafter_kv.data.machine.key_events import KeyEvents
 from rafter_kv.data.machine.key_watch import KeyWatch
 from rafter_kv.data.machine.machine import KeyValueMachine
@@ -26,8 +31,12 @@ from rafterd.multiraft.host.replica_making import Unservable
 from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.serving.backup_images import BackupImages
-from rafterd.shard.scripts import connect_scripts
 from rafterd.shard.startup import initial_membership
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+_LEVELS: Final = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)
+"""The logging levels for the numbers that redis.log takes."""
 
 
 class DataGroups:
@@ -141,3 +150,19 @@ class DataGroups:
             if word != GroupCounter.ROUTE:
                 words[word] = 0
         self.follow([group])
+
+
+def connect_scripts(
+    scripts: ScriptEngine, group: int, groups: int, publish: Callable[[bytes, bytes], None]
+) -> None:
+    """Set up scripting for one group. `publish` takes a channel and a message."""
+    prepare_interpreter()
+    scripts.owns_slot = owned_slots(group, groups)
+    scripts.publish = publish
+    scripts.log = partial(log_script, group=group)
+
+
+def log_script(level: int, text: bytes, **fields: object) -> None:
+    """Write a line of `redis.log`."""
+    line = text.decode("utf-8", "replace")
+    logger.log(_LEVELS[level], LogEvent("script says", **fields, text=line))

@@ -1,4 +1,4 @@
-"""Tells an emptied sole founder that its cluster still exists; see `rafterd.supervisor.probation`.
+"""Tells an emptied sole founder that its cluster still exists; see `rafterd.supervisor.bootstrap`.
 
 Without TLS anybody can send a hello. So a founder whose users all need passwords accepts only a
 call that proves one of them. Peers that share no password with it cannot stop it, but then their

@@ -3,16 +3,21 @@
 It also lets the groups pack their idle collections.
 """
 
-from typing import Final
+from collections.abc import Mapping
+from typing import Final, Protocol
 
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.engine import Engine
-from rafterd.shard.key_counts import KeyCounts
 from rafterd.shard.memory import ShardMemory
 
 LIVE_BYTES_MAX: Final = 128 << 20
 """The memory budget of a shard for unpacked small collections."""
+
+PERIOD_SECONDS = 1.0
+"""The shortest time between two counts of the same group."""
+COUNTS_MAX = 16
+"""The greatest number of groups that are counted in one round."""
 
 
 class GroupMetrics:
@@ -65,3 +70,54 @@ class GroupMetrics:
     def _count_sessions(self, group: int, count: int) -> None:
         self._sessions_total += count - self._sessions.get(group, 0)
         self._sessions[group] = count
+
+
+class Countable(Protocol):
+    """The part of the key-value machine that `KeyCounts` uses."""
+
+    @property
+    def database_counts(self) -> Mapping[int, tuple[int, int]]:
+        """By database, the number of keys, and how many of them have an expiry time."""
+
+
+class KeyCounts:
+    """Writes the key counts of a shard's groups to shared memory, some groups in each round.
+
+    A round is one call of `begin`, and then of `publish` for each group. `outdated` are the groups
+    of this round that have changed since their last count.
+
+    Counting the keys of one group takes about 40 µs, and longer under load. So each round counts
+    only some of the groups.
+    """
+
+    def __init__(self) -> None:
+        self.outdated: set[int] = set()
+        self._counts_left = 0
+        self._now_seconds = 0.0
+        # By group: when it may be counted again, and the applied index of its last count.
+        self._counted: dict[int, tuple[float, int]] = {}
+
+    def begin(self, now_seconds: float) -> None:
+        self._now_seconds = now_seconds
+        self._counts_left = COUNTS_MAX
+        self.outdated.clear()
+
+    def publish(self, group: int, index: int, machine: Countable, words: memoryview) -> None:
+        """Count the keys of a group, if it has changed and this round may still count it.
+
+        `index` is the last applied index, and `words` are the words of the group.
+        """
+        due_seconds, counted_index = self._counted.get(group, (0.0, -1))
+        if index == counted_index:
+            return
+        if not self._counts_left or self._now_seconds < due_seconds:
+            self.outdated.add(group)
+            return
+        self._counts_left -= 1
+        self._counted[group] = self._now_seconds + PERIOD_SECONDS, index
+        counts = machine.database_counts
+        words[GroupCounter.KEYS] = sum(keys for keys, _ in counts.values())
+        words[GroupCounter.EXPIRES] = sum(expires for _, expires in counts.values())
+        for number, (keys, expires) in counts.items():
+            words[GroupCounter.KEYS_OF_DATABASE + number] = keys
+            words[GroupCounter.EXPIRES_OF_DATABASE + number] = expires

@@ -16,12 +16,17 @@ from rafter_storage.errors import StorageError
 from rafterd.boot import EXIT_FAILURE, EXIT_OK, ShardBoot
 from rafterd.counters import Counter, ShardState
 from rafterd.logs import set_level
-from rafterd.shard.control import ControlError, receive_control, send_control, send_fatal
-from rafterd.shard.disk_space import is_disk_full_error, wait_for_disk_space
+from rafterd.shard.control import (
+    ControlError,
+    end_from_message,
+    receive_control,
+    send_control,
+    send_fatal,
+)
 from rafterd.shard.interpreter import prepare_process, set_objects_aside
-from rafterd.shard.links import end_from_message
 from rafterd.shard.process_metrics import ProcessMetrics
 from rafterd.shard.services import ShardServices
+from rafterd.shard.startup import is_disk_full_error, wait_for_disk_space
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -18,11 +18,10 @@ from rafterd.boot import ShardBoot
 from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.layout import LabelNode, LayoutRecord, Stage
 from rafterd.cluster_map.machine import ClusterMapMachine
-from rafterd.cluster_map.member_check import MemberCheck
 from rafterd.cluster_map.messages import ChangeRequest, MessageReader, Publication
 from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
-from rafterd.cluster_map.placing import GroupPlacer
+from rafterd.cluster_map.placing import GroupPlacer, MemberCheck
 from rafterd.cluster_map.planner import Planner
 from rafterd.cluster_map.records import Command, MapState, Replacement
 from rafterd.cluster_map.replacing import NodeReplacer

@@ -1,12 +1,14 @@
-"""Publishes the memory, the CPU time and the event loop's lag of a shard process."""
+"""Publishes the memory, CPU time, event loop lag and link counters of a shard process."""
 
 import os
 import resource
 import time
 
+from rafter_transport.exchanger import Exchanger
 from rafterd.config.maxmemory import safe_bytes, safe_shard_bytes
-from rafterd.counters import Counter
-from rafterd.shard.heap import HeapTrimmer
+from rafterd.counters import Counter, PeerCounter
+from rafterd.multiraft.shared import SharedState
+from rafterd.shard.interpreter import HeapTrimmer
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
@@ -66,3 +68,19 @@ class ProcessMetrics:
         """
         resident, shared = map(int, os.pread(self._memory_file, 256, 0).split()[1:3])
         return resident * PAGE_BYTES, (resident - shared) * PAGE_BYTES
+
+
+def publish_peers(shared: SharedState, shard: int, exchanger: Exchanger) -> None:
+    """Write the counters of the links to every node. Called about once a second."""
+    for node, counters, state in exchanger.peers():
+        words = shared.peer_words(shard, node)
+        if words is None:
+            continue  # shard 0 has not seen the node in the map yet
+        words[PeerCounter.FRAMES_SENT_TOTAL] = counters.frames_sent_total
+        words[PeerCounter.BYTES_SENT_TOTAL] = counters.bytes_sent_total
+        words[PeerCounter.FRAMES_RECEIVED_TOTAL] = counters.frames_received_total
+        words[PeerCounter.BYTES_RECEIVED_TOTAL] = counters.bytes_received_total
+        words[PeerCounter.REFUSED_TOTAL] = counters.refused_total
+        words[PeerCounter.LINKS_UP] = state.links_up
+        words[PeerCounter.PENDING_BYTES] = state.pending_bytes
+        words[PeerCounter.ROUND_TRIP_MICROSECONDS] = round((state.round_trip_seconds or 0) * 1e6)

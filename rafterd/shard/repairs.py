@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
+from pathlib import Path
 
 from rafter_core.features import REPAIR_LEVEL
 from rafter_core.log_event import LogEvent
@@ -22,7 +23,6 @@ from rafterd.cluster_map.places import Places
 from rafterd.counters import Counter
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.multiraft.counters import GroupCounter, GroupState
-from rafterd.shard.repair_advice import NO_MAJORITY, NOT_UPGRADED, bad_disk_advice
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -32,6 +32,12 @@ WINDOW_SECONDS = 24 * 3600
 ALARM_SECONDS = 30.0
 """A repair counts as blocked if the group has not removed the damaged replica by then."""
 REQUESTS_PER_POLL = 8
+
+NO_MAJORITY = (
+    "a repair needs a healthy majority of this group and of group 0: start the nodes that are "
+    "down; after permanent quorum loss, run `rafterd recover` on the node with the newest data"
+)
+NOT_UPGRADED = "a repair needs feature level 2: upgrade and start all nodes, or replace this node"
 
 
 @dataclass
@@ -188,3 +194,21 @@ class Repairs:
             logger.warning(LogEvent("damaged files not kept", error=error))
         else:
             logger.warning(LogEvent("damaged files set aside", path=self._quarantine.path))
+
+
+def repair_advice(node: int, members: Collection[int]) -> str:
+    """Return how to repair the damaged log of a group on `node`. `members` have its replicas."""
+    if not {*members} - {node}:
+        return (
+            "no other node has its data: restore the data directory, or stop the node and run "
+            "`rafterd recover` to keep the readable data"
+        )
+    return "none needed: it is rebuilt from the other replicas if a majority is healthy"
+
+
+def bad_disk_advice(node: int, quarantine: Path) -> str:
+    """Return what to do about a replica that has reached the limit of repairs."""
+    return (
+        "this replica keeps being damaged: stop the node, change its disk and run "
+        f"`rafter-cli node replace {node}`; to try again instead, remove {quarantine} and restart"
+    )

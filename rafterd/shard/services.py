@@ -6,12 +6,13 @@ import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices
 from rafter_kv.replica_placement.zones import zones_in
 from rafter_kv.server.commands.persistence import BEGIN_SAVE
+from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.slot_table import SlotTable
 from rafter_storage.quarantine import Quarantine
 from rafter_storage.replica_marks import ReplicaMarks
@@ -32,15 +33,15 @@ from rafterd.multiraft.host.interfaces import Surroundings
 from rafterd.multiraft.host.replica_making import Unservable
 from rafterd.multiraft.leaders.leader_exchange import LeaderExchange
 from rafterd.multiraft.placement import SYSTEM_GROUP, groups_of_shard
+from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.sentinel.service import SentinelService
 from rafterd.serving.front import ClientFront
 from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.listeners import ClientListeners
 from rafterd.serving.node_status import StatusGatherer
-from rafterd.shard.activity import Activity
 from rafterd.shard.backups import ShardBackups
-from rafterd.shard.data_groups import DataGroups
+from rafterd.shard.data_groups import DataGroups, log_script
 from rafterd.shard.draining import ShardDrain
 from rafterd.shard.eviction import Evictor
 from rafterd.shard.expiration import ShardExpiration
@@ -50,10 +51,8 @@ from rafterd.shard.group_metrics import GroupMetrics
 from rafterd.shard.growth import client_delay_seconds
 from rafterd.shard.map import ShardMap
 from rafterd.shard.memory import ShardMemory
-from rafterd.shard.peer_status import publish_peers
-from rafterd.shard.repair_advice import repair_advice
-from rafterd.shard.repairs import Repairs
-from rafterd.shard.scripts import log_script
+from rafterd.shard.process_metrics import publish_peers
+from rafterd.shard.repairs import Repairs, repair_advice
 from rafterd.shard.sharding import ShardSharding
 from rafterd.shard.spare_map import SpareMap
 from rafterd.shard.startup import initial_membership, make_hello, open_log, own_directory
@@ -62,6 +61,15 @@ from rafterd.slot_migration.service import MigrationService
 logger = logging.getLogger(f"rafter.{__name__}")
 
 REAL_ENVIRONMENT = Environment()
+
+QUIET_SECONDS: Final = 2.0
+"""How long nothing must change before a shard counts as idle."""
+_SIGNS: Final = (
+    Counter.COMMANDS_TOTAL,
+    Counter.ENTRIES_APPLIED_TOTAL,
+    Counter.GROUPS_ASLEEP,
+    Counter.PEER_LINKS_UP,
+)
 
 
 class ShardServices:
@@ -586,3 +594,25 @@ class ShardServices:
         await self._keeper.close()
         self.backups.close()
         await self.host.close()
+
+
+class Activity:
+    """Watches the clients of one shard, and the counters of all shards of its node.
+
+    The whole node counts, since memory limits and leaders follow what other shards do.
+    """
+
+    def __init__(self, shared: SharedState, clients: ClientRegistry) -> None:
+        self._shared = shared
+        self._clients = clients
+        self._signs: list[int] = []
+        self._changed_seconds = 0.0
+
+    def is_idle(self, now_seconds: float, *, has_work: bool) -> bool:
+        """Return whether the shard has had no work, and seen no change, for QUIET_SECONDS."""
+        clients = self._clients
+        signs = [clients.request_bytes_total, clients.connections_total, len(clients.connections)]
+        signs += map(self._shared.total, _SIGNS)
+        if has_work or signs != self._signs:
+            self._signs, self._changed_seconds = signs, now_seconds
+        return now_seconds >= self._changed_seconds + QUIET_SECONDS

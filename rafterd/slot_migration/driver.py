@@ -19,6 +19,7 @@ from rafter_kv.data.machine.steps import (
     FINISH,
     MIGRATE,
     RESOLVE,
+    TOGETHER,
     TOO_LATE,
 )
 from rafter_kv.data.slot_transfer.commands import (
@@ -36,15 +37,16 @@ from rafter_kv.data.slot_transfer.commands import (
 )
 from rafter_kv.data.slot_transfer.export import CHUNK_BYTES, Export
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
+from rafter_kv.results import is_error
 from rafter_kv.server.script_effects.fiber import Fiber
-from rafter_kv.server.transactions.commit import Answer, Commit
+from rafter_kv.server.transactions.commit import Answer, Commit, Lane
 from rafter_kv.slot_table import MigrationReport
 from rafter_kv.slots import SLOT_COUNT
 from rafterd.kv_service.router_errors import DISK_FULL
 from rafterd.multiraft.routing.clock import LEAP_MILLISECONDS_MIN
-from rafterd.slot_migration.step_sender import StepError, StepSender, words
 
 if TYPE_CHECKING:
+    from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
     from rafter_kv.slot_table import Migration
     from rafterd.kv_service.kv_host import KvHost
 
@@ -329,3 +331,44 @@ class Driver:
             if not is_committed:
                 self._steps.send(self._target, words(FINISH, number, 0))
             self._steps.call(self._source, words(FINISH, number, is_committed))
+
+
+class StepError(Exception):
+    """A group has answered with the error `line`. After -TIMEOUT the step may yet be executed."""
+
+    def __init__(self, group: int, line: str) -> None:
+        super().__init__(f"group {group}: {line[1:].removeprefix('RAFTER.')}")
+        self.line = line
+
+
+def words(*arguments: int | bytes) -> list[bytes]:
+    """Return a command with its numbers as text."""
+    return [b"%d" % each if isinstance(each, int) else each for each in arguments]
+
+
+class StepSender:
+    """Sends steps on a lane of its own. Steps to one group are executed in order."""
+
+    def __init__(self, lanes: TransactionLanes, fiber: Fiber) -> None:
+        self.lane = Lane(lanes, False)
+        self._fiber = fiber
+
+    def open(self) -> bool:
+        """Acquire a lane; return False if none is free."""
+        return self.lane.open(lambda _answer: self._fiber.wake())
+
+    def send(self, group: int, *commands: list[bytes]) -> Answer:
+        """Send a step and the commands after it, without waiting."""
+        return self.lane.log(group, [[TOGETHER], *commands])
+
+    def call(self, group: int, *commands: list[bytes]) -> Any:  # noqa: ANN401 - by command
+        """Like `send`, but suspend the fiber and return the last result. Raises StepError."""
+        return self.wait(self.send(group, *commands))
+
+    def wait(self, results: Answer) -> Any:  # noqa: ANN401 - by command
+        """Wait in the fiber for a step that was sent; return its last result. Raises StepError."""
+        while results.waiting:
+            self._fiber.wait()
+        if is_error(results.replies[-1]):
+            raise StepError(results.group, str(results.replies[-1]))
+        return results.replies[-1]

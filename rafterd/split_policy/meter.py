@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from collections import Counter as Counts
 from collections.abc import Callable, Mapping
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.state.databases import Databases
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.slot_table import SlotTable
+from rafter_kv.slots import slot_of
 from rafterd.config.schema import Config
 from rafterd.counters import Counter
 from rafterd.mailboxes import Load
@@ -18,7 +23,6 @@ from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.engine.resources import Resources
 from rafterd.multiraft.shared import SharedState
 from rafterd.split_policy.free_space import BUFFER_BYTES
-from rafterd.split_policy.large_slots import large_slots
 from rafterd.split_policy.reports import (
     LARGE_SLOTS_MAX,
     TIMES_MAX,
@@ -33,6 +37,13 @@ from rafterd.split_policy.reports import (
 SEARCHES_MAX: Final = 2
 """Groups that are searched for large slots per report."""
 _SECONDS_MIN: Final = 1e-3
+
+KEYS_MAX: Final = 1024
+"""The size of the random sample. At most as many old keys are examined besides."""
+SHARE_MIN: Final = 1 / 64
+"""The part of its group's data from which a slot is large."""
+_HITS_MIN: Final = 8
+_KEY_BYTES_MAX: Final = 4096
 
 
 class Meter:
@@ -159,3 +170,37 @@ class Meter:
             return self._environment.files.free_bytes(Path(self._node.data_dir))
         except OSError:
             return None
+
+
+def large_slots(databases: Databases) -> dict[int, int]:
+    """Return the estimated bytes of the large slots of a group. Takes up to about 10 ms.
+
+    Buckets are independent of slots, so the first buckets are a random sample, which reveals hash
+    tags with many keys. Large values tend to be old, so the oldest one of each bucket is examined
+    too. A large value that was created after many others may be missed.
+    """
+    keyspaces = [keyspace for _, keyspace in databases.numbered() if keyspace.used_bytes > 0]
+    total_bytes = sum(keyspace.used_bytes for keyspace in keyspaces)
+    least_bytes = total_bytes * SHARE_MIN
+    found = Counts[int]()
+    for keyspace in keyspaces:
+        count = KEYS_MAX * keyspace.used_bytes // total_bytes
+        table, buckets = keyspace.table, range(BUCKET_COUNT)
+        sample = {*islice(chain.from_iterable(map(table.keys_in, buckets)), count)}
+        oldest = islice(filter(None, map(table.oldest_object_in, buckets)), count)
+        small: dict[int, list[int]] = {}
+        for key in sample.union(oldest):
+            if len(key) > _KEY_BYTES_MAX:
+                continue
+            size_bytes = keyspace.bytes_of(key, 0) or 0
+            if size_bytes >= least_bytes:
+                found[slot_of(key)] += size_bytes
+            elif key in sample:
+                small.setdefault(slot_of(key), []).append(size_bytes)
+        keys = keyspace.key_count
+        for slot, sizes in small.items():
+            scale = keys / len(sample) if len(sizes) >= _HITS_MIN else 1
+            found[slot] += round(sum(sizes) * scale)
+    return {
+        slot: min(size, total_bytes) for slot, size in sorted(found.items()) if size >= least_bytes
+    }

@@ -23,11 +23,14 @@ from rafter_kv.tools.cli.options import Settings
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import StorageError
 from rafterd.config.check import listening_ports
-from rafterd.config.joined import JOINED_FILE, Joined
-from rafterd.config.loading import LoadedConfig
-from rafterd.config.password import PasswordError, with_password
+from rafterd.config.loading import JOINED_FILE, Joined, LoadedConfig
 from rafterd.config.schema import Config
-from rafterd.config.secret_file import SecretFileError, write_secret_file
+from rafterd.config.secret_file import (
+    PasswordError,
+    SecretFileError,
+    with_password,
+    write_secret_file,
+)
 from rafterd.multiraft.address import Address
 from rafterd.supervisor.ports import PortError, check_ports_are_free
 

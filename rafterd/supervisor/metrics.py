@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Iterator
+from itertools import accumulate
 
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import (
     CounterMetricFamily,
     GaugeMetricFamily,
+    HistogramMetricFamily,
     InfoMetricFamily,
     Metric,
     SummaryMetricFamily,
@@ -21,6 +23,14 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
 from rafter_kv.compilation import is_compiled
+from rafter_kv.server.front_end.monitoring.client_statistics import (
+    BUCKETS_AT,
+    CALLS,
+    FAILED,
+    MICROSECONDS,
+    REJECTED,
+    bucket_of,
+)
 from rafterd import __version__
 from rafterd.config.expiry import TLS_FILES
 from rafterd.config.schema import Config
@@ -30,11 +40,13 @@ from rafterd.multiraft.counters import CounterTable
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.counts import CountReader
-from rafterd.supervisor.client_metrics import collect_client_metrics
 from rafterd.supervisor.health import ShardHealth
 
 Row = tuple[list[str], memoryview]
 """The values of the labels, and the counters that they stand for."""
+
+_BOUNDS_MICROSECONDS = tuple(1 << power for power in range(6, 25, 2))
+"""From 64 µs to 17 s. Each is also a bound of the finer buckets in which the shards count."""
 
 
 def _declared(table: type[CounterTable], labels: list[str], rows: list[Row]) -> Iterator[Metric]:
@@ -179,3 +191,34 @@ class Exposition:
         """Return (body, content type) in the format that an Accept header asks for."""
         encode, content_type = choose_encoder(accept)
         return encode(self._registry), content_type
+
+
+def collect_client_metrics(counts: CountReader) -> Iterator[Metric]:
+    """Yield the metrics of all commands and errors that have occurred."""
+    durations = HistogramMetricFamily(
+        "rafter_command_duration_seconds",
+        "Time from the arrival of a command to its reply.",
+        labels=["command"],
+    )
+    rejected = CounterMetricFamily(
+        "rafter_command_rejected", "Commands refused before execution.", labels=["command"]
+    )
+    failed = CounterMetricFamily(
+        "rafter_command_failed", "Commands that returned an error during execution.",
+        labels=["command"],
+    )  # fmt: skip
+    for name, row in sorted(counts.commands().items()):
+        calls_until = [0, *accumulate(row[BUCKETS_AT:])]
+        buckets = [
+            (f"{bound / 1_000_000:g}", float(calls_until[bucket_of(bound)]))
+            for bound in _BOUNDS_MICROSECONDS
+        ]
+        buckets.append(("+Inf", float(row[CALLS])))
+        durations.add_metric([name], buckets, row[MICROSECONDS] / 1_000_000)
+        rejected.add_metric([name], row[REJECTED])
+        failed.add_metric([name], row[FAILED])
+    yield from (durations, rejected, failed)
+    errors = CounterMetricFamily("rafter_errors", "Error replies, by error code.", labels=["error"])
+    for name, count in sorted(counts.errors().items()):
+        errors.add_metric([name], count)
+    yield errors

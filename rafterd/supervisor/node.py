@@ -24,7 +24,9 @@ from rafter_kv.terminal.printing import announce
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import LockedError, StorageError
 from rafter_storage.identity import Identity, OtherIdentityError
+from rafter_storage.layout_writer import ReshardingProgress
 from rafter_storage.runs import begin_run
+from rafter_storage.shard_count import apply_shard_count
 from rafter_transport.tls import TlsError
 from rafterd import __version__, logs
 from rafterd.boot import EXIT_FAILURE, ShardBoot
@@ -32,16 +34,17 @@ from rafterd.cluster_settings.files import change_files, read_files
 from rafterd.config.check import listening_ports
 from rafterd.config.loading import LoadedConfig
 from rafterd.config.maxmemory import MaxmemoryError, with_maxmemory
-from rafterd.config.password import PasswordError, with_password
 from rafterd.config.schema import SETTINGS, Config
+from rafterd.config.secret_file import PasswordError, UsersError, with_password
 from rafterd.config.sources import ignored_variables
 from rafterd.config.tls import NodeTls
-from rafterd.config.users import UsersError
 from rafterd.config.warnings import config_warnings
 from rafterd.multiraft.declarations import Change
+from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.bootstrap import (
     BootstrapWatch,
+    Probation,
     correct_identity,
     with_initial_groups,
     with_stored_groups,
@@ -55,8 +58,6 @@ from rafterd.supervisor.ports import (
     clear_unix_socket,
     open_listener,
 )
-from rafterd.supervisor.probation import Probation
-from rafterd.supervisor.shard_count import reshard
 from rafterd.supervisor.shard_process import RunShard
 from rafterd.supervisor.status import banner
 from rafterd.supervisor.supervisor import Supervisor
@@ -68,6 +69,11 @@ EXIT_STOOD_DOWN = 2
 LOCK_WAIT_SECONDS = 3.0
 """How long to wait for the lock, which the shards of a killed supervisor hold until they exit."""
 LOCK_RETRY_SECONDS = 0.05
+
+REPORT_SECONDS = 5.0
+"""Time between two reports of the progress."""
+EXTENSION_SECONDS = 60.0
+"""How much more time the start asks for, at each report: far more than REPORT_SECONDS."""
 
 
 def run_shard_in_child(boot: ShardBoot) -> int:
@@ -260,3 +266,49 @@ def _refuse(reason: Exception | str) -> int:
     """Print why the node does not start; return its exit code."""
     logs.print_error(reason)
     return EXIT_FAILURE
+
+
+def reshard(
+    config: Config, directory: DataDirectory, identity: Identity, notifier: Notifier
+) -> Identity:
+    """Give each configured shard a log, and move the groups there if `node.shards` has changed.
+
+    Returns the identity of the directory from now on, which is durable. Raises StorageError; the
+    node can then start with the old number of shards.
+    """
+    shards = config.node.shards
+    has_changed = identity.shards not in (0, shards)
+    if has_changed:
+        logger.info(LogEvent("node.shards changes", before=identity.shards, now=shards))
+    new_identity = apply_shard_count(
+        directory,
+        identity,
+        shards,
+        shard_of=shard_of_group,
+        segment_bytes=config.storage.segment_bytes,
+        report=ReshardingReporter(notifier, time.monotonic),
+    )
+    if has_changed:
+        logger.info(LogEvent("node.shards has changed", before=identity.shards, now=shards))
+    return new_identity
+
+
+class ReshardingReporter:
+    """Logs the progress of a change of `node.shards`, at most once in REPORT_SECONDS.
+
+    Each report also extends the time-out of the service manager for the start.
+    """
+
+    def __init__(self, notifier: Notifier, now_seconds: Callable[[], float]) -> None:
+        self._notifier = notifier
+        self._now_seconds = now_seconds
+        self._next_seconds = now_seconds()
+
+    def __call__(self, progress: ReshardingProgress) -> None:
+        """Report the progress, if a report is due."""
+        now_seconds = self._now_seconds()
+        if now_seconds < self._next_seconds:
+            return
+        self._next_seconds = now_seconds + REPORT_SECONDS
+        self._notifier.send(f"EXTEND_TIMEOUT_USEC={int(EXTENSION_SECONDS * 1e6)}")
+        logger.info(LogEvent("groups are copied", **progress._asdict()))

@@ -30,7 +30,7 @@ from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafterd import logs
 from rafterd.config.check import listening_ports
-from rafterd.config.joined import Joined
+from rafterd.config.loading import Joined
 from rafterd.config.schema import Config
 from rafterd.multiraft.address import Address
 from rafterd.supervisor import join

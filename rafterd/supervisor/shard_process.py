@@ -20,8 +20,7 @@ from rafterd import logs
 from rafterd.boot import EXIT_FAILURE, ShardBoot
 from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.control import ControlMessage, receive_control, send_control
-from rafterd.shard.links import send_end
+from rafterd.shard.control import ControlMessage, receive_control, send_control, send_end
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

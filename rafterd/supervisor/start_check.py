@@ -22,10 +22,9 @@ from rafter_storage.identity import OtherIdentityError, check_identity
 from rafter_transport.tls import TlsError
 from rafterd.config.check import listening_ports
 from rafterd.config.maxmemory import MaxmemoryError, with_maxmemory
-from rafterd.config.password import PasswordError, with_password
 from rafterd.config.schema import SETTINGS, Config
+from rafterd.config.secret_file import PasswordError, UsersError, read_users, with_password
 from rafterd.config.tls import NodeTls
-from rafterd.config.users import UsersError, read_users
 from rafterd.multiraft.declarations import PATH
 from rafterd.supervisor.node_identity import describe_mismatch, identity_from_config
 from rafterd.supervisor.ports import PortError, check_ports_are_free

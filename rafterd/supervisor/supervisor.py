@@ -31,15 +31,12 @@ from rafterd.mailboxes import Mailboxes
 from rafterd.multiraft.condition import STALLED_SECONDS
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.control import ControlError
-from rafterd.shard.links import ShardLinks
+from rafterd.shard.control import ControlError, ShardLinks
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.http_server import HttpHandler, HttpLimits, HttpServer
-from rafterd.supervisor.notify import Notifier
-from rafterd.supervisor.select_loop import run_once
+from rafterd.supervisor.notify import NodeState, Notifier, StateReporter
+from rafterd.supervisor.select_loop import SignalPipe, run_once
 from rafterd.supervisor.shard_process import RunShard, ShardProcess, fork_shard
-from rafterd.supervisor.signals import SignalPipe
-from rafterd.supervisor.state_reporter import NodeState, StateReporter
 from rafterd.supervisor.status import status_line
 
 if TYPE_CHECKING:

@@ -23,8 +23,13 @@ from rafterd.config.joining import JoinToken
 from rafterd.config.loading import LoadedConfig, load_config
 from rafterd.counters import Counter
 from rafterd.multiraft.counters import GroupCounter, GroupState
-from rafterd.shard.control import ControlMessage, receive_control, send_control, send_fatal
-from rafterd.shard.links import end_from_message
+from rafterd.shard.control import (
+    ControlMessage,
+    end_from_message,
+    receive_control,
+    send_control,
+    send_fatal,
+)
 from rafterd.supervisor.node import run_node
 
 SEGMENT_BYTES = 8 << 20

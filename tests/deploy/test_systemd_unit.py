@@ -11,7 +11,7 @@ import pytest
 from rafterd.config.loading import load_config
 from rafterd.multiraft.settings import SHARDS_MAX
 from rafterd.multiraft.snapshot import service as snapshots
-from rafterd.shard.links import ShardLinks
+from rafterd.shard.control import ShardLinks
 from tests.daemon.supervised_node import descriptors_of
 
 ASYNCIO_THREADS_MAX = 32

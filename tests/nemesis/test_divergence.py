@@ -9,7 +9,7 @@ import pytest
 from rafter_storage.layout_writer import CopiedLog
 from rafterd.config.loading import load_config
 from rafterd.recovery import skipping
-from rafterd.recovery.skipped_entry import Replacement
+from rafterd.recovery.skipping import Replacement
 from tests.cluster.workload import connect
 from tests.nemesis.cluster import CONFIG, Ground
 from tests.nemesis.faults import FAULT_OF_NAME, FaultRecord

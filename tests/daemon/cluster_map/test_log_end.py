@@ -11,7 +11,6 @@ from rafter_core import Entry, EntryKind, Membership
 from rafter_storage.group_state import GroupWrite
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.cluster_map.layout import AddNode, ForgetNode, Stage, StageNode
-from rafterd.cluster_map.log_end import map_at_log_end
 from rafterd.cluster_map.records import (
     Command,
     CreateMap,
@@ -25,6 +24,7 @@ from rafterd.cluster_map.records import (
     UpdateNode,
     pack_command,
 )
+from rafterd.cluster_map.system_group import map_at_log_end
 
 CREATE_MAP = CreateMap(
     [NodeRecord(1, 0, "a", 1), NodeRecord(2, 0, "b", 2)],

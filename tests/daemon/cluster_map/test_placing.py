@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from rafter_core import Membership
-from rafterd.cluster_map.layout import GroupSettled, Placement
+from rafterd.cluster_map.layout import GroupSettled, GroupUnsettled, Placement
+from rafterd.cluster_map.placing import GROUPS_PER_POLL, MemberCheck
 from rafterd.multiraft.placement import node_of, replica_id
 from tests.daemon.cluster_map.placed_group import FOUNDING, Cluster
 from tests.daemon.engine_bench import Journal
@@ -90,3 +91,38 @@ def test_groups_stay_while_a_node_is_replaced() -> None:
 @pytest.mark.parametrize("replica", [NEW, 3])
 def test_the_node_of_a_replica_is_in_its_id(replica: int) -> None:
     assert node_of(replica) == (4 if replica == NEW else 3)
+
+
+@pytest.mark.parametrize(
+    ("node", "placement", "is_reported"),
+    [
+        (1, Placement(1, 9, [1, 2, 3, 4]), True),
+        (1, Placement(1, 9, [1, 2]), True),
+        (1, Placement(1, 9, [3, 1, 2]), False),
+        (1, Placement(1, 9, [1, 2], [3], is_settled=False), False),
+        (2, Placement(1, 9, [1, 2]), False),
+    ],
+)
+def test_the_leader_reports_members_that_differ_from_a_settled_placement(
+    node: int, placement: Placement, is_reported: bool
+) -> None:
+    reports: list[GroupUnsettled] = []
+    replicas = {1: Cluster(1, 2, 3).members[node].replica}
+    MemberCheck(replicas=replicas, placement=lambda _: placement, report=reports.append).poll()
+    assert reports == [GroupUnsettled(1, 9)] * is_reported
+
+
+def test_all_data_groups_are_checked_a_few_at_a_time_and_again() -> None:
+    reports: list[GroupUnsettled] = []
+    groups = range(2 * GROUPS_PER_POLL)
+    check = MemberCheck(
+        replicas=dict.fromkeys(groups, Cluster(1, 2, 3).leader),
+        placement=lambda group: Placement(group, 0, [1]),
+        report=reports.append,
+    )
+    for _ in range(2):
+        reports.clear()
+        check.poll()
+        assert len(reports) == GROUPS_PER_POLL
+        check.poll()
+        assert sorted(report.group for report in reports) == [*groups[1:]]

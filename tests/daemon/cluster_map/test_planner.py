@@ -14,8 +14,7 @@ from rafterd.cluster_map.layout import (
     Stage,
     StageNode,
 )
-from rafterd.cluster_map.planner import LOADS_SECONDS, MOVES_MAX, Planner
-from rafterd.cluster_map.presence import ZONE_SECONDS
+from rafterd.cluster_map.planner import LOADS_SECONDS, MOVES_MAX, ZONE_SECONDS, Planner
 from rafterd.cluster_map.records import GroupRecord, MapState, NodeRecord
 from tests.daemon.cluster_map.kit import do
 

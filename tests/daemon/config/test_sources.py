@@ -1,7 +1,11 @@
 """Variables that have no effect; test_loading.py reads files and the environment."""
 
+import pytest
+
 from rafterd.config.loading import load_config
-from rafterd.config.sources import ignored_variables
+from rafterd.config.sources import TomlTextError, ignored_variables, parse_toml
+
+GOOD = '[client]\nlisten = "127.0.0.1:7379"  # für alle\ninsecure = true\n'
 
 
 def test_an_unknown_variable_is_reported_with_the_closest_match() -> None:
@@ -26,3 +30,51 @@ def test_variables_that_kubernetes_sets_for_a_service_stop_no_node() -> None:
     environment = {"RAFTERD_PORT": "tcp://10.0.0.1:1", "RAFTERD_A__B_SERVICE_HOST": "10.0.0.1"}
     assert load_config(environment=environment).origins == {}
     assert ignored_variables(environment) == []
+
+
+def fault_of(text: str) -> tuple[int | None, str]:
+    with pytest.raises(TomlTextError) as caught:
+        parse_toml(text)
+    return caught.value.line, str(caught.value)
+
+
+def test_windows_line_ends_and_text_of_any_language_are_toml() -> None:
+    expected = {"client": {"listen": "127.0.0.1:7379", "insecure": True}}
+    assert parse_toml(GOOD) == parse_toml(GOOD.replace("\n", "\r\n")) == expected
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "line", "cause"),
+    [
+        ("e =", "e\xa0=", 3, "a non-breaking space"),
+        ("true", "\xa0true", 3, "a non-breaking space"),
+        ("[client]", "\xa0[client]", 1, "a non-breaking space"),
+        ("[client]", "\u200b[client]", 1, "zero width space"),
+        ('"127', "“127", 2, "a typographic quotation mark"),
+        ('79"', "79”", 2, "a typographic quotation mark"),
+        ("[client]", "```toml\n[client]", 1, "is a Markdown code fence"),
+        ("true\n", "true\n```\n", 4, "is a Markdown code fence"),
+        ('"', "", 2, "needs quotes around it"),
+        ("true", "True", 3, "must be lowercase"),
+        ("insecure =", "insecure:", 3, "joined by '='"),
+        ("\n", "\r", 1, "a control character (U+000D)"),
+        (GOOD, "# für n1\r" + GOOD.replace("\n", "\r"), 1, "save it with Unix line endings"),
+    ],
+)
+def test_common_typing_mistakes_are_reported_with_their_line(
+    old: str, new: str, line: int, cause: str
+) -> None:
+    found, text = fault_of(GOOD.replace(old, new))
+    assert found == line
+    assert cause in text
+
+
+def test_other_mistakes_keep_the_words_of_the_parser() -> None:
+    assert fault_of("a = 1\na = 2\n") == (2, "Cannot overwrite a value")
+    assert fault_of('a = "') == (None, "Unterminated string (at end of document)")
+    assert fault_of("a = " + "[" * 100_000) == (None, "brackets are nested too deeply")
+
+
+def test_a_value_is_never_quoted() -> None:
+    for text in ("requirepass = hidden", "requirepass: hidden", "requirepass = “hidden”"):
+        assert "hidden" not in fault_of(text)[1]

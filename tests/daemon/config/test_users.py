@@ -4,7 +4,7 @@ import pytest
 
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
-from rafterd.config.users import FILE_BYTES_MAX, UsersError, read_users
+from rafterd.config.secret_file import FILE_BYTES_MAX, UsersError, read_users
 
 
 def config_with(path: Path, password: str = "x") -> Config:

@@ -13,7 +13,7 @@ from rafter_kv.server.front_end.discovery.sentinel_view import (
 from rafter_kv.server.front_end.message_hub import CHANNEL
 from rafter_transport.payload import PayloadError
 from rafterd.counters import Counter, ShardState
-from rafterd.sentinel.service import ANNOUNCE_POLLS
+from rafterd.sentinel.service import ANNOUNCE_POLLS, HANDOVER_SECONDS, MasterChoice
 from tests.daemon.engine_bench import run
 from tests.daemon.serving.kit import Monitor
 from tests.daemon.shard_kit import RunningServices, make_config
@@ -61,3 +61,51 @@ def test_a_switch_is_announced_once_after_the_new_master_has_lasted(tmp_path: Pa
         assert b"mymaster host 1 host 3" in subscriber.seen
 
     run(main())
+
+
+class Nodes:
+    def __init__(self) -> None:
+        self.loads = {1: 10, 2: 20, 3: 15}
+        self.choices = {node: MasterChoice(node, lambda: self.loads) for node in (1, 2, 3)}
+        self.broken: list[set[int]] = []
+        self.seconds = 0.0
+        assert self.run(5) == [2, 2, 2]
+
+    def run(self, seconds: float) -> list[int]:
+        for _ in range(int(seconds)):
+            self.seconds += 1
+            votes = {node: choice.vote for node, choice in self.choices.items()}
+            for node, choice in self.choices.items():
+                ready = {other: votes[other] for other in votes if {node, other} not in self.broken}
+                choice.update(ready, 2, self.seconds)
+        return [choice.vote.master for choice in self.choices.values()]
+
+
+def test_a_lost_master_is_replaced_at_once_and_follows_when_it_returns() -> None:
+    nodes = Nodes()
+    nodes.broken = [{1, 2}, {2, 3}]
+    assert nodes.run(1) == nodes.run(3) == [3, 2, 3]
+    nodes.broken = []
+    assert nodes.run(1) == nodes.run(60) == [3, 3, 3]
+
+
+def test_a_node_that_alone_misses_the_master_does_not_overrule_the_others() -> None:
+    nodes = Nodes()
+    nodes.broken = [{2, 3}]
+    assert all(nodes.run(1) == [2, 2, 3] for _ in range(30))
+    nodes.broken = []
+    assert nodes.run(1) == [2, 2, 2]
+
+
+def test_the_master_hands_over_only_for_a_lasting_difference_in_load() -> None:
+    nodes = Nodes()
+    for load in (100, 30, 100):
+        nodes.loads[1] = load
+        assert nodes.run(HANDOVER_SECONDS - 1) == [2, 2, 2]
+    assert nodes.run(2) == [1, 1, 1]
+
+
+def test_there_is_no_master_while_no_node_is_ready() -> None:
+    choice = Nodes().choices[2]
+    choice.update({}, 2, 6.0)
+    assert choice.vote.master == 0

@@ -6,7 +6,7 @@ import pytest
 from rafter_kv.server.commands.user_rules import RulesError
 from rafter_kv.server.front_end.monitoring.command_watch import Later
 from rafterd.config.loading import load_config
-from rafterd.config.users import FILE_BYTES_MAX
+from rafterd.config.secret_file import FILE_BYTES_MAX
 from rafterd.multiraft.shared_text import SharedText
 from rafterd.serving.node_users import NodeUsers
 

@@ -1,6 +1,6 @@
 """The advice for an operator about a damaged replica."""
 
-from rafterd.shard.repair_advice import repair_advice
+from rafterd.shard.repairs import repair_advice
 
 
 def test_a_repair_is_promised_only_where_others_have_the_data() -> None:

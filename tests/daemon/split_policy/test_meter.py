@@ -1,6 +1,10 @@
+import pytest
+
+from rafter_kv.data.state.databases import Databases
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import slot_of
 from rafterd.counters import Counter
+from rafterd.split_policy.meter import large_slots
 from rafterd.split_policy.reports import History
 from tests.daemon.split_policy.kit import MIB, World
 
@@ -34,3 +38,14 @@ def test_the_rate_of_cross_group_commands_is_published_without_questions() -> No
         node.survey.housekeep()
         counters = Counter.KEYED_PER_SECOND, Counter.CROSS_GROUP_PER_SECOND
         assert [*map(node.shared.total, counters)] == expected
+
+
+def test_a_large_value_and_a_crowded_hash_tag_stand_out_among_many_keys() -> None:
+    databases = Databases()
+    assert large_slots(databases) == {}
+    keyspace = databases.open(5)
+    keyspace.put(b"large", bytes(1_000_000))
+    for number in range(20_000):
+        keyspace.put((b"plain%05d" if number % 4 else b"{tag}%05d") % number, bytes(50))
+    expected = {slot_of(b"large"): 1_000_000, slot_of(b"tag"): 5000 * 83}
+    assert large_slots(databases) == pytest.approx(expected, rel=0.2)

@@ -1,8 +1,11 @@
 """The answers of a node over HTTP."""
 
+import json
+import time
 from collections.abc import Callable
 from http import HTTPStatus
 
+import msgspec
 import pytest
 
 from rafterd.config.loading import load_config
@@ -10,7 +13,7 @@ from rafterd.counters import Counter
 from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
-from rafterd.supervisor.http_handler import make_http_handler
+from rafterd.supervisor.http_handler import STALE_SECONDS, StatusPage, make_http_handler
 from rafterd.supervisor.http_server import HttpError, HttpResponse, parse_request
 
 
@@ -63,3 +66,14 @@ def test_a_pod_is_ready_only_when_it_has_joined_its_groups() -> None:
 def test_other_paths_are_not_found(handle: Handle) -> None:
     with pytest.raises(HttpError, match="/livez, /readyz and /metrics"):
         handle("/other")
+
+
+def test_a_stale_status_is_withheld_and_a_new_one_requested() -> None:
+    shared = SharedState(1, 1)
+    page = StatusPage(load_config().config, shared)
+    reply = {b"nodes": [{b"id": 2, b"state": b"unreachable"}]}
+    shared.status.write(msgspec.msgpack.encode([time.monotonic() - STALE_SECONDS, 0, reply]))
+    assert json.loads(page.document().body)["cluster"] is None
+    assert shared.status.take_request()
+    shared.status.write(msgspec.msgpack.encode([time.monotonic() + 60, 0, reply]))
+    assert json.loads(page.document().body)["cluster"]["problems"] == ["node 2 is down"]

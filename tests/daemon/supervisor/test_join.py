@@ -5,8 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from rafterd.config.joined import JOINED_FILE
-from rafterd.config.loading import load_config
+from rafterd.config.loading import JOINED_FILE, load_config
 from rafterd.multiraft.address import Address
 from rafterd.supervisor.join import JoinError, join_cluster
 from tests.daemon.supervised_node import TOKEN

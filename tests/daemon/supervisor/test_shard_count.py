@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from rafter_storage.layout_writer import ReshardingProgress
+from rafterd.supervisor.node import REPORT_SECONDS, ReshardingReporter
 from rafterd.supervisor.notify import Notifier
-from rafterd.supervisor.shard_count import REPORT_SECONDS, ReshardingReporter
 
 
 def test_progress_is_logged_at_intervals_and_extends_the_time_of_the_start(

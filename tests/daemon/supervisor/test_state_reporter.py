@@ -6,8 +6,7 @@ from socket import AF_UNIX, SOCK_DGRAM, socket
 
 import pytest
 
-from rafterd.supervisor.notify import Notifier
-from rafterd.supervisor.state_reporter import REPEAT_SECONDS, NodeState, StateReporter
+from rafterd.supervisor.notify import REPEAT_SECONDS, NodeState, Notifier, StateReporter
 
 STARTING = NodeState(is_stopping=False, is_ready=False, is_alive=True, shards_serving=1)
 READY = STARTING._replace(is_ready=True, shards_serving=2)

@@ -4,7 +4,7 @@ import pytest
 
 from rafter_kv.data.legacy.engine import ScriptEngine
 from rafter_kv.slots import group_by_slot
-from rafterd.shard.scripts import connect_scripts
+from rafterd.shard.data_groups import connect_scripts
 
 
 def drop(_channel: bytes, _message: bytes) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafterd.shard.expiry_deadlines import GroupDeadlines
+from rafterd.shard.expiration import GroupDeadlines
 
 steps = st.lists(
     st.tuples(st.sampled_from(("set", "discard", "take")), st.integers(1, 5), st.integers(0, 50))
