@@ -17,34 +17,17 @@ move. It asks for that by sending an empty map, which older versions ignore.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable
-from typing import Any, Protocol
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
 from rafter_core.features import MIGRATIONS_LEVEL
+from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import Channel, PayloadError
-from rafter_transport.registry import NodeInfo
 from rafterd.cluster_map.messages import Publication, publication_of
 from rafterd.cluster_map.records import MapState, Phase
 from rafterd.cluster_map.settings_changes import Settings
 from rafterd.cluster_map.sharding import Sharding
-
-
-class MapExchanger(Protocol):
-    """The part of the exchanger that `MapDistribution` uses."""
-
-    def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:  # noqa: ANN401
-        """Queue one item for the next flush. Returns False if the link refused it."""
-
-    def take_map(self, nodes: list[NodeInfo]) -> None:
-        """Update the registry, and close the links that the map forbids."""
-
-    def forget_others(self, nodes: Collection[int]) -> None:
-        """Forget all nodes but these, and close the links to them."""
-
-    def raise_feature_level(self, level: int) -> None:
-        """Accept only nodes that know this feature level, from now on."""
 
 
 class MapDistribution:
@@ -55,7 +38,7 @@ class MapDistribution:
     """
 
     def __init__(
-        self, node: int, shard: int, exchanger: MapExchanger, schedule: Callable[[], None]
+        self, node: int, shard: int, exchanger: Exchanger, schedule: Callable[[], None]
     ) -> None:
         self._node = node
         self._shard = shard
@@ -86,9 +69,9 @@ class MapDistribution:
         self._is_subscribed = self._is_subscribed and not is_committed
         publication = publication_of(state)
         if publication != self.publication or not self._has_map.is_set():
-            self._use(publication)
-            self._queue_for_local_shards()
-        self._send()
+            self._spread(publication)
+        else:
+            self._send()
 
     def publish_sharding(self, sharding: Sharding) -> None:
         """Publish this part of a committed map, if it is newer. Only shard 0 calls this.
@@ -98,9 +81,7 @@ class MapDistribution:
         """
         if sharding.version > self.publication.sharding.version and self._has_map.is_set():
             level = max(self.publication.feature_level, MIGRATIONS_LEVEL)
-            self._use(replace(self.publication, feature_level=level, sharding=sharding))
-            self._queue_for_local_shards()
-            self._send()
+            self._spread(replace(self.publication, feature_level=level, sharding=sharding))
 
     def publish_settings(self, settings: Settings, *, is_log_end: bool = False) -> None:
         """Like `publish_sharding`, for the users and settings.
@@ -112,16 +93,12 @@ class MapDistribution:
         is_correction = is_log_end and settings.version == known.version and settings != known
         if (settings.version > known.version or is_correction) and self._has_map.is_set():
             level = max(self.publication.feature_level, MIGRATIONS_LEVEL)
-            self._use(replace(self.publication, feature_level=level, settings=settings))
-            self._queue_for_local_shards()
-            self._send()
+            self._spread(replace(self.publication, feature_level=level, settings=settings))
 
     def restore(self, publication: Publication | None) -> None:
         """Publish a map that this node had earlier, if it is newer. Only shard 0 calls this."""
         if publication is not None and publication.version > self.publication.version:
-            self._use(publication)
-            self._queue_for_local_shards()
-            self._send()
+            self._spread(publication)
 
     def subscribe(self) -> None:
         """Subscribe to map updates from other nodes, when the local replica no longer gets them."""
@@ -159,9 +136,7 @@ class MapDistribution:
             return
         self._subscribers.discard(node)
         if publication.version > self.publication.version:
-            self._use(publication)
-            self._queue_for_local_shards()
-            self._send()
+            self._spread(publication)
         self.publish_sharding(publication.sharding)
         self.publish_settings(publication.settings)
 
@@ -208,8 +183,11 @@ class MapDistribution:
             self._exchanger.forget_others({record.node for record in publication.nodes})
         self._has_map.set()
 
-    def _queue_for_local_shards(self) -> None:
+    def _spread(self, publication: Publication) -> None:
+        """Use a map, and send it to the other shards of this node."""
+        self._use(publication)
         self._unsent |= {peer for peer in self._connected if peer[0] == self._node}
+        self._send()
 
     def _send(self) -> None:
         if not self._has_map.is_set():

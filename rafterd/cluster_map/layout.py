@@ -25,7 +25,11 @@ Zone = Annotated[str, Meta(max_length=64)]
 Replicas = Annotated[list[ReplicaId], Meta(max_length=NODES_MAX)]
 
 
-class Placement(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class MapRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The base of the map's records, commands and messages: an array with no unknown items."""
+
+
+class Placement(MapRecord, frozen=True):
     """The desired replicas of a data group, by Raft ID, with the preferred leader first.
 
     While the placement is not settled, replicas in `leaving` may still be members. `version` is the
@@ -63,7 +67,7 @@ class Stage(IntEnum):
     REMOVING = 2
 
 
-class NodePlan(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class NodePlan(MapRecord, frozen=True):
     """The placement attributes of a node.
 
     `zone` is its failure domain, such as a rack; empty if unknown.
@@ -74,7 +78,7 @@ class NodePlan(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     stage: Stage = Stage.SERVING
 
 
-class LayoutRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class LayoutRecord(MapRecord, frozen=True):
     """The encoded form of a `Layout`."""
 
     replication: Annotated[int, Meta(ge=0, le=NODES_MAX)] = 0
@@ -111,7 +115,7 @@ class Layout(NamedTuple):
 AS_FOUNDED = Layout()
 
 
-class AddNode(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="add"):
+class AddNode(MapRecord, frozen=True, tag="add"):
     """Let a new node join, which will listen for other nodes at this address."""
 
     node: NodeId
@@ -119,79 +123,61 @@ class AddNode(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     base_port: Annotated[int, Meta(ge=1, le=65535)]
 
 
-class StageNode(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="stage"
-):
+class StageNode(MapRecord, frozen=True, tag="stage"):
     """Drain or remove a node, or let it serve again."""
 
     node: NodeId
     stage: Stage
 
 
-class ForgetNode(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="forget"
-):
+class ForgetNode(MapRecord, frozen=True, tag="forget"):
     """Remove a node without replicas from the map."""
 
     node: NodeId
 
 
-class LabelNode(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="zone"
-):
+class LabelNode(MapRecord, frozen=True, tag="zone"):
     """Store the zone of a node."""
 
     node: NodeId
     zone: Zone
 
 
-class SetReplication(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="replication"
-):
+class SetReplication(MapRecord, frozen=True, tag="replication"):
     """Let each data group have this many replicas."""
 
     replication: Annotated[int, Meta(ge=1, le=NODES_MAX)]
 
 
-class PlaceGroup(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="place"
-):
+class PlaceGroup(MapRecord, frozen=True, tag="place"):
     """Let a data group have its replicas on these nodes, preferred leader first."""
 
     group: Group
     nodes: Annotated[list[NodeId], Meta(min_length=1, max_length=NODES_MAX)]
 
 
-class GroupSettled(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="settled"
-):
+class GroupSettled(MapRecord, frozen=True, tag="settled"):
     """Reports that a group's leader has applied the membership of its placement."""
 
     group: Group
     version: Uint64
 
 
-class GroupUnsettled(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="unsettled"
-):
+class GroupUnsettled(MapRecord, frozen=True, tag="unsettled"):
     """Report that the members of a group differ from its settled placement of this version."""
 
     group: Group
     version: Uint64
 
 
-class RebuildReplica(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="rebuild"
-):
+class RebuildReplica(MapRecord, frozen=True, tag="rebuild"):
     """Report a damaged replica, so that its node gets a new one. Needs feature level 2."""
 
     group: Group
     replica: ReplicaId
 
 
-class ReplicaRemoved(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="removed"
-):
+class ReplicaRemoved(MapRecord, frozen=True, tag="removed"):
     """Report that a group has committed the removal of a replica that is being rebuilt."""
 
     group: Group

@@ -112,7 +112,7 @@ def _add_node(state: MapState, command: AddNode) -> MapState | str:
     if len(state.nodes) >= NODES_MAX:
         return f"a cluster has at most {NODES_MAX} nodes"
     layout = state.layout._replace(last_node=node)
-    return state._replace(nodes=_with(state.nodes, node, record), layout=layout)
+    return state._replace(nodes=with_record(state.nodes, node, record), layout=layout)
 
 
 def _plan_node(state: MapState, command: StageNode | LabelNode) -> MapState | str:
@@ -128,7 +128,7 @@ def _plan_node(state: MapState, command: StageNode | LabelNode) -> MapState | st
                 f"{len(others)} nodes for them: add a node first, or ask for fewer replicas"
             )
         plan = msgspec.structs.replace(plan, stage=command.stage)
-    return _with_layout(state, plans=_with(state.layout.plans, node, plan))
+    return _with_layout(state, plans=with_record(state.layout.plans, node, plan))
 
 
 def _forget_node(state: MapState, node: int) -> MapState | str:
@@ -242,7 +242,7 @@ def _group_unsettled(state: MapState, command: GroupUnsettled) -> MapState:
 
 
 def _with_placement(state: MapState, placement: Placement) -> MapState:
-    placements = _with(state.layout.placements, placement.group, placement)
+    placements = with_record(state.layout.placements, placement.group, placement)
     return _with_layout(state, placements=placements)
 
 
@@ -250,6 +250,7 @@ def _with_layout(state: MapState, **changes: Any) -> MapState:  # noqa: ANN401 -
     return state._replace(layout=state.layout._replace(**changes))
 
 
-def _with(records: Mapping[int, Record], key: int, record: Record) -> dict[int, Record]:
+def with_record(records: Mapping[int, Record], key: int, record: Record) -> dict[int, Record]:
+    """Return a copy of records that are sorted by ID, with one added or replaced."""
     changed = {**records, key: record}
     return changed if key in records else dict(sorted(changed.items()))

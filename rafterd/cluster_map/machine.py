@@ -5,8 +5,7 @@ command twice has the effect of applying it once. A command that cannot be decod
 later version and stops the replica: if it skipped the command, the replicas would diverge.
 """
 
-from collections.abc import Generator, Iterable, Mapping
-from typing import TypeVar
+from collections.abc import Generator, Iterable
 
 import msgspec
 from xxhash import xxh3_64_intdigest
@@ -14,7 +13,7 @@ from xxhash import xxh3_64_intdigest
 from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.state_machine import Update
 from rafterd.cluster_map.layout import LayoutCommand
-from rafterd.cluster_map.layout_changes import change_layout, groups_on, placement_of
+from rafterd.cluster_map.layout_changes import change_layout, groups_on, placement_of, with_record
 from rafterd.cluster_map.records import (
     Command,
     CreateMap,
@@ -33,8 +32,6 @@ from rafterd.cluster_map.records import (
 from rafterd.cluster_map.settings_changes import ChangeSettings
 from rafterd.cluster_map.sharding_changes import change_sharding
 from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
-
-Record = TypeVar("Record")
 
 
 class ClusterMapMachine:
@@ -120,7 +117,7 @@ def _create_map(state: MapState, command: CreateMap) -> MapState | str:
         return "the map is already bootstrapped"
     nodes = {record.node: record for record in command.nodes}
     groups = {record.group: record for record in command.groups}
-    return state._replace(nodes=_sorted_by_id(nodes), groups=_sorted_by_id(groups))
+    return state._replace(nodes=dict(sorted(nodes.items())), groups=dict(sorted(groups.items())))
 
 
 def _update_node(state: MapState, command: UpdateNode) -> MapState | str:
@@ -133,7 +130,7 @@ def _update_node(state: MapState, command: UpdateNode) -> MapState | str:
             f"node {record.node} has incarnation {known.incarnation:016x} in the map, "
             f"and not {record.incarnation:016x}"
         )
-    return state._replace(nodes=_with(state.nodes, record.node, record))
+    return state._replace(nodes=with_record(state.nodes, record.node, record))
 
 
 def _replace_node(state: MapState, command: ReplaceNode) -> MapState | str:
@@ -155,7 +152,7 @@ def _replace_node(state: MapState, command: ReplaceNode) -> MapState | str:
     begun = Replacement(
         node, incarnation, Phase.LEAVING, [SYSTEM_GROUP, *groups_on(state, node)], admissions
     )
-    return state._replace(replacements=_with(state.replacements, node, begun))
+    return state._replace(replacements=with_record(state.replacements, node, begun))
 
 
 def _record_progress(state: MapState, command: ReplacementProgress) -> MapState:
@@ -192,15 +189,7 @@ def _admit_next_node(state: MapState) -> MapState:
             )
             without_incarnation = msgspec.structs.replace(state.nodes[node], incarnation=0)
             return state._replace(
-                nodes=_with(state.nodes, node, without_incarnation),
-                replacements=_with(state.replacements, node, joining),
+                nodes=with_record(state.nodes, node, without_incarnation),
+                replacements=with_record(state.replacements, node, joining),
             )
     return state
-
-
-def _with(records: Mapping[int, Record], key: int, record: Record) -> dict[int, Record]:
-    return _sorted_by_id({**records, key: record})
-
-
-def _sorted_by_id(records: Mapping[int, Record]) -> dict[int, Record]:
-    return dict(sorted(records.items()))

@@ -14,6 +14,7 @@ from rafterd.cluster_map.layout import (
     GroupReport,
     LayoutCommand,
     LayoutRecord,
+    MapRecord,
     NodeId,
     Placement,
     Uint64,
@@ -37,9 +38,7 @@ from rafterd.multiraft.settings import GROUPS_MAX, NODES_MAX
 Row = dict[bytes, int | bytes]
 
 
-class Publication(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="map"
-):
+class Publication(MapRecord, frozen=True, tag="map"):
     """The part of the map that shards need. Shard 0 sends it to its node's other shards.
 
     Shard 0 also sends them to shard 0 of each node that connects. `to_wire` gives the form to send.
@@ -48,7 +47,7 @@ class Publication(
 
     version: Uint64
     nodes: Annotated[list[NodeRecord], Meta(max_length=NODES_MAX)]
-    replacements: Annotated[list[Replacement], Meta(max_length=NODES_MAX)] = []
+    replacements: Annotated[list[Replacement], Meta(max_length=NODES_MAX)] = []  # noqa: RUF012
     feature_level: RaisedLevel = 0
     layout: LayoutRecord = LayoutRecord()
     sharding: Sharding = NEVER_RESHARDED
@@ -68,9 +67,7 @@ class Publication(
         return fields
 
 
-class ReplaceRequest(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="replace"
-):
+class ReplaceRequest(MapRecord, frozen=True, tag="replace"):
     """Ask the leader of the system group to replace a node.
 
     The requesting shard chooses `number`, and finds its request by it when the reply comes.
@@ -81,9 +78,7 @@ class ReplaceRequest(
     incarnation: Uint64
 
 
-class ChangeRequest(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="change"
-):
+class ChangeRequest(MapRecord, frozen=True, tag="change"):
     """Ask the leader of the system group to change the layout of the cluster.
 
     A `ReplaceReply` answers it too; see `ReplaceRequest` for the number.
@@ -93,26 +88,20 @@ class ChangeRequest(
     command: LayoutCommand
 
 
-class ReplaceReply(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="replaced"
-):
+class ReplaceReply(MapRecord, frozen=True, tag="replaced"):
     """Reply to a `ReplaceRequest`. `refusal` is None if the map has recorded the replacement."""
 
     number: Uint64
     refusal: Annotated[str, Meta(max_length=1024)] | None
 
 
-class ShardingQuery(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="query"
-):
+class ShardingQuery(MapRecord, frozen=True, tag="query"):
     """Requests the migrations for this many even groups; with 0, the current state."""
 
     groups: Group = 0
 
 
-class ReshardRequest(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="reshard"
-):
+class ReshardRequest(MapRecord, frozen=True, tag="reshard"):
     """RAFTER.RESHARD, for the leader of the system group. Needs feature level 2.
 
     A `QueryReply` answers a query that succeeds, and a `ReplaceReply` everything else.
@@ -122,9 +111,7 @@ class ReshardRequest(
     command: OperatorCommand | ShardingQuery
 
 
-class QueryReply(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="answer"
-):
+class QueryReply(MapRecord, frozen=True, tag="answer"):
     """Reply to a `ShardingQuery`, with the fields of each row as pairs: links carry no maps."""
 
     number: Uint64

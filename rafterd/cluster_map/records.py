@@ -24,6 +24,7 @@ from rafterd.cluster_map.layout import (
     Layout,
     LayoutCommand,
     LayoutRecord,
+    MapRecord,
     NodeId,
     Uint64,
 )
@@ -41,7 +42,7 @@ RaisedLevel = Annotated[int, Meta(ge=1, le=FEATURE_LEVEL)]
 """Raises the feature level. This version cannot apply the commands of an unknown level."""
 
 
-class NodeRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class NodeRecord(MapRecord, frozen=True):
     """One node of the cluster.
 
     `incarnation` is 0 until the node has connected: the map then has only its configured address.
@@ -70,7 +71,7 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
         )
 
 
-class GroupRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class GroupRecord(MapRecord, frozen=True):
     """One data group at bootstrap: its slots and its members, preferred leader first.
 
     Both ends of the range are included. It is empty for a group that was created later.
@@ -82,35 +83,27 @@ class GroupRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     members: Annotated[list[NodeId], Meta(max_length=NODES_MAX)]
 
 
-class CreateMap(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="found"
-):
+class CreateMap(MapRecord, frozen=True, tag="found"):
     """Create the map from the configuration of the first leader."""
 
     nodes: Annotated[list[NodeRecord], Meta(max_length=NODES_MAX)]
     groups: Annotated[list[GroupRecord], Meta(max_length=GROUPS_MAX)]
 
 
-class UpdateNode(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="announce"
-):
+class UpdateNode(MapRecord, frozen=True, tag="announce"):
     """Store the incarnation and the addresses that a node announced in its hello."""
 
     record: NodeRecord
 
 
-class ReplaceNode(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="replace"
-):
+class ReplaceNode(MapRecord, frozen=True, tag="replace"):
     """Retire an incarnation of a node, so that a new one can replace it."""
 
     node: NodeId
     incarnation: Uint64
 
 
-class RaiseLevel(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="level"
-):
+class RaiseLevel(MapRecord, frozen=True, tag="level"):
     """Raise the cluster's feature level to one that all nodes support."""
 
     level: RaisedLevel
@@ -128,7 +121,7 @@ class Phase(IntEnum):
     JOINING = 2
 
 
-class Replacement(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Replacement(MapRecord, frozen=True):
     """A replacement that is in progress.
 
     `incarnation` is the old incarnation, which the cluster gives up. `pending` are the groups that
@@ -143,9 +136,7 @@ class Replacement(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     admissions: Annotated[int, Meta(ge=0)] = 0
 
 
-class ReplacementProgress(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="progress"
-):
+class ReplacementProgress(MapRecord, frozen=True, tag="progress"):
     """Report that `groups` have completed a phase of a replacement: their leaders applied it."""
 
     node: NodeId

@@ -10,6 +10,7 @@ the map shows it.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from rafter_core.conf_change import ChangeKind
 from rafterd.cluster_map.messages import Publication
@@ -19,6 +20,7 @@ from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.reconciler import LEARNER, NOTHING, VOTER, assign, next_step
 
 
+@dataclass(eq=False, kw_only=True)
 class NodeReplacer:
     """Replaces nodes in the groups that this shard leads.
 
@@ -28,18 +30,12 @@ class NodeReplacer:
     gets. `report` sends a message to the leader of the system group; the message may be lost.
     """
 
-    def __init__(
-        self,
-        *,
-        replicas: Replicas,
-        replica_on: Callable[[int, int], int],
-        is_to_vote: Callable[[int, int], bool],
-        report: Callable[[ReplacementProgress], None],
-    ) -> None:
-        self._replicas = replicas
-        self._replica_on = replica_on
-        self._is_to_vote = is_to_vote
-        self._report = report
+    replicas: Replicas
+    replica_on: Callable[[int, int], int]
+    is_to_vote: Callable[[int, int], bool]
+    report: Callable[[ReplacementProgress], None]
+
+    def __post_init__(self) -> None:
         # By node and old incarnation, and by group: the term when this shard first saw it JOINING.
         self._first_terms: dict[tuple[int, int], dict[int, int]] = {}
 
@@ -61,9 +57,9 @@ class NodeReplacer:
             if self._step(replica, item, is_present):
                 done.append(replica.group)
 
-        self._replicas.for_each_in(item.pending, step)
+        self.replicas.for_each_in(item.pending, step)
         if done:
-            self._report(ReplacementProgress(item.node, item.incarnation, item.phase, sorted(done)))
+            self.report(ReplacementProgress(item.node, item.incarnation, item.phase, sorted(done)))
 
     def _step(self, replica: Replica, item: Replacement, is_present: bool) -> bool:
         """Take the next step in a group; return whether the group has completed this phase.
@@ -83,7 +79,7 @@ class NodeReplacer:
             if not is_member and removed in replica.changes:
                 return True
             take_step(replica, assign({member: NOTHING}), removed)
-        elif not (new := self._replica_on(replica.group, node)):
+        elif not (new := self.replica_on(replica.group, node)):
             # The group was about to leave the node when the replacement began, and has done so.
             return True
         elif added not in replica.changes:
@@ -98,7 +94,7 @@ class NodeReplacer:
             elif is_present:
                 take_step(replica, next_step(view, {new: LEARNER}), added)
         elif is_member:
-            if node in replica.voters or not self._is_to_vote(replica.group, node):
+            if node in replica.voters or not self.is_to_vote(replica.group, node):
                 return True
             promoted = _change_context(item, ChangeKind.ADD_VOTER)
             take_step(replica, next_step(view, {member: VOTER}), promoted)

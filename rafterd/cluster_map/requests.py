@@ -9,8 +9,9 @@ from __future__ import annotations
 import logging
 import secrets
 from collections.abc import Callable
+from dataclasses import dataclass
 from itertools import pairwise
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple
 
 from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_core.log_event import LogEvent
@@ -19,6 +20,7 @@ from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.slot_table import MigrationReport
 from rafter_kv.slots import SLOT_COUNT
+from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import Channel
 from rafterd.cluster_map.layout import LayoutCommand, SetReplication
 from rafterd.cluster_map.messages import (
@@ -68,13 +70,6 @@ _USAGE: Final = (
 )
 
 
-class MessageSender(Protocol):
-    """The part of the exchanger that `MapRequests` uses."""
-
-    def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:  # noqa: ANN401
-        """Queue one item for the next flush. Returns False if the link refused it."""
-
-
 class _PendingRequest(NamedTuple):
     request: Request
     slot: ReplySlot
@@ -83,6 +78,7 @@ class _PendingRequest(NamedTuple):
     """The client's reply once the map has recorded the request."""
 
 
+@dataclass(eq=False, kw_only=True)
 class MapRequests:
     """Sends a shard's requests to the system group; in shard 0, also answers those of others.
 
@@ -90,34 +86,25 @@ class MapRequests:
     None while this shard does not run it, and `resharder` belongs to it.
     """
 
-    def __init__(
-        self,
-        *,
-        node: int,
-        shard: int,
-        shared: SharedState,
-        sender: MessageSender,
-        call_later: Callable[..., Any],
-        schedule: Callable[[], None],
-        publication: Callable[[], Publication],
-        random_bits: Callable[[int], int] = secrets.randbits,
-    ) -> None:
+    node: int
+    shard: int
+    shared: SharedState
+    sender: Exchanger
+    call_later: Callable[..., Any]
+    schedule: Callable[[], None]
+    publication: Callable[[], Publication]
+    random_bits: Callable[[int], int] = secrets.randbits
+
+    def __post_init__(self) -> None:
         self.system: SystemGroup | None = None
         self.resharder: Resharder | None = None
-        self._node = node
-        self._shard = shard
-        self._shared = shared
-        self._sender = sender
-        self._call_later = call_later
-        self._schedule = schedule
-        self._publication = publication
         # A random start: replies to an earlier process of this shard may still arrive.
         self._requests = RpcTracker(
             self._finish,
             ATTEMPTS * ATTEMPT_SECONDS,
-            call_later,
+            self.call_later,
             requests_max=REQUESTS_MAX,
-            last_number=random_bits(48),
+            last_number=self.random_bits(48),
         )
 
     # Requests of this shard's clients ---------------------------------------------------------
@@ -127,7 +114,7 @@ class MapRequests:
 
         Without an `incarnation`, the request names the one that this shard's map has for the node.
         """
-        known = [record for record in self._publication().nodes if record.node == node]
+        known = [record for record in self.publication().nodes if record.node == node]
         if not known:
             self._deliver(slot, position, f"-ERR node {node} is not in the cluster's map")
             return
@@ -161,7 +148,7 @@ class MapRequests:
         position: int,
         reply: Result,
     ) -> None:
-        if self._shared.is_removed:
+        if self.shared.is_removed:
             self._deliver(slot, position, REMOVED)
             return
         if self._requests.is_full:
@@ -177,11 +164,11 @@ class MapRequests:
         if pending is not None:
             if not self._is_early(pending.request):
                 self.send_to_leader(pending.request)
-            self._call_later(ATTEMPT_SECONDS, self._attempt, number)
+            self.call_later(ATTEMPT_SECONDS, self._attempt, number)
 
     def _is_early(self, request: Request) -> bool:
         """Return whether the leader may be unable to read it, as briefly in a new cluster."""
-        level = self._publication().feature_level
+        level = self.publication().feature_level
         return isinstance(request, ReshardRequest) and level < MIGRATIONS_LEVEL
 
     def report_migration(self, report: MigrationReport) -> None:
@@ -191,7 +178,7 @@ class MapRequests:
 
     def send_to_leader(self, message: Message) -> None:
         """Send a message to the leader of the system group. Without a leader, it is lost."""
-        leader, _ = self._shared.newest_route(SYSTEM_GROUP)
+        leader, _ = self.shared.newest_route(SYSTEM_GROUP)
         if leader:
             self._send(leader, 0, message)
 
@@ -202,7 +189,7 @@ class MapRequests:
 
     def _deliver(self, slot: ReplySlot, position: int, reply: Result) -> None:
         deliver((slot,), (position,), (reply,))
-        self._schedule()
+        self.schedule()
 
     # Messages between shards ------------------------------------------------------------------
 
@@ -250,13 +237,13 @@ class MapRequests:
                 self._send(node, shard, QueryReply(request.number, rows, not count))
 
     def _send(self, node: int, shard: int, message: Message) -> None:
-        if (node, shard) == (self._node, self._shard):
+        if (node, shard) == (self.node, self.shard):
             self.receive(node, shard, message)
             return
         # A post to a shard without a link starts to dial it. The message is lost, but the
         # requesting shard repeats its request, so it gets another reply.
-        if self._sender.post(node, shard, Channel.CLUSTER_MAP, message):
-            self._schedule()
+        if self.sender.post(node, shard, Channel.CLUSTER_MAP, message):
+            self.schedule()
 
 
 def parse_reshard(arguments: list[bytes]) -> OperatorCommand | ShardingQuery:

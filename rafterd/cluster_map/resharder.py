@@ -6,9 +6,10 @@ Everything that must survive a change of leader is in the map: the goal and the 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_core.log_event import LogEvent
@@ -33,6 +34,7 @@ from rafterd.cluster_map.sharding import (
 )
 from rafterd.cluster_map.sharding_changes import goal_refusal, possible_members, table_of
 from rafterd.multiraft.placement import members_across_zones, node_of
+from rafterd.split_policy.advisor import Advisor
 from rafterd.split_policy.free_space import NoSpaceError
 from rafterd.split_policy.moves import Move, is_even
 
@@ -43,30 +45,8 @@ GROUPS_AHEAD: Final = 16
 DECISION_SECONDS: Final = 30.0
 """An automatic decision is dropped if its target is not ready within this time."""
 
-Members = Callable[[int], Sequence[int]]
 
-
-class MoveAdvisor(Protocol):
-    """The part of the sharding policy that `Resharder` uses.
-
-    Each method returns None while it waits for figures from the nodes.
-    """
-
-    def fit(self, table: SlotTable, move: Move, members: Members) -> Move | None:
-        """Return as much of a move as there is space for. Raises NoSpaceError."""
-
-    def next_even(self, table: SlotTable, count: int, members: Members) -> Move | None:
-        """Return the next move toward even groups, if one is known. Raises NoSpaceError."""
-
-    def plan_even(self, table: SlotTable, count: int, members: Members) -> list[Move] | None:
-        """Return all moves toward even groups. Raises NoSpaceError."""
-
-    def next_automatic(
-        self, table: SlotTable, members: Members, zones: Mapping[int, str], leaders: Collection[int]
-    ) -> Move | None:
-        """Return a move that the load calls for, once. Only `leaders` may lead its target."""
-
-
+@dataclass(eq=False)
 class Resharder:
     """Turns the goal, the policy's decisions and the reports of migrations into commands.
 
@@ -74,22 +54,14 @@ class Resharder:
     the connected nodes. `lead(node, group)` asks a node to take over a group.
     """
 
-    def __init__(
-        self,
-        advisor: MoveAdvisor,
-        *,
-        is_automatic: bool,
-        present: Callable[[], Collection[int]],
-        lead: Callable[[int, int], object],
-        now_seconds: Callable[[], float],
-        leader_zones: Callable[[], Sequence[str]] = tuple,
-    ) -> None:
-        self._leader_zones = leader_zones
-        self._advisor = advisor
-        self._is_automatic = is_automatic
-        self._present = present
-        self._lead = lead
-        self._now_seconds = now_seconds
+    advisor: Advisor
+    is_automatic: bool
+    present: Callable[[], Collection[int]]
+    lead: Callable[[int, int], object]
+    now_seconds: Callable[[], float]
+    leader_zones: Callable[[], Sequence[str]] = tuple
+
+    def __post_init__(self) -> None:
         self._report = MigrationProgress(0)
         self._waiting = ""
         # An automatic move whose target is being prepared, its number, and its deadline.
@@ -116,7 +88,7 @@ class Resharder:
                 return EndGoal(str(error)[:TEXT_LENGTH_MAX])
         if sharding.mode is Mode.AUTO:
             return self._automatic(state)
-        return SetAutomatic() if sharding.mode is Mode.FOUNDED and self._is_automatic else None
+        return SetAutomatic() if sharding.mode is Mode.FOUNDED and self.is_automatic else None
 
     def describe(self, state: MapState) -> Row:
         """Return the reply to RAFTER.RESHARD STATE."""
@@ -158,7 +130,7 @@ class Resharder:
         if refusal:
             return refusal
         try:
-            moves = self._advisor.plan_even(table_of(state), count, partial(self._members, state))
+            moves = self.advisor.plan_even(table_of(state), count, partial(self._members, state))
         except NoSpaceError as error:
             return str(error)[:TEXT_LENGTH_MAX]
         if moves is None:
@@ -179,20 +151,20 @@ class Resharder:
             whole = _next_explicit(table, goal)
             if whole is None:
                 return EndGoal()
-            move, last_group = self._advisor.fit(table, whole, members), goal.target
+            move, last_group = self.advisor.fit(table, whole, members), goal.target
         elif is_even(table, goal.groups):
             return EndGoal()
         else:
-            move, last_group = self._advisor.next_even(table, goal.groups, members), goal.groups
+            move, last_group = self.advisor.next_even(table, goal.groups, members), goal.groups
         return None if move is None else self._step(state, move, last_group)
 
     def _automatic(self, state: MapState) -> Command | None:
-        number, now_seconds = state.sharding.number, self._now_seconds()
+        number, now_seconds = state.sharding.number, self.now_seconds()
         decision = self._decision
         if decision is None or decision[1] != number or decision[2] < now_seconds:
             members, zones = partial(self._members, state), self._zones(state)
-            leaders = leading_nodes(zones, self._leader_zones())
-            move = self._advisor.next_automatic(table_of(state), members, zones, leaders)
+            leaders = leading_nodes(zones, self.leader_zones())
+            move = self.advisor.next_automatic(table_of(state), members, zones, leaders)
             if move is None:
                 return None
             decision = self._decision = move, number, now_seconds + DECISION_SECONDS
@@ -212,7 +184,7 @@ class Resharder:
                 return PlaceGroup(target, [*move.nodes])
             if not placement_of(state, target).is_settled:
                 return None
-            self._lead(move.nodes[0], target)
+            self.lead(move.nodes[0], target)
         logger.info(
             LogEvent(
                 "migration starts",
@@ -228,7 +200,7 @@ class Resharder:
             [*(move.nodes if move.nodes and group == move.target else self._members(state, group))]
             for group in range(first, last_group + 1)[:GROUPS_AHEAD]
         ]
-        present = {*self._present()}
+        present = {*self.present()}
         for nodes in members:
             if len(nodes) < replication or 2 * len(present.intersection(nodes)) <= len(nodes):
                 self._waiting = (
@@ -246,7 +218,7 @@ class Resharder:
 
     def _zones(self, state: MapState) -> dict[int, str]:
         """Return the nodes for new groups with their zones: connected ones, if there are enough."""
-        possible, present = possible_members(state), self._present()
+        possible, present = possible_members(state), self.present()
         nodes = [node for node in possible if node in present]
         if len(nodes) < replication_of(state):
             nodes = possible

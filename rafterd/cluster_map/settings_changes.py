@@ -5,10 +5,9 @@ The map does not interpret the document; `rafterd.cluster_settings.document` doe
 
 from typing import Annotated, Final
 
-import msgspec
 from msgspec import Meta
 
-from rafterd.cluster_map.layout import Uint64
+from rafterd.cluster_map.layout import MapRecord, Uint64
 
 DOCUMENT_BYTES_MAX: Final = 3 << 20
 TOKENS_MAX: Final = 128
@@ -16,9 +15,7 @@ TOKENS_MAX: Final = 128
 Document = Annotated[bytes, Meta(max_length=DOCUMENT_BYTES_MAX)]
 
 
-class ChangeSettings(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="settings"
-):
+class ChangeSettings(MapRecord, frozen=True, tag="settings"):
     """Replace the document if it still has `version`. Needs feature level 2."""
 
     version: Uint64
@@ -30,7 +27,7 @@ class ChangeSettings(
         return f"ChangeSettings(version={self.version})"
 
 
-class Settings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Settings(MapRecord, frozen=True):
     """The document, and the tokens of the latest changes, by which senders recognize theirs."""
 
     version: Uint64 = 0

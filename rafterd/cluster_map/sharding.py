@@ -8,12 +8,11 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Annotated, Final
 
-import msgspec
 from msgspec import Meta
 
 from rafter_kv.slot_table import Migration, SlotTable, initial_table, unpack_table
 from rafter_kv.slots import SLOT_COUNT
-from rafterd.cluster_map.layout import Group, NodeId, Uint64
+from rafterd.cluster_map.layout import Group, MapRecord, NodeId, Uint64
 from rafterd.multiraft.placement import GROWN_GROUPS_MAX
 from rafterd.multiraft.settings import NODES_MAX
 
@@ -37,17 +36,13 @@ class Mode(IntEnum):
     AUTO = 2
 
 
-class _Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    pass
-
-
-class SpreadSlots(_Record, frozen=True, tag="spread"):
+class SpreadSlots(MapRecord, frozen=True, tag="spread"):
     """Spread the slots evenly over this many groups, and keep that layout."""
 
     groups: Group
 
 
-class MoveSlots(_Record, frozen=True, tag="move"):
+class MoveSlots(MapRecord, frozen=True, tag="move"):
     """Move ranges of slots, both ends included, to a group, and keep that layout."""
 
     target: Group
@@ -57,28 +52,28 @@ class MoveSlots(_Record, frozen=True, tag="move"):
 Goal = SpreadSlots | MoveSlots
 
 
-class SetAutomatic(_Record, frozen=True, tag="auto"):
+class SetAutomatic(MapRecord, frozen=True, tag="auto"):
     """Let the sharding policy decide from now on."""
 
 
-class CancelResharding(_Record, frozen=True, tag="cancel"):
+class CancelResharding(MapRecord, frozen=True, tag="cancel"):
     """Give up the goal, and abort the running migration unless it has committed."""
 
 
-class EndGoal(_Record, frozen=True, tag="ended"):
+class EndGoal(MapRecord, frozen=True, tag="ended"):
     """Record that the goal is reached, or why it cannot be."""
 
     error: Text = ""
 
 
-class CreateGroups(_Record, frozen=True, tag="groups"):
+class CreateGroups(MapRecord, frozen=True, tag="groups"):
     """Create groups without slots, with numbers from `first` on."""
 
     first: Group
     members: InitialMembers
 
 
-class StartMigration(_Record, frozen=True, tag="migrate"):
+class StartMigration(MapRecord, frozen=True, tag="migrate"):
     """Start the migration that makes the table `after`."""
 
     source: Group
@@ -86,7 +81,7 @@ class StartMigration(_Record, frozen=True, tag="migrate"):
     after: PackedTable
 
 
-class MigrationProgress(_Record, frozen=True, tag="migrated"):
+class MigrationProgress(MapRecord, frozen=True, tag="migrated"):
     """A `MigrationReport`, as a message and as a command."""
 
     number: Uint64
@@ -97,7 +92,7 @@ class MigrationProgress(_Record, frozen=True, tag="migrated"):
     error: Text = ""
 
 
-class ForceTable(_Record, frozen=True, tag="table"):
+class ForceTable(MapRecord, frozen=True, tag="table"):
     """Set the table, and drop the goal and the migration. Only for offline recovery."""
 
     table: PackedTable
@@ -109,7 +104,7 @@ ShardingCommand = (
 )
 
 
-class MigrationRecord(_Record, frozen=True):
+class MigrationRecord(MapRecord, frozen=True):
     """The stored form of a `Migration`. `is_for_goal`: it is a step toward the present goal."""
 
     source: Group
@@ -125,7 +120,7 @@ class MigrationRecord(_Record, frozen=True):
         return Migration(self.source, self.target, before, after, self.is_cancelled)
 
 
-class Sharding(_Record, frozen=True):
+class Sharding(MapRecord, frozen=True):
     """The slot table, the groups created since bootstrap, and the resharding in progress.
 
     `version` is that of the map that last changed this record. `table` is empty until a migration
@@ -137,7 +132,7 @@ class Sharding(_Record, frozen=True):
     version: Uint64 = 0
     mode: Mode = Mode.FOUNDED
     table: PackedTable = b""
-    created: InitialMembers = []
+    created: InitialMembers = []  # noqa: RUF012 - copied
     goal: Goal | None = None
     migration: MigrationRecord | None = None
     number: Uint64 = 1

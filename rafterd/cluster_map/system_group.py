@@ -7,7 +7,6 @@ node has applied a change, it publishes the map to its own shards.
 
 import logging
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -17,6 +16,7 @@ from rafter_core.log_event import LogEvent
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError
 from rafter_storage.group_log import GroupLog
+from rafter_transport.exchanger import Exchanger
 from rafter_transport.handshake import Hello
 from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.layout import AS_FOUNDED, GroupReport, LayoutCommand
@@ -49,13 +49,6 @@ NextLayoutChange = Callable[[MapState, Collection[int]], Command | None]
 
 PAGE_BYTES = 1
 """Read one record at a time: a damaged record then costs no other record."""
-
-
-class HelloSource(Protocol):
-    """The part of the exchanger that `SystemGroup` uses."""
-
-    def present_hellos(self) -> dict[int, Hello]:
-        """Return the hellos of this node and of all connected nodes, by node id."""
 
 
 class _Proposal(Proposal):
@@ -91,7 +84,7 @@ class SystemGroup(ReplicaListener):
         replica: Replica,
         machine: ClusterMapMachine,
         log: GroupLog,
-        present: HelloSource,
+        present: Exchanger,
         distribution: MapDistribution,
         mark: Callable[[Replica], None],
         is_disk_full: Callable[[], bool],

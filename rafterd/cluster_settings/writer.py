@@ -40,29 +40,22 @@ class _Change:
     is_committed: bool = False
 
 
+@dataclass(eq=False, kw_only=True)
 class SettingsWriter:
-    """Sends a change until the map has its token. If another change wins, it edits again."""
+    """Sends a change until the map has its token. If another change wins, it edits again.
 
-    def __init__(
-        self,
-        *,
-        current: Callable[[], Settings | None],
-        send: Callable[[ChangeSettings], None],
-        is_applied: Callable[[int], bool],
-        random_bits: Callable[[int], int],
-        now_seconds: Callable[[], float],
-        call_later: Callable[..., Any],
-    ) -> None:
-        """Start idle. `current` returns None while no change may be sent.
+    `current` returns None while no change may be sent. `is_applied` returns whether all connected
+    nodes have applied a version.
+    """
 
-        `is_applied` returns whether all connected nodes have applied a version.
-        """
-        self._current = current
-        self._send = send
-        self._is_applied = is_applied
-        self._random_bits = random_bits
-        self._now_seconds = now_seconds
-        self._call_later = call_later
+    current: Callable[[], Settings | None]
+    send: Callable[[ChangeSettings], None]
+    is_applied: Callable[[int], bool]
+    random_bits: Callable[[int], int]
+    now_seconds: Callable[[], float]
+    call_later: Callable[..., Any]
+
+    def __post_init__(self) -> None:
         self._changes: deque[_Change] = deque()
 
     @property
@@ -73,12 +66,12 @@ class SettingsWriter:
     def submit(self, edit: Edit, finish: Finish) -> None:
         """Queue a change. `finish` is called later, with the reply."""
         if len(self._changes) >= CHANGES_MAX:
-            self._call_later(0.0, finish, TOO_MANY)
+            self.call_later(0.0, finish, TOO_MANY)
             return
         if not self._changes:
-            self._call_later(0.0, self._poll)
-        deadline_seconds = self._now_seconds() + COMMIT_SECONDS
-        self._changes.append(_Change(edit, finish, self._random_bits(63), deadline_seconds))
+            self.call_later(0.0, self._poll)
+        deadline_seconds = self.now_seconds() + COMMIT_SECONDS
+        self._changes.append(_Change(edit, finish, self.random_bits(63), deadline_seconds))
 
     def close(self) -> None:
         """Drop all changes without a reply."""
@@ -98,23 +91,23 @@ class SettingsWriter:
         if is_done:
             self._changes.popleft()
         if self._changes:
-            self._call_later(POLL_SECONDS, self._poll)
+            self.call_later(POLL_SECONDS, self._poll)
         if is_done:
             change.finish(change.reply)
 
     def _renew_deadlines(self) -> None:
         for waiting in self._changes:
-            waiting.deadline_seconds = self._now_seconds() + COMMIT_SECONDS
+            waiting.deadline_seconds = self.now_seconds() + COMMIT_SECONDS
 
     def _advance(self, change: _Change) -> bool:
         """Take the next step; return whether the change is complete. Raises CommandError."""
-        settings, now_seconds, command = self._current(), self._now_seconds(), change.command
+        settings, now_seconds, command = self.current(), self.now_seconds(), change.command
         if not change.is_committed and settings is not None and change.token in settings.tokens:
             self._renew_deadlines()
             change.is_committed, change.deadline_seconds = True, now_seconds + SPREAD_SECONDS
         is_late = now_seconds >= change.deadline_seconds
         if change.is_committed and command is not None:
-            return is_late or self._is_applied(command.version + 1)
+            return is_late or self.is_applied(command.version + 1)
         if is_late or (settings and command and settings.version > command.version + TOKENS_MAX):
             raise CommandError(UNKNOWN_OUTCOME)
         if settings is None:
@@ -127,5 +120,5 @@ class SettingsWriter:
         elif now_seconds < change.resend_seconds:
             return False
         change.resend_seconds = now_seconds + RESEND_SECONDS
-        self._send(command)
+        self.send(command)
         return False

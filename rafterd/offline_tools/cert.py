@@ -70,13 +70,9 @@ def cert_authority(directory: Path, name: str, days: int) -> None:
 
     Writes ca.crt and ca.key to DIRECTORY.
     """
+    from rafterd.offline_tools.certificates import make_authority
 
-    def make() -> CertificateFiles:
-        from rafterd.offline_tools.certificates import make_authority
-
-        return make_authority(directory, name, days)
-
-    _print_files_of(make)
+    _print_files_of(lambda: make_authority(directory, name, days))
 
 
 @cert.command("node")
@@ -98,13 +94,9 @@ def cert_node(
     Signs it with the CA in DIRECTORY, and writes node-ID.crt and node-ID.key.
     """
     name = name_pattern.replace("{id}", str(node))
+    from rafterd.offline_tools.certificates import open_authority
 
-    def make() -> CertificateFiles:
-        from rafterd.offline_tools.certificates import open_authority
-
-        return open_authority(directory).issue_node(name, hosts, days)
-
-    _print_files_of(make)
+    _print_files_of(lambda: open_authority(directory).issue_node(name, hosts, days))
 
 
 @cert.command("client")
@@ -121,13 +113,9 @@ def cert_client(directory: Path, name: str, name_pattern: str, days: int) -> Non
     node_name = re.escape(name_pattern).replace(re.escape("{id}"), r"\d+")
     if re.fullmatch(node_name, name, re.IGNORECASE):
         raise click.UsageError(f"NAME {name}: is reserved for a node")
+    from rafterd.offline_tools.certificates import open_authority
 
-    def make() -> CertificateFiles:
-        from rafterd.offline_tools.certificates import open_authority
-
-        return open_authority(directory).issue_client(name, days)
-
-    _print_files_of(make)
+    _print_files_of(lambda: open_authority(directory).issue_client(name, days))
 
 
 def _print_files_of(make: Callable[[], CertificateFiles]) -> None:

@@ -19,13 +19,15 @@ from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
 from rafter_kv.server.front_end.message_hub import KINDS
 from rafter_kv.server.pubsub.local_hub import LocalHub, counted_names
 from rafter_kv.slot_table import SlotTable
+from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import PayloadError
 from rafter_transport.peer_log import PeerLog
+from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.announcements import Announcements
 from rafterd.pubsub.caches import Invalidations
 from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, OwnInterest, Peer
-from rafterd.pubsub.peers import UNCOUNTED, WAIT_SECONDS, Item, MessageLinks, Peers, ShardCounts
+from rafterd.pubsub.peers import UNCOUNTED, WAIT_SECONDS, Item, Peers
 from rafterd.pubsub.surveys import Surveys
 from rafterd.rpc import Answers, RpcTracker, TickTimers
 
@@ -47,7 +49,7 @@ class MessageExchange(LocalHub):
         node: int,
         shard: int,
         shared: SharedState,
-        links: MessageLinks,
+        links: Exchanger,
         shard_counts: ShardCounts,
         table: Callable[[], SlotTable],
         slices: Slices,

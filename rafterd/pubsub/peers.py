@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import IntEnum
-from typing import Any, Final, Protocol
+from typing import Final
 
+from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import Channel
+from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.pubsub.interest import Peer
 
@@ -44,31 +46,11 @@ UNCOUNTED: Final = 0
 """The number for messages that need no receiver count."""
 
 
-class MessageLinks(Protocol):
-    """The links to other shards; an `Exchanger` is one."""
-
-    def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:  # noqa: ANN401
-        """Queue one item for the next flush; False when it was refused."""
-
-    def version_of(self, node: int) -> int:
-        """Return the highest protocol version of a node, 0 if it has sent no hello."""
-
-    def pending_bytes(self, node: int, shard: int) -> int:
-        """Return the bytes that wait for a shard."""
-
-
-class ShardCounts(Protocol):
-    """How many shards each node has; `rafter_transport.registry.Registry` knows it."""
-
-    def shard_count(self, node: int) -> int | None:
-        """Return how many shards a node has, None if it is not known."""
-
-
 class Peers:
     """The shards that understand messages. `schedule` asks for a round, which flushes the links."""
 
     def __init__(
-        self, node: int, links: MessageLinks, counts: ShardCounts, schedule: Callable[[], None]
+        self, node: int, links: Exchanger, counts: ShardCounts, schedule: Callable[[], None]
     ) -> None:
         self._node = node
         self._links = links

@@ -42,37 +42,27 @@ class _OpenSnapshot:
     read_seconds: float
 
 
+@dataclass(eq=False, kw_only=True)
 class ArchiveParts:
-    """Answers for the groups of one shard. On its loop."""
+    """Answers for the groups of one shard. On its loop.
 
-    def __init__(
-        self,
-        *,
-        replicas: Mapping[int, Replica],
-        store: SnapshotStore,
-        take_snapshot: Callable[[int], None],
-        ahead_ms: Callable[[int], int],
-        call_soon: Callable[..., object],
-        files: FileSystem,
-        now_seconds: Callable[[], float],
-        has_space: Callable[[], bool],
-        frame_bytes_max: int,
-    ) -> None:
-        """`take_snapshot` schedules a snapshot of a group.
+    `take_snapshot` schedules a snapshot of a group. `ahead_ms` tells how far the time of a group is
+    ahead of the wall-clock time. `call_soon` runs a function on the loop, and is called by another
+    thread. `has_space` tells whether the disk can afford replaced snapshots.
+    """
 
-        `ahead_ms` tells how far the time of a group is ahead of the wall-clock time.
-        `call_soon` runs a function on the loop, and is called by another thread.
-        `has_space` tells whether the disk can afford replaced snapshots.
-        """
-        self._replicas = replicas
-        self._store = store
-        self._take_snapshot = take_snapshot
-        self._ahead_ms = ahead_ms
-        self._call_soon = call_soon
-        self._files = files
-        self._now_seconds = now_seconds
-        self._has_space = has_space
-        self._bulk_bytes = max(PART_BYTES, min(BULK_BYTES, frame_bytes_max // 4))
+    replicas: Mapping[int, Replica]
+    store: SnapshotStore
+    take_snapshot: Callable[[int], None]
+    ahead_ms: Callable[[int], int]
+    call_soon: Callable[..., object]
+    files: FileSystem
+    now_seconds: Callable[[], float]
+    has_space: Callable[[], bool]
+    frame_bytes_max: int
+
+    def __post_init__(self) -> None:
+        self._bulk_bytes = max(PART_BYTES, min(BULK_BYTES, self.frame_bytes_max // 4))
         self._open: dict[int, list[_OpenSnapshot]] = {}
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="archive-read")
 
@@ -96,11 +86,11 @@ class ArchiveParts:
                     answer(f"-TRYAGAIN this node has no replica of group {group}")
                     return
                 snapshots = [each.reader.info for each in self._open.get(group, ())]
-                snapshots += self._store.snapshots(group)
+                snapshots += self.store.snapshots(group)
                 recent = (each for each in snapshots if each.index >= least)
                 info = min(recent, key=lambda each: each.index, default=None)
                 if info is None:
-                    self._take_snapshot(group)
+                    self.take_snapshot(group)
                     answer(f"-NOSNAPSHOT The snapshot of group {group} is being taken")
                 else:
                     self._read_snapshot(info, chunk, answer)
@@ -109,12 +99,12 @@ class ArchiveParts:
 
     def _replica(self, group: int) -> Replica | None:
         """Return the replica of a data group. The cluster's map is in no archive."""
-        return None if group == SYSTEM_GROUP else self._replicas.get(group)
+        return None if group == SYSTEM_GROUP else self.replicas.get(group)
 
     def poll(self) -> None:
         """Close the snapshots that are no longer read, or all on a full disk. Once a second."""
         if self._open:
-            before_seconds = self._now_seconds() - (IDLE_SECONDS if self._has_space() else -1)
+            before_seconds = self.now_seconds() - (IDLE_SECONDS if self.has_space() else -1)
             self._close(lambda each: each.read_seconds < before_seconds)
 
     def close(self) -> None:
@@ -139,22 +129,22 @@ class ArchiveParts:
             packer.pack(entry.payload if entry.kind is EntryKind.NORMAL else b"")
         if entries:
             index, term = entries[-1].index, entries[-1].term
-        answer([packer.bytes(), index, term, self._ahead_ms(replica.group)])
+        answer([packer.bytes(), index, term, self.ahead_ms(replica.group)])
 
     def _read_snapshot(self, info: SnapshotInfo, chunk: int, answer: Answer) -> None:
         """Answer a chunk. Asking for one that does not exist keeps an open snapshot open."""
         for each in self._open.get(info.group, ()):
             if each.reader.info is info:
-                each.read_seconds = self._now_seconds()
+                each.read_seconds = self.now_seconds()
         file = info.manifest.file(IMAGE_NAME)
         if file is None or not 0 <= chunk < file.chunk_count:
             answer(f"-ERR the snapshot has no chunk {chunk}")
             return
-        guard = self._store.read(info)  # the first read opens the file by its name
+        guard = self.store.read(info)  # the first read opens the file by its name
         place = info.index, info.term, file.chunk_count
         reading = self._thread.submit(_read_chunk, self._reader_of(info), chunk, guard)
         reading.add_done_callback(
-            lambda done: self._call_soon(partial(self._answer_chunk, done, info, place, answer))
+            lambda done: self.call_soon(partial(self._answer_chunk, done, info, place, answer))
         )
 
     def _reader_of(self, info: SnapshotInfo) -> SnapshotReader:
@@ -166,7 +156,7 @@ class ArchiveParts:
         if len(kept) == OPEN_MAX:
             kept.sort(key=lambda each: each.read_seconds)
             self._thread.submit(kept.pop(0).reader.close)
-        kept.append(_OpenSnapshot(SnapshotReader(self._files, info), self._now_seconds()))
+        kept.append(_OpenSnapshot(SnapshotReader(self.files, info), self.now_seconds()))
         return kept[-1].reader
 
     def _close(self, is_unused: Callable[[_OpenSnapshot], bool]) -> None:
@@ -190,7 +180,7 @@ class ArchiveParts:
             return
         self._close(lambda each: each.reader.info is info)
         if isinstance(error, SnapshotCorrupted):
-            self._store.mark_damaged(info, error.damage)  # so another one is taken
+            self.store.mark_damaged(info, error.damage)  # so another one is taken
         answer(f"-ERR the snapshot of group {info.group} cannot be read: {error}")
 
 

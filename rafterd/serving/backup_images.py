@@ -14,13 +14,14 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO, Final, Protocol
+from typing import Any, BinaryIO, Final
 
 from rafter_core.log_event import LogEvent
 from rafter_kv.data.commands.images import PACKED_PREFIX, RELEASE_OFFSET
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.state.snapshots import PreparedSnapshot
 from rafter_transport.payload import PayloadError
+from rafterd.multiraft.snapshot.service import SnapshotService
 from rafterd.multiraft.snapshot.taker import paced
 from rafterd.serving.part_requests import Answer
 
@@ -30,16 +31,6 @@ IDLE_SECONDS: Final = 60.0
 PART_BYTES: Final = 256 << 10
 FREE_BYTES_MIN: Final = 256 << 20
 """Space that a backup leaves free, so that writes can continue."""
-
-
-class SnapshotLender(Protocol):
-    """The part of `SnapshotService` that is needed: a group has one image at a time."""
-
-    def lend(self, group: int) -> None:
-        """Suspend snapshots of a group until `take_back`."""
-
-    def take_back(self, group: int) -> None:
-        """Resume snapshots of a group."""
 
 
 class _Image:
@@ -63,7 +54,7 @@ class BackupImages:
     def __init__(
         self,
         directory: Path,
-        snapshots: SnapshotLender,
+        snapshots: SnapshotService,
         now_seconds: Callable[[], float],
         call_soon: Callable[..., object],
     ) -> None:

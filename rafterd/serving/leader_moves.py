@@ -5,9 +5,11 @@ group has the new leader: every shard of a node can read them. Repeating the req
 """
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, Protocol
+from dataclasses import dataclass
+from typing import Any, Final
 
 from rafter_core.sessions.completion import Completion, deliver
+from rafterd.multiraft.leaders.leadership import Leadership
 from rafterd.multiraft.shared import SharedState
 
 MOVES_MAX: Final = 64
@@ -16,33 +18,20 @@ POLLS_MAX: Final = 80
 POLL_SECONDS: Final = 0.05
 
 
-class TakeoverRequester(Protocol):
-    """The part of `Leadership` that `LeaderMoves` uses."""
-
-    def request_takeover(self, node: int, group: int) -> bool:
-        """Ask a node to take over the leadership of a group. False if it cannot be reached now."""
-
-
+@dataclass(eq=False, kw_only=True)
 class LeaderMoves:
     """The moves that the clients of one shard have requested. Call it on the shard's event loop.
 
     `members(group)` are the nodes with a replica.
     """
 
-    def __init__(
-        self,
-        *,
-        members: Callable[[int], Iterable[int]],
-        shared: SharedState,
-        leadership: TakeoverRequester,
-        call_later: Callable[..., Any],
-        schedule: Callable[[], None],
-    ) -> None:
-        self._members = members
-        self._shared = shared
-        self._leadership = leadership
-        self._call_later = call_later
-        self._schedule = schedule
+    members: Callable[[int], Iterable[int]]
+    shared: SharedState
+    leadership: Leadership
+    call_later: Callable[..., Any]
+    schedule: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self._pending = 0
 
     def request(self, group: int, node: int, slot: Completion, position: int) -> None:
@@ -55,9 +44,9 @@ class LeaderMoves:
         self._poll(group, node, slot, position, False, POLLS_MAX)
 
     def _refusal(self, group: int, node: int) -> str:
-        if not 1 <= group <= self._shared.groups:
-            return f"-ERR there is no group {group}: they are 1 to {self._shared.groups}"
-        members = sorted(self._members(group))
+        if not 1 <= group <= self.shared.groups:
+            return f"-ERR there is no group {group}: they are 1 to {self.shared.groups}"
+        members = sorted(self.members(group))
         if node not in members:
             return f"-ERR node {node} has no replica of group {group}: nodes {members} have"
         if self._pending >= MOVES_MAX:
@@ -68,12 +57,12 @@ class LeaderMoves:
         self, group: int, node: int, slot: Completion, position: int, is_requested: bool, left: int
     ) -> None:
         # A node that leads already gets the request too, so that the group stays there.
-        is_requested = is_requested or self._leadership.request_takeover(node, group)
-        if is_requested and self._shared.newest_route(group)[0] == node:
+        is_requested = is_requested or self.leadership.request_takeover(node, group)
+        if is_requested and self.shared.newest_route(group)[0] == node:
             answer = "+OK"
         elif left:
-            self._schedule()
-            self._call_later(
+            self.schedule()
+            self.call_later(
                 POLL_SECONDS, self._poll, group, node, slot, position, is_requested, left - 1
             )
             return
@@ -86,4 +75,4 @@ class LeaderMoves:
 
     def _deliver(self, slot: Completion, position: int, answer: str) -> None:
         deliver((slot,), (position,), (answer,))
-        self._schedule()
+        self.schedule()

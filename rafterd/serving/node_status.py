@@ -7,6 +7,7 @@ unreachable.
 
 import time
 from collections.abc import Callable, Generator, Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -40,34 +41,25 @@ class StatusRequest(AdminMessage, tag="status"):
     number: int
 
 
+@dataclass(eq=False)
 class StatusGatherer:
     """Handles the status requests of clients and of other nodes. Runs on the shard's event loop."""
 
-    def __init__(
-        self,
-        config: Config,
-        shared: SharedState,
-        registry: Registry,
-        links: PeerLinks,
-        call_later: Callable[..., Any],
-        schedule: Callable[[], None],
-        cluster_map: MapView,
-        places: Places,
-        slices: Slices,
-        settings: Callable[[], Mapping[str, str]] = dict,
-    ) -> None:
-        self._settings = settings
-        self._config = config
-        self._shared = shared
-        self._registry = registry
-        self._links = links
-        self._schedule = schedule
-        self._cluster_map = cluster_map
-        self._places = places
-        self._slices = slices
+    config: Config
+    shared: SharedState
+    registry: Registry
+    links: PeerLinks
+    call_later: Callable[..., Any]
+    schedule: Callable[[], None]
+    cluster_map: MapView
+    places: Places
+    slices: Slices
+    settings: Callable[[], Mapping[str, str]] = dict
+
+    def __post_init__(self) -> None:
         self.sharding_decisions: Callable[[], list[str]] = list
         self.archives: Callable[[], list[dict[bytes, bytes | int]]] = list
-        self._requests = RpcTracker(self._finish, WAIT_SECONDS, call_later)
+        self._requests = RpcTracker(self._finish, WAIT_SECONDS, self.call_later)
         self._is_publishing = False
         # By shard: requests that wait for a link to it. The first try to answer starts to dial it.
         self._unanswered: dict[tuple[int, int], set[int]] = {}
@@ -90,45 +82,47 @@ class StatusGatherer:
 
         def judge(reports: dict[int, list[Any]]) -> Work:
             found = yield from self._redundancy(reports)
-            finish(None if self._shared.is_removed else found)
-            self._schedule()
+            finish(None if self.shared.is_removed else found)
+            self.schedule()
 
         self._gather(judge)
 
     def publish_if_requested(self) -> None:
         """Gather a status if the status page has asked for one. Only shard 0 may call this."""
-        if not self._is_publishing and self._shared.status.take_request():
+        if not self._is_publishing and self.shared.status.take_request():
             self._is_publishing = True
             self._gather(self._publish)
 
     def _publish(self, reports: dict[int, list[Any]]) -> Work:
-        registry, cluster_map, places = self._registry, self._cluster_map, self._places
-        reply = yield from status_reply(
-            self._config, registry, cluster_map, places, reports, self._shared
-        )
-        reply[b"archives"] = self.archives()
+        reply = yield from self._status(reports)
         reply[b"sharding_decisions"] = self.sharding_decisions()
         tolerance = (yield from self._redundancy(reports)).failures_tolerated()
-        if (migration := cluster_map.sharding.migration) is not None:
+        if (migration := self.cluster_map.sharding.migration) is not None:
             reply[b"migration"] = {"source": migration.source, "target": migration.target}
-        self._shared.status.write(msgspec.msgpack.encode([time.monotonic(), tolerance, reply]))
+        self.shared.status.write(msgspec.msgpack.encode([time.monotonic(), tolerance, reply]))
         self._is_publishing = False
 
+    def _status(self, reports: Answers) -> Generator[int, None, dict[bytes, Any]]:
+        reply = yield from status_reply(
+            self.config, self.registry, self.cluster_map, self.places, reports, self.shared
+        )
+        return reply | {b"archives": self.archives()}
+
     def _redundancy(self, reports: Answers) -> Generator[int, None, Redundancy]:
-        voters = self._shared.system_voters
-        return redundancy_of(self._registry, self._cluster_map, self._places, reports, voters)
+        voters = self.shared.system_voters
+        return redundancy_of(self.registry, self.cluster_map, self.places, reports, voters)
 
     def _gather(self, finish: Callable[[dict[int, list[Any]]], Work]) -> None:
-        own = self._config.node.id
+        own = self.config.node.id
         number = self._requests.next_number()
         waiting = {
             node
-            for node in self._registry.nodes()
-            if node != own and StatusRequest(number).post(self._links, node, 0)
+            for node in self.registry.nodes()
+            if node != own and StatusRequest(number).post(self.links, node, 0)
         }
         self._requests.begin(number, waiting, finish)
         if waiting:
-            self._schedule()
+            self.schedule()
 
     def _on_report(self, node: int, _shard: int, report: StatusReport) -> None:
         self._requests.answer(report.number, node, report.item()[2:])
@@ -140,29 +134,21 @@ class StatusGatherer:
                 self._answer(node, shard, number)
 
     def _answer(self, node: int, shard: int, number: int) -> None:
-        if StatusReport(number, *local_report(self._shared)).post(self._links, node, shard):
-            self._schedule()
+        if StatusReport(number, *local_report(self.shared)).post(self.links, node, shard):
+            self.schedule()
             return
         unanswered = self._unanswered.setdefault((node, shard), set())
         if len(unanswered) < REQUESTS_MAX:
             unanswered.add(number)
 
     def _finish(self, finish: Callable[[Answers], Work], reports: Answers) -> None:
-        self._slices.begin(finish({self._config.node.id: local_report(self._shared), **reports}))
+        self.slices.begin(finish({self.config.node.id: local_report(self.shared), **reports}))
 
     def _reply(self, slot: ReplySlot, position: int, reports: dict[int, list[Any]]) -> Work:
-        reply = yield from status_reply(
-            self._config,
-            self._registry,
-            self._cluster_map,
-            self._places,
-            reports,
-            self._shared,
-        )
-        reply[b"archives"] = self.archives()
+        reply = yield from self._status(reports)
         reply[b"sharding_decisions"] = [*map(str.encode, self.sharding_decisions())]
         reply[b"settings"] = {
-            name.encode(): text.encode() for name, text in self._settings().items()
+            name.encode(): text.encode() for name, text in self.settings().items()
         }
         deliver((slot,), (position,), (dict(reply.items()),))
-        self._schedule()
+        self.schedule()

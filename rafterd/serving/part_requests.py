@@ -4,6 +4,7 @@ A lost request gets -TRYAGAIN, and is safe to retry.
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -11,10 +12,9 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport.payload import PayloadError
-from rafterd.multiraft.admin import AdminMessage, Handlers
+from rafterd.multiraft.admin import AdminLinks, AdminMessage, Handlers
 from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.rpc import LOCAL, Answers, RpcTracker
-from rafterd.serving.shard_queries import ShardLinks
 
 WAIT_SECONDS: Final = 3.0
 
@@ -46,51 +46,47 @@ class _Request(NamedTuple):
     node: int
 
 
+@dataclass(eq=False, kw_only=True)
 class PartRequests:
-    """The requests of one shard's clients, and its answers to other shards. On its loop."""
+    """The requests of one shard's clients, and its answers to other shards. On its loop.
 
-    def __init__(
-        self,
-        *,
-        place: tuple[int, int],
-        readers: Mapping[str, Reader],
-        links: ShardLinks,
-        shard_counts: ShardCounts,
-        call_later: Callable[..., Any],
-        schedule: Callable[[], None],
-    ) -> None:
-        """`place` is this shard: (node, shard). `readers` are by the kind of query."""
-        self._place = place
-        self._readers = readers
-        self._links = links
-        self._shard_counts = shard_counts
-        self._schedule = schedule
-        self._requests = RpcTracker(self._finish, WAIT_SECONDS, call_later)
+    `place` is this shard: (node, shard). `readers` are by the kind of query.
+    """
+
+    place: tuple[int, int]
+    readers: Mapping[str, Reader]
+    links: AdminLinks
+    shard_counts: ShardCounts
+    call_later: Callable[..., Any]
+    schedule: Callable[[], None]
+
+    def __post_init__(self) -> None:
+        self._requests = RpcTracker(self._finish, WAIT_SECONDS, self.call_later)
         self.handlers: Handlers = {PartQuery: self._on_query, PartAnswer: self._on_answer}
 
     def request(
         self, group: int, node: int, query: list[Any], slot: ReplySlot, position: int
     ) -> None:
         """Fill `slot.replies[position]` with a node's reply, or an error."""
-        shards = self._shard_counts.shard_count(node)
+        shards = self.shard_counts.shard_count(node)
         request, number = _Request(slot, position, node), self._requests.next_number()
         if not shards:
             self._reply(request, f"-TRYAGAIN node {node} has not been heard of")
         elif self._requests.is_full:
             self._reply(request, "-TRYAGAIN too many snapshot and log chunks are being read")
-        elif (node, group % shards) == self._place:
+        elif (node, group % shards) == self.place:
             self._requests.begin(number, [LOCAL], request)
             self._read(group, query, partial(self._requests.answer, number, LOCAL))
-        elif PartQuery(number, group, query).post(self._links, node, group % shards):
-            self._schedule()
+        elif PartQuery(number, group, query).post(self.links, node, group % shards):
+            self.schedule()
             self._requests.begin(number, [node], request)
         else:
             self._reply(request, f"-TRYAGAIN there is no link to node {node} yet")
 
     def _on_query(self, node: int, shard: int, ask: PartQuery) -> None:
         def answer(part: Part | str) -> None:
-            if PartAnswer(ask.number, part).post(self._links, node, shard):
-                self._schedule()
+            if PartAnswer(ask.number, part).post(self.links, node, shard):
+                self.schedule()
 
         self._read(ask.group, ask.query, answer)
 
@@ -99,8 +95,8 @@ class PartRequests:
 
     def _read(self, group: int, query: list[Any], answer: Answer) -> None:
         match query:
-            case [str(kind), *words] if kind in self._readers:
-                self._readers[kind](group, words, answer)
+            case [str(kind), *words] if kind in self.readers:
+                self.readers[kind](group, words, answer)
             case [str(), *_]:  # of a later version
                 answer("-ERR this node runs a version of rafter that has no such parts")
             case _:
@@ -112,4 +108,4 @@ class PartRequests:
 
     def _reply(self, request: _Request, answer: Part | str) -> None:
         deliver((request.slot,), (request.position,), (answer,))
-        self._schedule()
+        self.schedule()

@@ -145,6 +145,5 @@ def end_from_message(message: ControlMessage) -> tuple[int, ShardEnd]:
             return other, stream
         case ("rings", [int(other), int(side), int(generation)], [memory, event, theirs, lifeline]):
             return other, RingEnd((memory, event, theirs, lifeline), side, generation)
-    for descriptor in message.descriptors:
-        os.close(descriptor)
+    _close_all(message.descriptors)
     raise ControlError(f"this is no link: {message}")

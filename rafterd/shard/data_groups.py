@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -39,105 +40,96 @@ _LEVELS: Final = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)
 """The logging levels for the numbers that redis.log takes."""
 
 
+@dataclass(eq=False, kw_only=True)
 class DataGroups:
     """Opens a shard's data groups, and cleans up after closed ones. Use it on the shard's loop.
 
     Groups that cannot be opened are reported to the host's owner.
     """
 
-    def __init__(
-        self,
-        *,
-        config: Config,
-        shared: SharedState,
-        host: KvHost,
-        places: Places,
-        messages: MessageExchange,
-        images: BackupImages,
-        on_mark: Callable[[int, bytes], None],
-        scripts: ScriptEnvironment,
-    ) -> None:
-        self._config = config
-        self._shared = shared
-        self._host = host
-        self._places = places
-        self._messages = messages
-        self._images = images
-        self._on_mark = on_mark
-        self._scripts = scripts
+    config: Config
+    shared: SharedState
+    host: KvHost
+    places: Places
+    messages: MessageExchange
+    images: BackupImages
+    on_mark: Callable[[int, bytes], None]
+    scripts: ScriptEnvironment
+
+    def __post_init__(self) -> None:
         self._events: KeyEvents | None = None
         self._classes = ""
         self._watches: dict[int, KeyWatch] = {}
-        host.make_scripts = self._make_scripts
+        self.host.make_scripts = self._make_scripts
         crc64(b"")  # load its library now, so that the first DUMP does not block the loop
 
     def open(self, group: int, own_id: int) -> None:
         """Open a group while the shard starts. `own_id` is the id of its replica in raft."""
-        initial = initial_membership(self._config, group, self._places.created)
-        if group > self._config.cluster.groups:
-            self._host.groups.introduce(group, initial)
+        initial = initial_membership(self.config, group, self.places.created)
+        if group > self.config.cluster.groups:
+            self.host.groups.introduce(group, initial)
         with contextlib.suppress(Unservable):
-            opened = self._host.groups.open(group, KeyValueMachine, initial, own_id=own_id)
+            opened = self.host.groups.open(group, KeyValueMachine, initial, own_id=own_id)
             self._connect(group, opened.machine)
 
     async def open_beside(self, group: int, own_id: int) -> None:
         """Open a newly assigned group without blocking the others. Raises Unservable."""
-        initial = initial_membership(self._config, group, self._places.created)
+        initial = initial_membership(self.config, group, self.places.created)
         connect = partial(self._connect, group)
-        await self._host.groups.open_beside(group, KeyValueMachine, initial, own_id, connect)
-        if group > self._config.cluster.groups:
-            self._host.first_election.begin()
+        await self.host.groups.open_beside(group, KeyValueMachine, initial, own_id, connect)
+        if group > self.config.cluster.groups:
+            self.host.first_election.begin()
 
     def _connect(self, group: int, machine: KeyValueMachine) -> None:
         """Connect a state machine to the shard's shared services."""
-        machine.free_with(self._host.engine.slices.lazy_free)
+        machine.free_with(self.host.engine.slices.lazy_free)
         machine.may_stop = True
-        machine.value_bytes_max = self._config.client.value_bytes_max
-        machine.slices = self._host.engine.slices
+        machine.value_bytes_max = self.config.client.value_bytes_max
+        machine.slices = self.host.engine.slices
         machine.has_new_formats = self._has_new_formats
-        self._watches[group] = KeyWatch(self._events, self._messages.caches.owners_of(group))
+        self._watches[group] = KeyWatch(self._events, self.messages.caches.owners_of(group))
         machine.watch_with(self._watches[group])
-        count = self._config.cluster.groups
-        machine.feature_level = lambda: self._shared.feature_level
-        connect_scripts(machine.scripts, group, count, self._messages.tell)
+        count = self.config.cluster.groups
+        machine.feature_level = lambda: self.shared.feature_level
+        connect_scripts(machine.scripts, group, count, self.messages.tell)
         machine.publish = self._publish
-        machine.mark_with(partial(self._on_mark, group))
+        machine.mark_with(partial(self.on_mark, group))
         machine.keep_images_with(partial(self._keep_image, group, machine))
 
     def use_events(self, classes: str) -> None:
         """Apply a value of `notify-keyspace-events` to all groups."""
         if classes != self._classes:
             self._classes = classes
-            self._events = KeyEvents(classes, self._messages.tell) if classes else None
+            self._events = KeyEvents(classes, self.messages.tell) if classes else None
             for watch in self._watches.values():
                 watch.events = self._events
 
     def _make_scripts(self, service: KvService, replica: Replica) -> ScriptService:
-        engine = self._host.engine
-        owns_slot = owned_slots(replica.group, self._config.cluster.groups)
-        return ScriptService(service, replica, self._scripts, owns_slot, engine, engine.slices)
+        engine = self.host.engine
+        owns_slot = owned_slots(replica.group, self.config.cluster.groups)
+        return ScriptService(service, replica, self.scripts, owns_slot, engine, engine.slices)
 
     def _publish(self, command: Arguments) -> None:
         kind = CHANNEL_KINDS[command[0]]
-        self._messages.tell(command[1], command[2], kind)
+        self.messages.tell(command[1], command[2], kind)
 
     def _keep_image(self, group: int, machine: KeyValueMachine, name: bytes) -> None:
         """Keep a snapshot for a backup, if this node proposed the entry that requests it.
 
         A snapshot kept by a later leader would never be read.
         """
-        service = self._host.services.get(group)
+        service = self.host.services.get(group)
         if service is not None and machine.scripts.is_heard:
-            self._images.keep(group, name, machine, service.time.ahead_ms)
+            self.images.keep(group, name, machine, service.time.ahead_ms)
 
     def _has_new_formats(self) -> bool:
-        return self._shared.feature_level >= COLLECTIONS_LEVEL
+        return self.shared.feature_level >= COLLECTIONS_LEVEL
 
     def follow(self, groups: list[int]) -> None:
         """Route these groups, whose replicas have moved away, through other nodes."""
         for group in groups:
-            if group not in self._host.services:
-                self._host.router.set_members(group, self._places.holders(group))
+            if group not in self.host.services:
+                self.host.router.set_members(group, self.places.holders(group))
 
     def forget(self, replica: Replica) -> None:
         """Free the keys and clear the state of a removed replica."""
@@ -145,7 +137,7 @@ class DataGroups:
         assert isinstance(machine, KeyValueMachine), "it is of a data group"
         replica.call_between_entries(machine.discard)
         self._watches.pop(group, None)
-        words = self._shared.group_words(group)
+        words = self.shared.group_words(group)
         for word in range(len(words)):
             if word != GroupCounter.ROUTE:
                 words[word] = 0

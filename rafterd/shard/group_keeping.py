@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable
+from dataclasses import dataclass
 from typing import Any
 
 from rafter_core.log_event import LogEvent
@@ -34,6 +35,7 @@ Run = Callable[..., Awaitable[Any]]
 """Calls a function on another thread, with these arguments."""
 
 
+@dataclass(eq=False, kw_only=True)
 class GroupKeeper:
     """Opens and closes the groups of one shard. On its event loop.
 
@@ -44,44 +46,30 @@ class GroupKeeper:
     served. `forget` is told of a replica that was closed.
     """
 
-    def __init__(
-        self,
-        *,
-        node: int,
-        places: Places,
-        groups: Collection[int],
-        founded: Collection[int],
-        repairs: Repairs,
-        host: KvHost,
-        marks: ReplicaMarks,
-        open_now: Callable[[int, int], None],
-        open_beside: Callable[[int, int], Awaitable[None]],
-        forget: Callable[[Replica], None],
-        run: Run,
-        on_fatal: Callable[[BaseException], None],
-    ) -> None:
-        self._node = node
-        self._places = places
-        self._groups = groups
-        self._founded = founded
-        self._repairs = repairs
-        self._host = host
-        self._marks = marks
-        self._open_now = open_now
-        self._open_beside = open_beside
-        self._forget = forget
-        self._run = run
-        self._on_fatal = on_fatal
+    node: int
+    places: Places
+    groups: Collection[int]
+    founded: Collection[int]
+    repairs: Repairs
+    host: KvHost
+    marks: ReplicaMarks
+    open_now: Callable[[int, int], None]
+    open_beside: Callable[[int, int], Awaitable[None]]
+    forget: Callable[[Replica], None]
+    run: Run
+    on_fatal: Callable[[BaseException], None]
+
+    def __post_init__(self) -> None:
         self._due: set[int] = set()
         self._awaiting_log: set[int] = set()
         self._task: asyncio.Task[None] | None = None
 
     def open_system_group(self) -> bool:
         """Open the system group by its mark alone; return False if its replica is gone."""
-        held = _held(self._marks.find(SYSTEM_GROUP), self._node)
+        held = _held(self.marks.find(SYSTEM_GROUP), self.node)
         if held:
-            self._repairs.opening(SYSTEM_GROUP, held)
-            self._open_now(SYSTEM_GROUP, held)
+            self.repairs.opening(SYSTEM_GROUP, held)
+            self.open_now(SYSTEM_GROUP, held)
         return bool(held)
 
     def open_present(self) -> None:
@@ -89,19 +77,19 @@ class GroupKeeper:
 
         Raises DataDirectoryError for a damaged mark.
         """
-        stored = {*self._host.store.groups()}
-        if self._host.store.shard_damage is not None:
-            stored.update(self._founded)
-        for group in self._groups:
-            if group > self._places.count:
+        stored = {*self.host.store.groups()}
+        if self.host.store.shard_damage is not None:
+            stored.update(self.founded)
+        for group in self.groups:
+            if group > self.places.count:
                 break
-            mark = self._marks.find(group)
+            mark = self.marks.find(group)
             wanted = self._wanted(group, mark)
-            if wanted and wanted == _held(mark, self._node):
-                if mark is None and group not in self._founded:
-                    self._marks.store(group, ReplicaMark(wanted, is_gone=False))
-                self._repairs.opening(group, wanted)
-                self._open_now(group, wanted)
+            if wanted and wanted == _held(mark, self.node):
+                if mark is None and group not in self.founded:
+                    self.marks.store(group, ReplicaMark(wanted, is_gone=False))
+                self.repairs.opening(group, wanted)
+                self.open_now(group, wanted)
             elif wanted or mark is not None or group in stored:
                 self._due.add(group)
 
@@ -111,14 +99,12 @@ class GroupKeeper:
         A replica that is newer than the map stays: this node has not caught up with the map yet, or
         the log of the map is damaged here.
         """
-        held, placed = _held(mark, self._node), self._places.own_replica(group)
-        return held if generation_of(held) > self._places.version or held > placed > 0 else placed
+        held, placed = _held(mark, self.node), self.places.own_replica(group)
+        return held if generation_of(held) > self.places.version or held > placed > 0 else placed
 
     def places_changed(self, groups: Iterable[int]) -> None:
         """Schedule a check of these groups, whose placement has changed."""
-        self._due.update(
-            group for group in groups if group in self._groups or group in self._founded
-        )
+        self._due.update(group for group in groups if group in self.groups or group in self.founded)
 
     def poll(self) -> None:
         """Continue with the groups that are due, one at a time. Call it several times a second."""
@@ -130,7 +116,7 @@ class GroupKeeper:
         self._task = None
         error = None if task.cancelled() else task.exception()
         if error is not None:
-            self._on_fatal(error)
+            self.on_fatal(error)
 
     async def close(self) -> None:
         """Stop between two steps. The next start finishes what is left."""
@@ -153,57 +139,57 @@ class GroupKeeper:
                 continue  # the owner of the host was told
             else:
                 if is_discarded:
-                    self._host.store.reopen()  # a failure restarts the shard
+                    self.host.store.reopen()  # a failure restarts the shard
                     self._due |= self._awaiting_log
                     self._awaiting_log.clear()
 
     async def _discard_unused_log(self) -> bool:
         """Discard a log that is damaged as a whole, if no replica needs it; return whether."""
-        if self._due or not self._awaiting_log or await self._run(self._has_replicas):
+        if self._due or not self._awaiting_log or await self.run(self._has_replicas):
             return False
-        await self._repairs.discard_log()
+        await self.repairs.discard_log()
         return True
 
     def _has_replicas(self) -> bool:
         """Whether any local replica remains, by the marker files: the map may lack groups."""
-        for group in (*self._founded, *self._groups):
-            mark = self._marks.find(group)
-            if group in self._founded if mark is None else not mark.is_gone:
+        for group in (*self.founded, *self.groups):
+            mark = self.marks.find(group)
+            if group in self.founded if mark is None else not mark.is_gone:
                 return True
         return False
 
     async def _settle(self, group: int) -> None:
         """Close, remove or open a group's replica, as its placement requires."""
-        host = self._host
-        mark: ReplicaMark | None = await self._run(self._marks.find, group)
+        host = self.host
+        mark: ReplicaMark | None = await self.run(self.marks.find, group)
         wanted = self._wanted(group, mark)
         replica = host.engine.replicas.get(group)
         if replica is not None:
             if replica.node.node_id == wanted:
                 return
             await host.groups.close(group)
-            self._forget(replica)
-        newest, is_gone = mark or (self._node, False)
+            self.forget(replica)
+        newest, is_gone = mark or (self.node, False)
         if wanted and (wanted < newest or (wanted == newest and is_gone)):
             return  # the map is outdated, and the next one comes soon
         if wanted != newest or is_gone:
-            await self._repairs.set_aside(group)
+            await self.repairs.set_aside(group)
             if not is_gone:
-                await self._run(self._marks.store, group, ReplicaMark(newest, is_gone=True))
+                await self.run(self.marks.store, group, ReplicaMark(newest, is_gone=True))
             if host.store.shard_damage is not None:
                 self._awaiting_log.add(group)
                 return
             await host.groups.remove_files(group)
-        if wanted and not self._repairs.is_damaged(group):
-            if wanted != newest or (mark is None and group not in self._founded):
-                await self._run(self._marks.store, group, ReplicaMark(wanted, is_gone=False))
+        if wanted and not self.repairs.is_damaged(group):
+            if wanted != newest or (mark is None and group not in self.founded):
+                await self.run(self.marks.store, group, ReplicaMark(wanted, is_gone=False))
             logger.info(LogEvent("replica begins", group=group))
-            self._repairs.opening(group, wanted)
+            self.repairs.opening(group, wanted)
             if group == SYSTEM_GROUP:
                 host.snapshot_store.open([group])
-                self._open_now(group, wanted)  # it is empty
+                self.open_now(group, wanted)  # it is empty
             else:
-                await self._open_beside(group, wanted)
+                await self.open_beside(group, wanted)
 
 
 def _held(mark: ReplicaMark | None, node: int) -> int:

@@ -3,8 +3,7 @@
 It also lets the groups pack their idle collections.
 """
 
-from collections.abc import Mapping
-from typing import Final, Protocol
+from typing import Final
 
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafterd.counters import Counter, GroupCounter
@@ -72,14 +71,6 @@ class GroupMetrics:
         self._sessions[group] = count
 
 
-class Countable(Protocol):
-    """The part of the key-value machine that `KeyCounts` uses."""
-
-    @property
-    def database_counts(self) -> Mapping[int, tuple[int, int]]:
-        """By database, the number of keys, and how many of them have an expiry time."""
-
-
 class KeyCounts:
     """Writes the key counts of a shard's groups to shared memory, some groups in each round.
 
@@ -102,7 +93,7 @@ class KeyCounts:
         self._counts_left = COUNTS_MAX
         self.outdated.clear()
 
-    def publish(self, group: int, index: int, machine: Countable, words: memoryview) -> None:
+    def publish(self, group: int, index: int, machine: KeyValueMachine, words: memoryview) -> None:
         """Count the keys of a group, if it has changed and this round may still count it.
 
         `index` is the last applied index, and `words` are the words of the group.

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable, Collection
+from dataclasses import dataclass
 from typing import Final
 
 from rafter_core.features import REPAIR_LEVEL
@@ -26,40 +27,35 @@ def client_delay_seconds(config: Config) -> float:
     return CALL_SECONDS if is_new else 0.0
 
 
+@dataclass(eq=False)
 class GrowthWatch:
     """Runs on the loop of shard 0. `send` reaches the leader of the system group."""
 
-    def __init__(
-        self,
-        config: Config,
-        shared: SharedState,
-        places: Places,
-        publication: Callable[[], Publication],
-        send: Callable[[ChangeRequest], None],
-    ) -> None:
-        self._config = config
-        self._shared = shared
-        self._places = places
-        self._publication = publication
-        self._send = send
+    config: Config
+    shared: SharedState
+    places: Places
+    publication: Callable[[], Publication]
+    send: Callable[[ChangeRequest], None]
+
+    def __post_init__(self) -> None:
         self._counted: tuple[int, int, set[int]] | None = None
 
     def housekeep(self, present: Collection[int]) -> None:
         """Update the metrics and raise the replication. `present` are the connected nodes."""
-        publication = self._publication()
+        publication = self.publication()
         down = {record.node for record in publication.nodes if record.node not in present}
-        basis = publication.version, self._places.version, down
+        basis = publication.version, self.places.version, down
         if basis != self._counted:
             self._counted = basis
-            self._shared.set_counter(0, Counter.NODES_DOWN, len(down))
+            self.shared.set_counter(0, Counter.NODES_DOWN, len(down))
             lacking = self._count_underreplicated(publication, down)
-            self._shared.set_counter(0, Counter.GROUPS_UNDERREPLICATED, lacking)
+            self.shared.set_counter(0, Counter.GROUPS_UNDERREPLICATED, lacking)
         if self._may_raise_replication(publication, down):
-            self._send(ChangeRequest(0, SetReplication(REPLICATION_DEFAULT)))
+            self.send(ChangeRequest(0, SetReplication(REPLICATION_DEFAULT)))
 
     def _count_underreplicated(self, publication: Publication, down: set[int]) -> int:
-        places = self._places
-        wanted = publication.layout.replication or self._config.cluster.replication
+        places = self.places
+        wanted = publication.layout.replication or self.config.cluster.replication
         lacking = {group for item in publication.replacements for group in item.pending}
         lacking.update(item.group for item in places.unsettled if item.superseded(item.leaving))
         lacking.update(item.group for item in places.unsettled if not item.leaving)
@@ -70,7 +66,7 @@ class GrowthWatch:
         return len(lacking - {SYSTEM_GROUP})
 
     def _may_raise_replication(self, publication: Publication, down: set[int]) -> bool:
-        cluster, layout = self._config.cluster, publication.layout
+        cluster, layout = self.config.cluster, publication.layout
         if layout.replication or not layout.last_node or publication.feature_level < REPAIR_LEVEL:
             return False
         leaving = {plan.node for plan in layout.plans if plan.stage is not Stage.SERVING}

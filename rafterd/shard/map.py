@@ -309,18 +309,15 @@ class ShardMap:
         if publication.feature_level >= LAYOUT_LEVEL:
             self._member_check.poll()
 
-    def store_spare(self) -> None:
-        """In shard 0, keep the spare copy of the map current."""
+    def housekeep(self) -> None:
+        """Do the work of shard 0 that is due once a second."""
+        self._announce_zone()
+        if self._growth is not None:
+            self._growth.housekeep(self._exchanger.present_hellos())
         if self._boot.shard == 0:
             self._spare.follow(self._distribution.publication)
 
-    def housekeep(self) -> None:
-        """Do the work of shard 0 that is due once a second."""
-        self.announce_zone()
-        if self._growth is not None:
-            self._growth.housekeep(self._exchanger.present_hellos())
-
-    def announce_zone(self) -> None:
+    def _announce_zone(self) -> None:
         """In shard 0, tell the leader of the system group which zone this node is in."""
         node, zone = self._own_identity[0], self._boot.config.node.zone
         publication = self._distribution.publication

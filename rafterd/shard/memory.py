@@ -20,6 +20,7 @@ A node near its limit also asks the leaders of its groups to evict. A group that
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -75,39 +76,29 @@ class MemoryExcess(AdminMessage, tag="memory-excess", forbid_unknown_fields=True
     size_bytes: int
 
 
+@dataclass(eq=False, kw_only=True)
 class ShardMemory:
     """Measures the memory of one shard, and tells the shard's groups whether they may grow.
 
     Call it on the shard's event loop.
+
+    With `configured_bytes` 0 this node has no limit, but those of other nodes still count.
     """
 
-    def __init__(
-        self,
-        *,
-        node: int,
-        shard: int,
-        bytes_max: int,
-        shared: SharedState,
-        services: Mapping[int, KvService],
-        members: Callable[[int], Iterable[int]],
-        links: PeerLinks,
-        shard_counts: ShardCounts,
-        shrink_tails: Callable[[int], int],
-        now_seconds: Callable[[], float],
-        evictor: Evictor,
-    ) -> None:
-        """With `bytes_max` 0 this node has no limit, but those of other nodes still count."""
-        self._node = node
-        self._configured_bytes = bytes_max
-        self._shared = shared
-        self._counters = shared.counter_words(shard)
-        self._services = services
-        self._members = members
-        self._links = links
-        self._shard_counts = shard_counts
-        self._shrink_tails = shrink_tails
-        self._now_seconds = now_seconds
-        self._evictor = evictor
+    node: int
+    shard: int
+    configured_bytes: int
+    shared: SharedState
+    services: Mapping[int, KvService]
+    members: Callable[[int], Iterable[int]]
+    links: PeerLinks
+    shard_counts: ShardCounts
+    shrink_tails: Callable[[int], int]
+    now_seconds: Callable[[], float]
+    evictor: Evictor
+
+    def __post_init__(self) -> None:
+        self._counters = self.shared.counter_words(self.shard)
         self._group_bytes: dict[int, int] = {}
         self._data_bytes = self._peak_bytes = 0
         self._claims: dict[int, int] = {}
@@ -124,14 +115,14 @@ class ShardMemory:
 
     @property
     def _bytes_max(self) -> int:
-        return self._shared.maxmemory_bytes(self._configured_bytes)
+        return self.shared.maxmemory_bytes(self.configured_bytes)
 
     def count(self, group: int, used_bytes: int) -> None:
         """Record the current size of a group's data."""
         self._data_bytes += used_bytes - self._group_bytes.get(group, 0)
         self._group_bytes[group] = used_bytes
-        if group in self._services:
-            self._services[group].claims.claim = partial(self._claim, group)
+        if group in self.services:
+            self.services[group].claims.claim = partial(self._claim, group)
 
     def _claim(self, group: int, size_bytes: int) -> int:
         added = max(0, size_bytes - self._group_bytes.get(group, 0))
@@ -139,11 +130,11 @@ class ShardMemory:
         if added:
             self._claims[group] = added
         free = [self._free_bytes()]
-        for node in self._capacities.keys() & self._members(group):
+        for node in self._capacities.keys() & self.members(group):
             capacity_bytes, until_seconds = self._capacities[node]
-            if until_seconds > self._now_seconds():
+            if until_seconds > self.now_seconds():
                 free.append(capacity_bytes - self._data_bytes)
-        return min(free) - self._shared.total(Counter.MEMORY_CLAIMED_BYTES)
+        return min(free) - self.shared.total(Counter.MEMORY_CLAIMED_BYTES)
 
     def _free_bytes(self) -> int:
         free = [top + max(top // 8, _OVERDRAFT_BYTES_MIN) - used for used, top in self._limits()]
@@ -156,7 +147,7 @@ class ShardMemory:
             configured * is_configured_too if configured else counters[Counter.MEMORY_SAFE_BYTES]
         )
         limits = (
-            (self._shared.total(Counter.MEMORY_USED_BYTES), node_bytes),
+            (self.shared.total(Counter.MEMORY_USED_BYTES), node_bytes),
             (counters[Counter.MEMORY_USED_BYTES], counters[Counter.MEMORY_SHARD_SAFE_BYTES]),
         )
         return [each for each in limits if each[1]]
@@ -166,10 +157,10 @@ class ShardMemory:
         node_bytes = self._bytes_max or self._counters[Counter.MEMORY_SAFE_BYTES]
         if not node_bytes:
             return UNLIMITED
-        return max(0, node_bytes - self._needed_bytes()) // (3 * self._shared.shards)
+        return max(0, node_bytes - self._needed_bytes()) // (3 * self.shared.shards)
 
     def _needed_bytes(self) -> int:
-        total = self._shared.total
+        total = self.shared.total
         return max(0, total(Counter.MEMORY_USED_BYTES) - total(Counter.WAL_TAIL_BYTES))
 
     def publish(self) -> None:
@@ -183,36 +174,36 @@ class ShardMemory:
         if self._bytes_max:
             beyond_bytes = max(0, growth_bytes - self._peak_bytes)
             slack_bytes = min(
-                slack_bytes, beyond_bytes, self._bytes_max // (4 * self._shared.shards)
+                slack_bytes, beyond_bytes, self._bytes_max // (4 * self.shared.shards)
             )
         if (cache_bytes := self.cache_bytes_max()) < UNLIMITED:
-            counters[Counter.WAL_TAIL_BYTES] = self._shrink_tails(cache_bytes)
+            counters[Counter.WAL_TAIL_BYTES] = self.shrink_tails(cache_bytes)
         known_bytes = data_bytes + counters[Counter.WAL_TAIL_BYTES] + slack_bytes
         resident_bytes = min(growth_bytes, known_bytes)
         counters[Counter.MEMORY_DATA_BYTES] = self._data_bytes
         counters[Counter.MEMORY_USED_BYTES] = max(resident_bytes, self._data_bytes)
         for group in [*self._claims]:
-            if group in self._services:
-                self._services[group].free_bytes()  # drops what was applied
+            if group in self.services:
+                self.services[group].free_bytes()  # drops what was applied
             else:
                 self._claim(group, 0)
         self._stop_growth()
 
     def _stop_growth(self) -> None:
-        now_seconds = self._now_seconds()
+        now_seconds = self.now_seconds()
         full = {node for node, until in self._full_until.items() if until > now_seconds}
         self._exhausted &= full
         permille = max([1000 * used // top for used, top in self._limits()], default=0)
         self._counters[Counter.MEMORY_LIMIT_PERMILLE] = permille
         if permille >= 1000:
-            full.add(self._node)
+            full.add(self.node)
             if any(used >= top for used, top in self._limits(is_configured_too=False)):
-                self._exhausted.add(self._node)
+                self._exhausted.add(self.node)
         if full or self._full_nodes:
             self._full_nodes = frozenset(full)
-            for group, service in self._services.items():
-                short = full.intersection(self._members(group))
-                evicts = short.isdisjoint(self._exhausted) and self._evictor.makes_space(group)
+            for group, service in self.services.items():
+                short = full.intersection(self.members(group))
+                evicts = short.isdisjoint(self._exhausted) and self.evictor.makes_space(group)
                 service.may_grow = not short or evicts
 
     def tell_leaders(self, replicas: Iterable[Replica]) -> None:
@@ -221,23 +212,23 @@ class ShardMemory:
         All members learn what is free, so that a new leader knows it from its first entry.
         """
         free_bytes, replicas = self._free_bytes(), [*replicas]
-        if self._node in self._full_nodes:
-            full = MemoryFull(_EXHAUSTED if self._node in self._exhausted else 1)
+        if self.node in self._full_nodes:
+            full = MemoryFull(_EXHAUSTED if self.node in self._exhausted else 1)
             self._tell([(each.leader, each.group) for each in replicas], full)
-        if free_bytes < _REPORTED_BYTES_MAX and self._shared.feature_level >= PACKED_LEVEL:
-            groups = [each.group for each in replicas if each.group in self._services]
-            members = [(node, group) for group in groups for node in self._members(group)]
+        if free_bytes < _REPORTED_BYTES_MAX and self.shared.feature_level >= PACKED_LEVEL:
+            groups = [each.group for each in replicas if each.group in self.services]
+            members = [(node, group) for group in groups for node in self.members(group)]
             self._tell(members, MemoryFree(free_bytes))
 
     def _tell(self, replicas: list[tuple[int, int]], message: AdminMessage) -> None:
         """Post a message once to each other shard that has one of these (node, group)."""
         shards = set()
         for node, group in replicas:
-            count = self._shard_counts.shard_count(node) if node else None
-            if count and node != self._node:
+            count = self.shard_counts.shard_count(node) if node else None
+            if count and node != self.node:
                 shards.add((node, shard_of_group(group, count)))
         for node, shard in sorted(shards):
-            message.post(self._links, node, shard)
+            message.post(self.links, node, shard)
 
     def ask_for_space(self, replicas: Iterable[Replica]) -> bool:
         """Ask the leaders to evict this node's excess, in proportion to the sizes of the groups.
@@ -249,25 +240,25 @@ class ShardMemory:
         excess_bytes = needed_bytes - bytes_max * EVICTION_PERCENT // 100
         if excess_bytes <= bytes_max // 500:
             return False
-        if self._shared.shards > 1:
+        if self.shared.shards > 1:
             excess_bytes //= 2  # the figures of the other shards may be from before their eviction
         for replica in replicas:
             group, leader, index = replica.group, replica.leader, replica.node.applied
             size_bytes = self._group_bytes.get(group, 0) * excess_bytes // needed_bytes
-            if size_bytes and leader == self._node:
-                self._evictor.demand(leader, group, index, size_bytes)
-            elif size_bytes and leader and (count := self._shard_counts.shard_count(leader)):
+            if size_bytes and leader == self.node:
+                self.evictor.demand(leader, group, index, size_bytes)
+            elif size_bytes and leader and (count := self.shard_counts.shard_count(leader)):
                 excess = MemoryExcess(group, index, size_bytes)
-                excess.post(self._links, leader, shard_of_group(group, count))
+                excess.post(self.links, leader, shard_of_group(group, count))
         return True
 
     def _on_full(self, node: int, _shard: int, full: MemoryFull) -> None:
-        self._full_until[node] = self._now_seconds() + FULL_SECONDS
+        self._full_until[node] = self.now_seconds() + FULL_SECONDS
         (self._exhausted.add if full.reason == _EXHAUSTED else self._exhausted.discard)(node)
 
     def _on_free(self, node: int, _shard: int, free: MemoryFree) -> None:
-        until_seconds = self._now_seconds() + FULL_SECONDS
+        until_seconds = self.now_seconds() + FULL_SECONDS
         self._capacities[node] = self._data_bytes + free.size_bytes, until_seconds
 
     def _on_excess(self, node: int, _shard: int, excess: MemoryExcess) -> None:
-        self._evictor.demand(node, excess.group, excess.index, excess.size_bytes)
+        self.evictor.demand(node, excess.group, excess.index, excess.size_bytes)

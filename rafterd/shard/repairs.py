@@ -51,39 +51,32 @@ class _Damaged:
     is_blocked: bool = False
 
 
+@dataclass(eq=False, kw_only=True)
 class Repairs:
     """The repairs of one shard. Call it on the shard's event loop.
 
     `request` sends a message to the leader of the system group; the message may be lost.
     """
 
-    def __init__(
-        self,
-        *,
-        boot: ShardBoot,
-        host: KvHost,
-        places: Places,
-        quarantine: Quarantine,
-        request: Callable[[RebuildReplica], None],
-        loop: asyncio.AbstractEventLoop,
-        wall_seconds: Callable[[], float],
-    ) -> None:
-        self._node = boot.config.node.id
-        self._shared = boot.shared
-        self._counters = boot.shared.counter_words(boot.shard)
-        self._host = host
-        self._places = places
-        self._quarantine = quarantine
-        self._request = request
-        self._loop = loop
-        self._wall_seconds = wall_seconds
+    boot: ShardBoot
+    host: KvHost
+    places: Places
+    quarantine: Quarantine
+    request: Callable[[RebuildReplica], None]
+    loop: asyncio.AbstractEventLoop
+    wall_seconds: Callable[[], float]
+
+    def __post_init__(self) -> None:
+        self._node = self.boot.config.node.id
+        self._shared = self.boot.shared
+        self._counters = self.boot.shared.counter_words(self.boot.shard)
         self._opened: dict[int, int] = {}
         self._damaged: dict[int, _Damaged] = {}
         self._rebuilding: set[int] = set()
         self._unrequested: list[int] = []
         self._history: list[PastRepair] = []
         try:
-            self._history = quarantine.history()
+            self._history = self.quarantine.history()
         except OSError as error:
             logger.warning(LogEvent("earlier repairs are unknown", error=error))
 
@@ -92,9 +85,9 @@ class Repairs:
 
         Does nothing if no replica runs here. Must not be called while an entry is applied.
         """
-        replica = self._host.engine.replicas.get(group)
+        replica = self.host.engine.replicas.get(group)
         if replica is not None:
-            self._host.engine.condemn(replica, self._host.store.forgotten(group, reason))
+            self.host.engine.condemn(replica, self.host.store.forgotten(group, reason))
 
     def opening(self, group: int, replica: int) -> None:
         """Record the id in raft of a replica that is about to be opened."""
@@ -103,11 +96,11 @@ class Repairs:
     def stopped(self, group: int, reason: str) -> None:
         """Begin the repair of a replica that has gone out of service."""
         replica = self._opened.get(group, self._node)
-        start_seconds = self._wall_seconds() - WINDOW_SECONDS
+        start_seconds = self.wall_seconds() - WINDOW_SECONDS
         self._history = [item for item in self._history if item.seconds > start_seconds]
         earlier = {item.replica for item in self._history if item.group == group} - {replica}
         is_over_limit = len(earlier) >= REPAIRS_MAX
-        self._damaged[group] = _Damaged(replica, reason, self._loop.time(), is_over_limit)
+        self._damaged[group] = _Damaged(replica, reason, self.loop.time(), is_over_limit)
         self._rebuilding.discard(group)
         self._counters[Counter.REPAIRS_PENDING] = len(self._damaged) + len(self._rebuilding)
 
@@ -124,24 +117,24 @@ class Repairs:
             item = self._damaged.get(group)
             if item is None or item.is_over_limit:
                 continue
-            if item.replica not in self._places.placement(group).leaving:
-                self._request(RebuildReplica(group, item.replica))
+            if item.replica not in self.places.placement(group).leaving:
+                self.request(RebuildReplica(group, item.replica))
         del groups[-REQUESTS_PER_POLL:]
 
     def housekeep(self) -> None:
         """Report the repairs that are finished or blocked. Call it once a second."""
         for group in sorted(self._rebuilding):
-            replica = self._host.engine.replicas.get(group)
+            replica = self.host.engine.replicas.get(group)
             is_member = (
                 replica is not None and replica.node.node_id in replica.node.membership.nodes
             )
-            if not self._places.own_replica(group):
+            if not self.places.own_replica(group):
                 self._rebuilding.remove(group)
-            elif is_member and self._places.placement(group).is_settled:
+            elif is_member and self.places.placement(group).is_settled:
                 self._rebuilding.remove(group)
                 self._counters[Counter.REPAIRS_TOTAL] += 1
                 logger.warning(LogEvent("replica rebuilt", group=group, advice="check the disk"))
-        overdue_seconds = self._loop.time() - ALARM_SECONDS
+        overdue_seconds = self.loop.time() - ALARM_SECONDS
         blocked = 0
         for group, item in self._damaged.items():
             if not item.is_blocked and (item.is_over_limit or item.since_seconds < overdue_seconds):
@@ -153,8 +146,8 @@ class Repairs:
 
     def _advice(self, item: _Damaged) -> str:
         if item.is_over_limit:
-            return bad_disk_advice(self._node, self._quarantine.path)
-        if self._places.version and self._shared.feature_level < REPAIR_LEVEL:
+            return bad_disk_advice(self._node, self.quarantine.path)
+        if self.places.version and self._shared.feature_level < REPAIR_LEVEL:
             return NOT_UPGRADED
         return NO_MAJORITY
 
@@ -163,37 +156,37 @@ class Repairs:
 
         Raises StorageError, and SnapshotRefused while a snapshot is being written.
         """
-        host = self._host
+        host = self.host
         item, damage = self._damaged.get(group), host.store.damaged.get(group)
         if item is None:
             return
         host.snapshot_store.open([group])
-        repair = PastRepair(int(self._wall_seconds()), group, item.replica)
+        repair = PastRepair(int(self.wall_seconds()), group, item.replica)
         snapshots = group_directory(host.snapshot_store.root, group)
         segment = damage.path if damage is not None and sequence_of(damage.path.name) else None
-        await self._keep(self._quarantine.keep_replica, repair, item.reason, snapshots, segment)
+        await self._keep(self.quarantine.keep_replica, repair, item.reason, snapshots, segment)
         self._history.append(repair)
         del self._damaged[group]
-        if self._places.own_replica(group):
+        if self.places.own_replica(group):
             self._rebuilding.add(group)
         else:
             self._shared.group_words(group)[GroupCounter.STATE] = GroupState.ABSENT
 
     async def discard_log(self) -> None:
         """Quarantine a damaged log that no replica needs any more. Raises StorageError."""
-        store = self._host.store
-        paths = await self._loop.run_in_executor(None, store.discard)
-        seconds = int(self._wall_seconds())
-        await self._keep(self._quarantine.keep_log, seconds, str(store.shard_damage), paths)
+        store = self.host.store
+        paths = await self.loop.run_in_executor(None, store.discard)
+        seconds = int(self.wall_seconds())
+        await self._keep(self.quarantine.keep_log, seconds, str(store.shard_damage), paths)
 
     async def _keep(self, keep: Callable[..., None], *arguments: object) -> None:
         """Run a method of the quarantine. A failure does not stop the repair."""
         try:
-            await self._loop.run_in_executor(None, keep, *arguments)
+            await self.loop.run_in_executor(None, keep, *arguments)
         except OSError as error:
             logger.warning(LogEvent("damaged files not kept", error=error))
         else:
-            logger.warning(LogEvent("damaged files set aside", path=self._quarantine.path))
+            logger.warning(LogEvent("damaged files set aside", path=self.quarantine.path))
 
 
 def repair_advice(node: int, members: Collection[int]) -> str:

@@ -129,9 +129,9 @@ class ShardServices:
         self.checker = Checker(boot, self.host, self.repairs.rebuild, environment.files, loop)
         self.backups = ShardBackups(boot, self.host, self.checker, environment.files, loop)
         self.front = self._make_front(slices)
-        self.front.watch.answers[BEGIN_SAVE] = self.backups.saves.begin
         self._activity = Activity(shared, self.front.clients)
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
+        self._status.sharding_decisions = self._sharding.decisions
         self._sentinel = SentinelService(boot, self.host, self.front, loop.time)
         self._listeners = ClientListeners(
             boot, self.front, loop, environment, self._sentinel.port.connect
@@ -158,6 +158,7 @@ class ShardServices:
             self.backups.requests,
         )  # fmt: skip
         self.host.admin.add(*(service.handlers for service in services if service is not None))
+        self.front.watch.answers[BEGIN_SAVE] = self.backups.saves.begin
 
     def _open_group(self, group: int, own_id: int) -> None:
         if group != SYSTEM_GROUP:
@@ -247,7 +248,7 @@ class ShardServices:
         )
 
     def _make_status(self, slices: Slices) -> StatusGatherer:
-        status = StatusGatherer(
+        return StatusGatherer(
             self._config,
             self._shared,
             self.host.registry,
@@ -259,11 +260,6 @@ class ShardServices:
             slices,
             lambda: self._settings.overrides,
         )
-        status.sharding_decisions = self._sharding_decisions
-        return status
-
-    def _sharding_decisions(self) -> list[str]:
-        return self._sharding.decisions()  # which is built after the status
 
     def _make_messages(self, slices: Slices) -> MessageExchange:
         messages = MessageExchange(
@@ -359,7 +355,7 @@ class ShardServices:
         return ShardMemory(
             node=config.node.id,
             shard=self._boot.shard,
-            bytes_max=config.node.maxmemory_bytes,
+            configured_bytes=config.node.maxmemory_bytes,
             shared=self._shared,
             services=self.host.services,
             members=self.places.members,
@@ -567,7 +563,6 @@ class ShardServices:
         """Publish the state of links, and do the regular work of the host. Called once a second."""
         publish_peers(self._shared, self._boot.shard, self.exchanger)
         self._map.housekeep()
-        self._map.store_spare()
         if self._boot.shard == 0:
             self._status.publish_if_requested()
             present = self.exchanger.present_hellos()

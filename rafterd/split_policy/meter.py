@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter as Counts
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from itertools import chain, islice
 from pathlib import Path
 from typing import Final
@@ -46,30 +47,23 @@ _HITS_MIN: Final = 8
 _KEY_BYTES_MAX: Final = 4096
 
 
+@dataclass(eq=False, kw_only=True)
 class Meter:
     """Makes the reports of one shard, on its event loop."""
 
-    def __init__(
-        self,
-        *,
-        config: Config,
-        shard: int,
-        shared: SharedState,
-        environment: Environment,
-        statistics: ClientStatistics,
-        replicas: Mapping[int, Replica],
-        table: Callable[[], SlotTable],
-        load: Callable[[], Load],
-    ) -> None:
-        self._node = config.node
-        self._shared = shared
-        self._counters = shared.counter_words(shard)
-        self._environment = environment
-        self._statistics = statistics
-        self._replicas = replicas
-        self._table = table
-        self._load = load
-        self._taken_seconds = self._reported_seconds = environment.elapsed_seconds()
+    config: Config
+    shard: int
+    shared: SharedState
+    environment: Environment
+    statistics: ClientStatistics
+    replicas: Mapping[int, Replica]
+    table: Callable[[], SlotTable]
+    load: Callable[[], Load]
+
+    def __post_init__(self) -> None:
+        self._node = self.config.node
+        self._counters = self.shared.counter_words(self.shard)
+        self._taken_seconds = self._reported_seconds = self.environment.elapsed_seconds()
         self._resources = Resources()
         self.history = History()
         self._counted: dict[bytes, tuple[int, int]] = {}
@@ -78,7 +72,7 @@ class Meter:
 
     def take_uses(self) -> list[Use]:
         """Return the samples since the last call, and publish the rate of cross-group commands."""
-        now_seconds = self._environment.elapsed_seconds()
+        now_seconds = self.environment.elapsed_seconds()
         seconds = max(now_seconds - self._taken_seconds, _SECONDS_MIN)
         self._taken_seconds = now_seconds
         uses = [
@@ -88,10 +82,10 @@ class Meter:
                 tuple(sample.slots),
                 sample.is_pipeline,
             )
-            for sampler in (self._statistics.sampler, self._statistics.command_sampler)
+            for sampler in (self.statistics.sampler, self.statistics.command_sampler)
             for sample in sampler.take()
         ]
-        owners = self._table().group_by_slot
+        owners = self.table().group_by_slot
         crossing = [use for use in uses if len({owners[slot] for slot in use.slots}) > 1]
         self._counters[Counter.KEYED_PER_SECOND] = round(sum(use.load for use in uses))
         self._counters[Counter.CROSS_GROUP_PER_SECOND] = round(sum(use.load for use in crossing))
@@ -99,20 +93,20 @@ class Meter:
 
     def report(self, question: Question) -> Report:
         """Answer a query, and adopt its history if that is newer."""
-        now_seconds = self._environment.elapsed_seconds()
+        now_seconds = self.environment.elapsed_seconds()
         seconds = max(now_seconds - self._reported_seconds, _SECONDS_MIN)
-        before, now = self._resources, self._environment.resources()
+        before, now = self._resources, self.environment.resources()
         self._reported_seconds, self._resources = now_seconds, now
         self.history = newest([question.history, self.history.aged(seconds)])
         machines = {
             group: replica.machine
-            for group in self._table().groups
-            if (replica := self._replicas.get(group)) is not None
+            for group in self.table().groups
+            if (replica := self.replicas.get(group)) is not None
             and isinstance(replica.machine, KeyValueMachine)
         }
-        led = {group: each for group, each in machines.items() if self._replicas[group].is_leader}
-        limit = self._shared.maxmemory_bytes(self._node.maxmemory_bytes)
-        cores, load = max(0.0, now.cpu_seconds - before.cpu_seconds) / seconds, self._load()
+        led = {group: each for group, each in machines.items() if self.replicas[group].is_leader}
+        limit = self.shared.maxmemory_bytes(self._node.maxmemory_bytes)
+        cores, load = max(0.0, now.cpu_seconds - before.cpu_seconds) / seconds, self.load()
         return Report(
             cpu_cores=cores,
             connection_cores=cores * load.connections / load.busy if load.busy else 0.0,
@@ -131,7 +125,7 @@ class Meter:
     def _take_times(self, seconds: float) -> list[tuple[str, float, float]]:
         """Return `Report.times`. Blocking commands are left out: they wait for other clients."""
         times = []
-        for name, count in self._statistics.commands.items():
+        for name, count in self.statistics.commands.items():
             spec = DATA_COMMANDS.get(name)
             calls, microseconds = self._counted.get(name, (0, 0))
             self._counted[name] = count.calls, count.microseconds
@@ -143,8 +137,8 @@ class Meter:
 
     def _below_limit(self, limit_bytes: int) -> int:
         """Return the memory for moved keys. Buffers may take up to 3/4 of what is free."""
-        free_bytes = limit_bytes - self._shared.total(Counter.MEMORY_USED_BYTES)
-        buffer_bytes = min(BUFFER_BYTES * self._shared.shards, limit_bytes // 4)
+        free_bytes = limit_bytes - self.shared.total(Counter.MEMORY_USED_BYTES)
+        buffer_bytes = min(BUFFER_BYTES * self.shared.shards, limit_bytes // 4)
         return max(free_bytes - buffer_bytes, free_bytes // 4)
 
     def _large_slots(self, led: Mapping[int, KeyValueMachine]) -> list[tuple[int, int]]:
@@ -154,7 +148,7 @@ class Meter:
         changed = [(change, group) for change, group in changes if change > known[group][0] // 16]
         for _, group in sorted(changed)[-SEARCHES_MAX:]:
             known[group] = led[group].used_bytes, large_slots(led[group].databases)
-        owners = self._table().group_by_slot
+        owners = self.table().group_by_slot
         found = [
             (slot, size_bytes)
             for group, (_, slots) in known.items()
@@ -164,10 +158,10 @@ class Meter:
         return sorted(found, key=lambda item: -item[1])[:LARGE_SLOTS_MAX]
 
     def _free_disk_bytes(self) -> int | None:
-        if self._shared.total(Counter.WAL_IS_DISK_FULL):
+        if self.shared.total(Counter.WAL_IS_DISK_FULL):
             return 0
         try:
-            return self._environment.files.free_bytes(Path(self._node.data_dir))
+            return self.environment.files.free_bytes(Path(self._node.data_dir))
         except OSError:
             return None
 

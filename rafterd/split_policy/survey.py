@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Final
 
 import msgspec
@@ -43,31 +44,22 @@ class Busy(AdminMessage, tag="sharding-busy"):
     unused: int
 
 
+@dataclass(eq=False, kw_only=True)
 class Survey:
     """Both sides of the exchange for one shard. `shards` returns the shard count of each node."""
 
-    def __init__(
-        self,
-        *,
-        place: Place,
-        meter: Meter,
-        shared: SharedState,
-        links: PeerLinks,
-        shards: Callable[[], Mapping[int, int]],
-        schedule: Callable[[], None],
-        now_seconds: Callable[[], float],
-        period_seconds: float,
-    ) -> None:
+    place: Place
+    meter: Meter
+    shared: SharedState
+    links: PeerLinks
+    shards: Callable[[], Mapping[int, int]]
+    schedule: Callable[[], None]
+    now_seconds: Callable[[], float]
+    period_seconds: float
+
+    def __post_init__(self) -> None:
         self.busy_seconds = -math.inf
         """When a shard was last known to serve commands."""
-        self._place = place
-        self._meter = meter
-        self._shared = shared
-        self._links = links
-        self._shards = shards
-        self._schedule = schedule
-        self._now_seconds = now_seconds
-        self._period_seconds = period_seconds
         self._unasked_seconds = 0.0
         self._round = 0
         self._ends_seconds = 0.0
@@ -84,8 +76,8 @@ class Survey:
     def begin(self, history: History) -> None:
         """Begin a round. Reports for earlier rounds are ignored from now on."""
         self._round += 1
-        self._ends_seconds = self._now_seconds() + ROUND_SECONDS_MAX
-        self._asked, self._reports = self._shards(), {}
+        self._ends_seconds = self.now_seconds() + ROUND_SECONDS_MAX
+        self._asked, self._reports = self.shards(), {}
         self._unsent = [(node, at) for node, count in self._asked.items() for at in range(count)]
         uses_max = math.ceil(USES_PER_ROUND / max(1, len(self._unsent)))
         self._question = Question(min(uses_max, USES_PER_REPORT_MAX), history)
@@ -94,7 +86,7 @@ class Survey:
     def result(self) -> Figures | None:
         """Return the figures of the round, or None while it lasts."""
         is_complete = len(self._reports) == sum(self._asked.values())
-        if is_complete or self._now_seconds() >= self._ends_seconds:
+        if is_complete or self.now_seconds() >= self._ends_seconds:
             return Figures(self._reports, self._asked)
         self._ask()
         return None
@@ -106,19 +98,19 @@ class Survey:
 
     def housekeep(self) -> None:
         """Discard unrequested samples. Call it once a second."""
-        if self._now_seconds() >= self._unasked_seconds:
-            self._unasked_seconds = self._now_seconds() + self._period_seconds
-            leader, _ = self._shared.route(SYSTEM_GROUP)
-            is_busy = bool(self._meter.take_uses())
-            if is_busy and leader and self._shared.feature_level >= MIGRATIONS_LEVEL:
+        if self.now_seconds() >= self._unasked_seconds:
+            self._unasked_seconds = self.now_seconds() + self.period_seconds
+            leader, _ = self.shared.route(SYSTEM_GROUP)
+            is_busy = bool(self.meter.take_uses())
+            if is_busy and leader and self.shared.feature_level >= MIGRATIONS_LEVEL:
                 self._send((leader, 0), Busy(0))
 
     def _on_busy(self, _node: int, _shard: int, _message: Busy) -> None:
-        self.busy_seconds = self._now_seconds()
+        self.busy_seconds = self.now_seconds()
 
     def _on_question(self, node: int, shard: int, message: SurveyQuestion) -> None:
-        report = self._meter.report(message.decode(message.packed, Question))
-        self._unasked_seconds = self._now_seconds() + 2 * self._period_seconds + 2
+        report = self.meter.report(message.decode(message.packed, Question))
+        self._unasked_seconds = self.now_seconds() + 2 * self.period_seconds + 2
         self._send((node, shard), SurveyReport(message.round, msgspec.msgpack.encode(report)))
 
     def _on_report(self, node: int, shard: int, message: SurveyReport) -> None:
@@ -126,11 +118,11 @@ class Survey:
         if message.round == self._round and shard < self._asked.get(node, 0):
             self._reports[node, shard] = report
         if report.uses:
-            self.busy_seconds = self._now_seconds()
+            self.busy_seconds = self.now_seconds()
 
     def _send(self, place: Place, message: AdminMessage) -> bool:
-        if place == self._place:
+        if place == self.place:
             self.handlers[type(message)](*place, message)
             return True
-        self._schedule()
-        return message.post(self._links, *place)
+        self.schedule()
+        return message.post(self.links, *place)

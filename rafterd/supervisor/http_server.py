@@ -17,6 +17,7 @@ from typing import NamedTuple
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from rafter_core.log_event import LogEvent
+from rafterd.config.schema import HttpSection
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -38,14 +39,6 @@ class HttpResponse(NamedTuple):
     status: HTTPStatus
     body: bytes
     content_type: str = "text/plain; charset=utf-8"
-
-
-class HttpLimits(NamedTuple):
-    """Bounds of the server."""
-
-    connections_max: int
-    request_bytes_max: int
-    request_seconds: float
 
 
 HttpHandler = Callable[[HttpRequest], HttpResponse]
@@ -73,13 +66,13 @@ class HttpServer:
         selector: selectors.BaseSelector,
         listener: socket.socket,
         handler: HttpHandler,
-        limits: HttpLimits,
+        limits: HttpSection,
         clock: Clock = time.monotonic,
     ) -> None:
-        self._selector = selector
+        self.selector = selector
         self._listener = listener
         self._handler = handler
-        self._limits = limits
+        self.limits = limits
         self._clock = clock
         self._is_accepting = False
         self._connections: set[_Connection] = set()
@@ -106,7 +99,7 @@ class HttpServer:
         for connection in list(self._connections):
             connection.close()
         if self._is_accepting:
-            self._selector.unregister(self._listener)
+            self.selector.unregister(self._listener)
             self._is_accepting = False
         self._listener.close()
 
@@ -118,7 +111,7 @@ class HttpServer:
 
     def _accept_again(self) -> None:
         if not self._is_accepting and self._listener.fileno() >= 0:
-            self._selector.register(self._listener, selectors.EVENT_READ, self._on_listener)
+            self.selector.register(self._listener, selectors.EVENT_READ, self._on_listener)
             self._is_accepting = True
 
     def _on_listener(self, _mask: int) -> None:
@@ -131,14 +124,14 @@ class HttpServer:
             logger.warning(LogEvent("cannot accept HTTP connection", error=error))
             self._pause()
             return
-        if len(self._connections) >= self._limits.connections_max:
+        if len(self._connections) >= self.limits.connections_max:
             min(self._connections, key=lambda each: (each.is_sending, each.deadline)).close()
         accepted.setblocking(False)
-        deadline = self._clock() + self._limits.request_seconds
+        deadline = self._clock() + self.limits.request_seconds
         self._connections.add(_Connection(self, accepted, deadline))
 
     def _pause(self) -> None:
-        self._selector.unregister(self._listener)
+        self.selector.unregister(self._listener)
         self._is_accepting = False
 
     def forget(self, connection: _Connection) -> None:
@@ -157,15 +150,6 @@ class HttpServer:
             logger.exception(LogEvent("HTTP request failed"))
             response = HttpResponse(HTTPStatus.INTERNAL_SERVER_ERROR, b"internal error\n")
         return _encode(response, is_head=is_head)
-
-    @property
-    def request_bytes_max(self) -> int:
-        """The longest allowed request line with its headers."""
-        return self._limits.request_bytes_max
-
-    @property
-    def selector(self) -> selectors.BaseSelector:
-        return self._selector
 
 
 class _Connection:
@@ -215,7 +199,7 @@ class _Connection:
             return
         self._unread += data
         end = self._unread.find(b"\r\n\r\n")
-        limit = self._server.request_bytes_max
+        limit = self._server.limits.request_bytes_max
         if end > limit or (end < 0 and len(self._unread) > limit):
             text = f"the request is longer than {limit} bytes\n".encode()
             error = HttpResponse(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, text)

@@ -34,7 +34,7 @@ from rafterd.config.loading import Joined
 from rafterd.config.schema import Config
 from rafterd.multiraft.address import Address
 from rafterd.supervisor import join
-from rafterd.supervisor.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
+from rafterd.supervisor.http_server import HttpRequest, HttpResponse, HttpServer
 from rafterd.supervisor.ports import open_listener
 from rafterd.supervisor.select_loop import run_once
 
@@ -147,10 +147,9 @@ def answering_probes(config: Config) -> Iterator[None]:
                 run_once(selector, 0.1)
                 server.expire()
 
-    http, listener = config.http, open_listener(listening_ports(config)[-1])
-    limits = HttpLimits(http.connections_max, http.request_bytes_max, http.request_seconds)
+    listener = open_listener(listening_ports(config)[-1])
     selector, done = selectors.DefaultSelector(), threading.Event()
-    server = HttpServer(selector, listener, handle, limits)
+    server = HttpServer(selector, listener, handle, config.http)
     thread = threading.Thread(target=serve, daemon=True)
     thread.start()
     try:

@@ -5,17 +5,14 @@ from __future__ import annotations
 import selectors
 import signal
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from types import FrameType
-
-Callback = Callable[[int], None]
-"""Takes the mask of the events. Register the callback as the data of a descriptor."""
 
 RECEIVE_BYTES = 4096
 
 
 def run_once(selector: selectors.BaseSelector, timeout_seconds: float | None = None) -> None:
-    """Wait for events and call the callback of each descriptor that has one.
+    """Wait for events, and call the data of each ready descriptor with the mask of its events.
 
     A callback may register and unregister any descriptor. An event is skipped if an earlier
     callback of this iteration has unregistered its descriptor, or has closed it and reused its

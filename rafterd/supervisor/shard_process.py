@@ -62,8 +62,7 @@ class ShardProcess:
         self._failures = 0
         self._fatal_at: deque[float] = deque(maxlen=FATAL_COUNT_MAX)
         self._links_unsent: dict[int, ShardEnd] = {}
-        self._log_level_unsent: str | None = None
-        self._is_tls_unsent = False
+        self._messages_unsent: dict[str, tuple[object, ...]] = {}
         self._generator = generator
 
     @property
@@ -138,19 +137,14 @@ class ShardProcess:
             old.close()
         self._links_unsent[other] = link
 
-    def queue_log_level(self, level: str) -> None:
-        """Queue a new log level. It replaces an older level that is still unsent."""
-        self._log_level_unsent = level
-
-    def queue_tls(self) -> None:
-        """Queue the request to read the TLS files again."""
-        self._is_tls_unsent = True
+    def queue(self, name: str, *arguments: object) -> None:
+        """Queue a control message. It replaces one of the same name that is still unsent."""
+        self._messages_unsent[name] = arguments
 
     @property
     def has_unsent(self) -> bool:
         """Whether queued messages wait until the control socket is writable."""
-        is_reload = self._log_level_unsent is not None or self._is_tls_unsent
-        return bool(self._links_unsent) or is_reload
+        return bool(self._links_unsent or self._messages_unsent)
 
     def flush(self) -> None:
         """Send queued messages until the control socket is full. Drop them if the shard is dead."""
@@ -162,12 +156,9 @@ class ShardProcess:
                 other = next(iter(self._links_unsent))
                 send_end(self.control, other, self._links_unsent[other])
                 self._links_unsent.pop(other).close()
-            if self._log_level_unsent is not None:
-                send_control(self.control, "log", self._log_level_unsent)
-                self._log_level_unsent = None
-            if self._is_tls_unsent:
-                send_control(self.control, "tls")
-                self._is_tls_unsent = False
+            for name, arguments in [*self._messages_unsent.items()]:
+                send_control(self.control, name, *arguments)
+                del self._messages_unsent[name]
         except BlockingIOError:
             return
         except OSError as error:  # the shard is dying; SIGCHLD follows
@@ -184,8 +175,7 @@ class ShardProcess:
         for link in self._links_unsent.values():
             link.close()
         self._links_unsent.clear()
-        self._log_level_unsent = None
-        self._is_tls_unsent = False
+        self._messages_unsent.clear()
 
 
 def fork_shard(boot: ShardBoot, run_shard: RunShard, close_in_child: Callable[[], None]) -> int:

@@ -33,7 +33,7 @@ from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.control import ControlError, ShardLinks
 from rafterd.supervisor.health import ShardHealth
-from rafterd.supervisor.http_server import HttpHandler, HttpLimits, HttpServer
+from rafterd.supervisor.http_server import HttpHandler, HttpServer
 from rafterd.supervisor.notify import NodeState, Notifier, StateReporter
 from rafterd.supervisor.select_loop import SignalPipe, run_once
 from rafterd.supervisor.shard_process import RunShard, ShardProcess, fork_shard
@@ -123,13 +123,7 @@ class Supervisor:
 
     def serve_http(self, listener: socket.socket, handler: HttpHandler) -> None:
         """Serve HTTP on a listening socket. Takes ownership of the socket. Call before `run`."""
-        limits = self._config.http
-        self._http = HttpServer(
-            self._selector,
-            listener,
-            handler,
-            HttpLimits(limits.connections_max, limits.request_bytes_max, limits.request_seconds),
-        )
+        self._http = HttpServer(self._selector, listener, handler, self._config.http)
 
     def run(self, must_end: Callable[[], bool] = lambda: False) -> int:
         """Start the shards and supervise them until the node stops; return its exit code.
@@ -321,9 +315,9 @@ class Supervisor:
             self._publish_expiry()
             for process in self._processes:
                 if level is not None:
-                    process.queue_log_level(level)
+                    process.queue("log", level)
                 if self._tls.is_used:
-                    process.queue_tls()
+                    process.queue("tls")
                 self._flush(process)
             logger.info(LogEvent("reloaded", log_level=level))
         self._report_state()

@@ -76,7 +76,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.shard.group_keeping:GroupKeeper._wanted",
-                "generation_of(held) > self._places.version",
+                "generation_of(held) > self.places.version",
                 "False",
             ),
         ),

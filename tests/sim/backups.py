@@ -14,7 +14,7 @@ from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.tools.backup.backup_entries import snapshot_content
 from rafter_kv.tools.backup.import_commands import whole_key
-from rafterd.serving.backup_images import SnapshotLender
+from rafterd.multiraft.snapshot.service import SnapshotService
 from rafterd.testing.loops import EXECUTOR_SECONDS, SimLoop
 from rafterd.testing.world import NANOSECONDS, World
 from tests.sim.intents import Intent
@@ -32,7 +32,7 @@ Images = dict[bytes, dict[int, tuple[list[bytes], int]]]
 class SimImages:
     """Stands for the `BackupImages` of a shard: what it keeps goes into `images`."""
 
-    def __init__(self, loop: SimLoop, snapshots: SnapshotLender, images: Images) -> None:
+    def __init__(self, loop: SimLoop, snapshots: SnapshotService, images: Images) -> None:
         self._loop = loop
         self._snapshots = snapshots
         self._images = images

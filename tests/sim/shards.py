@@ -219,7 +219,7 @@ class SimShard:
             self.boot, self.loop, self._fatal, self._environment, make_host
         )
         images: Any = SimImages(self.loop, self.services.host.snapshots, self._checks.images)
-        self.services._data_groups._images = images
+        self.services._data_groups.images = images
         checker: Any = self.services.checker
         checker._conclude = functools.partial(self._conclude_check, checker._conclude)
         starting = self.loop.create_task(self.services.start())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
@@ -51,7 +51,7 @@ class Bench:
     def __init__(self, shard: int) -> None:
         self.exchanger = Exchanger()
         self.scheduled = 0
-        self.distribution = MapDistribution(1, shard, self.exchanger, self.schedule)
+        self.distribution = MapDistribution(1, shard, cast("Any", self.exchanger), self.schedule)
 
     def schedule(self) -> None:
         self.scheduled += 1

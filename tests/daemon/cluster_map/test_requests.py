@@ -70,7 +70,7 @@ class Bench:
             node=1,
             shard=shard,
             shared=self.shared,
-            sender=self,
+            sender=cast("Any", self),
             call_later=lambda seconds, action, *rest: self.timers.append(
                 (seconds, partial(action, *rest))
             ),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Collection
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
@@ -93,13 +93,13 @@ class Bench:
         self.replica = Replica(
             0, node, self.machine, hard_state, SharedState(1, 1).group_words(0), lambda *_: None
         )
-        self.distribution = MapDistribution(1, 0, self.world, lambda: None)
+        self.distribution = MapDistribution(1, 0, cast("Any", self.world), lambda: None)
         self.system = SystemGroup(
             config=CONFIG,
             replica=self.replica,
             machine=self.machine,
             log=self.storage,  # type: ignore[arg-type]  # as far as it is used
-            present=self.world,
+            present=cast("Any", self.world),
             distribution=self.distribution,
             mark=lambda _: None,
             is_disk_full=lambda: self.is_disk_full,

@@ -1,4 +1,4 @@
-"""The refusals are tested with the password, in test_password.py."""
+"""Reading and writing files with passwords."""
 
 import os
 from pathlib import Path

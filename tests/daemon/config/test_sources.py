@@ -1,4 +1,4 @@
-"""Variables that have no effect; test_loading.py reads files and the environment."""
+"""Variables that have no effect, and TOML errors; test_loading.py reads the sources."""
 
 import pytest
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Callable
+from typing import Any, cast
 
 from rafter_core.slices import Slices
 from rafter_kv.results import Result
@@ -78,7 +79,7 @@ class Shard:
             node=place[0],
             shard=place[1],
             shared=world.shared[place[0]],
-            links=self.links,
+            links=cast("Any", self.links),
             shard_counts=endpoint,
             table=lambda: world.tables[place[0]],
             slices=Slices(world.call_soon, world.errors.append),

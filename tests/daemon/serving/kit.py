@@ -6,7 +6,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import msgpack
 
@@ -100,7 +100,9 @@ class Shard:
         self.calls: deque[Callable[[], object]] = deque()
         self.lent: set[int] = set()
         self.taken_back = 0
-        self.images = BackupImages(directory, self, lambda: self.now_seconds, self.calls.append)
+        self.images = BackupImages(
+            directory, cast("Any", self), lambda: self.now_seconds, self.calls.append
+        )
         self.machine = KeyValueMachine()
         self.log = Log()
         write(self.machine, self.log, 10, b"SET a 1", b"SET b %b" % VALUE)

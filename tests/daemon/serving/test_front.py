@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
@@ -51,7 +51,7 @@ class NoLinks:
 
 
 class Alone:
-    """The `TakeoverRequester` of a node that reaches no other node."""
+    """The `Leadership` of a node that reaches no other node."""
 
     def request_takeover(self, node: int, group: int) -> bool:
         return False
@@ -87,7 +87,7 @@ class Bench:
             MapView(), Places(config), Slices(self.turns.append, lambda _: None),
         )  # fmt: skip
         map_requests = MapRequests(
-            node=1, shard=shard, shared=self.shared, sender=NoLinks(),
+            node=1, shard=shard, shared=self.shared, sender=cast("Any", NoLinks()),
             call_later=lambda *_: None, schedule=self.scheduler.schedule,
             publication=lambda: Publication(0, []),
         )  # fmt: skip
@@ -108,7 +108,7 @@ class Bench:
             leader_moves=LeaderMoves(
                 members=config.members,
                 shared=self.shared,
-                leadership=Alone(),
+                leadership=cast("Any", Alone()),
                 call_later=lambda *_: None,
                 schedule=self.scheduler.schedule,
             ),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
@@ -28,7 +28,7 @@ class Bench:
         self.moves = LeaderMoves(
             members=config.members,
             shared=self.shared,
-            leadership=self,
+            leadership=cast("Any", self),
             call_later=lambda _, action, *arguments: self.timers.append(lambda: action(*arguments)),
             schedule=lambda: None,
         )

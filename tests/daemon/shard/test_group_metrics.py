@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any, cast
 
 from rafter_core.sessions.batch import Batch
 from rafter_storage.errors import CorruptionError, Damage
@@ -62,7 +63,7 @@ class Group:
 def look(counts: KeyCounts, groups: list[Group], now_seconds: float) -> None:
     counts.begin(now_seconds)
     for group in groups:
-        counts.publish(group.group, group.index, group, group.words)
+        counts.publish(group.group, group.index, cast("Any", group), group.words)
 
 
 def test_a_changed_group_is_counted_at_most_once_in_each_period() -> None:

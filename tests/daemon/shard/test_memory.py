@@ -35,7 +35,7 @@ class Bench:
         self.memory = ShardMemory(
             node=1,
             shard=0,
-            bytes_max=bytes_max,
+            configured_bytes=bytes_max,
             shared=self.shared,
             services=cast("dict[int, KvService]", self.services),
             members=MEMBERS.__getitem__,

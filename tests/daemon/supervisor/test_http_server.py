@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from rafterd.config.schema import HttpSection
 from rafterd.supervisor.http_server import (
     HttpError,
-    HttpLimits,
     HttpRequest,
     HttpResponse,
     HttpServer,
@@ -30,7 +30,8 @@ class Server:
         listener = socket.create_server(("127.0.0.1", 0))
         self.address = listener.getsockname()
         self.http = HttpServer(
-            self.selector, listener, self.handle, HttpLimits(connections_max, 1024, 5.0),
+            self.selector, listener, self.handle,
+            HttpSection(connections_max=connections_max, request_bytes_max=1024, request_seconds=5),
             clock=lambda: self.now,
         )  # fmt: skip
         self.clients: list[socket.socket] = []

@@ -78,8 +78,8 @@ def test_a_newer_link_replaces_one_that_was_not_sent(
     for ours, _theirs in pairs:
         shard.queue_link(1, ours)
     assert pairs[0][0].fileno() == -1
-    shard.queue_log_level("info")
-    shard.queue_log_level("debug")
+    shard.queue("log", "info")
+    shard.queue("log", "debug")
     shard.flush()
     assert not shard.has_unsent
     link = receive(ends[1])
@@ -94,8 +94,8 @@ def test_a_newer_link_replaces_one_that_was_not_sent(
 def test_a_tls_reload_is_queued_once(ends: Ends) -> None:
     shard = make_shard()
     shard.on_started(4, ends[0], 0.0)
-    shard.queue_tls()
-    shard.queue_tls()
+    shard.queue("tls")
+    shard.queue("tls")
     assert shard.has_unsent
     shard.flush()
     assert not shard.has_unsent
@@ -115,8 +115,8 @@ def test_messages_wait_while_the_shard_does_not_read(
             send_control(ends[0], "noise")
         except BlockingIOError:
             is_full = True
-    shard.queue_log_level("debug")
-    shard.queue_tls()
+    shard.queue("log", "debug")
+    shard.queue("tls")
     shard.flush()
     assert shard.has_unsent
     while receive(ends[1]).name == "noise":
@@ -131,7 +131,7 @@ def test_messages_to_a_dead_shard_are_dropped(ends: Ends) -> None:
     ours, theirs = socket.socketpair()
     ends[1].close()
     shard.queue_link(1, ours)
-    shard.queue_tls()
+    shard.queue("tls")
     shard.flush()
     assert not shard.has_unsent
     assert theirs.recv(1) == b""
