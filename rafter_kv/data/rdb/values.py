@@ -141,21 +141,6 @@ class StreamData:
 Value: TypeAlias = bytes | ListData | SetData | HashData | SortedSetData | StreamData
 
 
-_TYPE_NAMES: Final[dict[type, str]] = {
-    bytes: "string",
-    ListData: "list",
-    SetData: "set",
-    HashData: "hash",
-    SortedSetData: "zset",
-    StreamData: "stream",
-}
-
-
-def type_name(value: Value) -> str:
-    """Return a value's type, as TYPE reports it."""
-    return _TYPE_NAMES[type(value)]
-
-
 def is_empty(value: Value) -> bool:
     """Return whether `value` is too empty to be stored. Empty streams are allowed."""
     if isinstance(value, HashData):
