@@ -4,8 +4,8 @@ import os
 from contextlib import closing
 from pathlib import Path
 
-from rafter_kv.data.rdb.value_writer import write_value
 from rafter_kv.data.rdb.values import HashData, ListData, SetData, SortedSetData, Value
+from rafter_kv.data.types.registry import write_value
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.workload import connect
 from tests.kv.data.rdb import redis_values

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from rafter_core.features import NEWER_PAYLOADS_LEVEL
+from rafter_core.features import ENTRY_RULES_LEVEL, NEWER_PAYLOADS_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Access
 from rafter_kv.data.commands.absolute_times import shifted
@@ -16,7 +16,6 @@ from rafter_kv.data.commands.dumped_deadlines import AHEAD, has_field_deadlines
 from rafter_kv.data.commands.hash_access import of_live_fields
 from rafter_kv.data.commands.long_commands import incremental, run_inline
 from rafter_kv.data.commands.newer_payloads import NEWER
-from rafter_kv.data.commands.plain_streams import plain_parts_of_stream
 from rafter_kv.data.commands.plain_values import (
     keep_parts,
     plain_parts,
@@ -37,10 +36,12 @@ from rafter_kv.data.rdb.payload import (
 )
 from rafter_kv.data.rdb.values import Value as PlainValue
 from rafter_kv.data.rdb.values import before_redis_8
+from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.key_usage import FREQUENCY_MAX, FREQUENCY_OF_NEW
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import existing_limit, write_limit
 from rafter_kv.data.state.table.hashing import bucket_of
+from rafter_kv.data.types.streams import plain_parts_of_stream
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.columns import encode_exactly
 from rafter_kv.data.values.hash_value import HashValue
@@ -104,10 +105,8 @@ def _dumped(value: Value) -> Result:
         return dump(value)
     if not isinstance(value, bytes) and value.size_bytes <= _PART_BYTES:
         return dump(plain_value(value))
-    parts = plain_parts(value)
-    assert parts is not None, "it is not a stream"
     earliest_ms = 0 if isinstance(value, bytes) else value.first_deadline_ms()
-    return run_inline(dump_in_slices(len(value), parts, earliest_ms))
+    return run_inline(dump_in_slices(len(value), plain_parts(value), earliest_ms))
 
 
 def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
@@ -144,7 +143,8 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     deadline_ms = 0
     if ttl_ms:
         deadline_ms = ttl_ms if b"ABSTTL" in options else min(ttl_ms + now_ms, INTEGER_MAX)
-    if level_of(payload) >= NEWER_PAYLOADS_LEVEL and NEWER not in options:
+    level = level_of(payload)
+    if level >= NEWER_PAYLOADS_LEVEL and NEWER not in options:
         return _BAD_FOOTER
     try:
         value: Value | None = _small_hash(payload, keyspace.may_pack_densely)
@@ -152,6 +152,8 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
             value = yield from _loaded(payload, options.get(AHEAD, 0), has_new_options(keyspace))
     except RdbError as error:
         return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA
+    if level >= ENTRY_RULES_LEVEL and level > entry_level(keyspace):
+        return _BAD_DATA  # as when the entry was first applied, before its type existed
     # Only decompression is bound by the setting: a longer string may be moving between groups.
     limit = max(write_limit(keyspace), min(len(payload), existing_limit(keyspace)))
     if isinstance(value, bytes) and len(value) > limit:

@@ -17,8 +17,8 @@ from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.stream_writer import write_stream
 from rafter_kv.data.rdb.types import REDIS_7_2, REDIS_7_4, REDIS_NEWEST, VALKEY_9, ValueType
 from rafter_kv.data.rdb.value_reader import check_dialect, read_value, unread_kind
-from rafter_kv.data.rdb.value_writer import write_value
-from rafter_kv.data.rdb.values import HashData, StreamData, Value, is_empty
+from rafter_kv.data.rdb.values import HashData, StreamData, Value
+from rafter_kv.data.types.registry import BY_RDB_TYPE, is_empty, write_value
 from rafter_kv.results import joining
 
 INFLATED_BYTES_MAX: Final = 256 << 20
@@ -29,6 +29,10 @@ _CHECKED_BYTES: Final = 256 << 10
 _CHUNKS_PER_SLICE: Final = 16
 """Chunks of a stream, of some kilobytes each, at most 64."""
 _VERSIONS: Final[dict[int, int]] = {
+    ValueType.STRING: 6,
+    ValueType.LIST: 6,
+    ValueType.SET: 6,
+    ValueType.HASH: 6,
     ValueType.SORTED_SET_2: 8,
     ValueType.STREAM: 9,
     ValueType.STREAM_2: 10,
@@ -36,10 +40,9 @@ _VERSIONS: Final[dict[int, int]] = {
     ValueType.STREAM_4: 13,
     ValueType.STREAM_5: 14,
 }
+"""The first format version with RESTORE that has an RDB type. Others get the newest."""
 _PLAIN_HASHES: Final = bytes((ValueType.HASH, ValueType.HASH_LISTPACK))
 _JOINED_BYTES_MAX: Final = 1 << 20
-_VERSION_OLDEST: Final = 6
-"""The version of Redis 2.6, which introduced RESTORE."""
 
 
 def version_of(payload: bytes) -> int:
@@ -57,7 +60,10 @@ def is_known(version: int) -> bool:
 def level_of(payload: bytes) -> int:
     """Return the feature level at which all nodes treat a payload alike."""
     version = version_of(payload)
-    return 2 if version > REDIS_7_2 and is_known(version) else 1
+    if version <= REDIS_7_2 or not is_known(version):
+        return 1
+    data_type = BY_RDB_TYPE.get(payload[0])
+    return 2 if data_type is None else max(2, data_type.level)
 
 
 def dump(value: Value) -> bytes:
@@ -68,7 +74,7 @@ def dump(value: Value) -> bytes:
     The state of XADD IDMP needs 8.6, and entries that XNACK has released need 8.8.
     """
     kind, chunks = write_value(value)
-    version = _VERSIONS.get(kind, _VERSION_OLDEST)
+    version = _VERSIONS.get(kind, REDIS_NEWEST)
     payload = b"".join([bytes((kind,)), *chunks, version.to_bytes(2, "little")])
     return payload + crc64(payload).to_bytes(8, "little")
 
@@ -98,7 +104,7 @@ def dump_in_slices(
             for view in views_of(chunk):
                 checksum = crc64(view, checksum)
                 yield STEPS_PER_SLICE
-    version = _VERSIONS.get(kind, _VERSION_OLDEST).to_bytes(2, "little")
+    version = _VERSIONS.get(kind, REDIS_NEWEST).to_bytes(2, "little")
     chunks += (version, crc64(version, checksum).to_bytes(8, "little"))
     return (yield from joining(chunks))
 

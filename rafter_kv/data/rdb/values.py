@@ -141,17 +141,6 @@ class StreamData:
 Value: TypeAlias = bytes | ListData | SetData | HashData | SortedSetData | StreamData
 
 
-def is_empty(value: Value) -> bool:
-    """Return whether `value` is too empty to be stored. Empty streams are allowed."""
-    if isinstance(value, HashData):
-        return not value.fields
-    if isinstance(value, SortedSetData):
-        return not value.scores
-    if isinstance(value, ListData):
-        return not value.elements
-    return isinstance(value, SetData) and not value.members
-
-
 def before_redis_8(value: Value) -> Value:
     """Return a value without the state of XADD IDMP and XNACK; the same object if it has none.
 

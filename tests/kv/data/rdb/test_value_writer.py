@@ -7,7 +7,6 @@ from hypothesis import strategies as st
 from rafter_kv.data.rdb.primitives import read_length, write_length
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.types import ValueType
-from rafter_kv.data.rdb.value_writer import write_value
 from rafter_kv.data.rdb.values import (
     ConsumerGroup,
     HashData,
@@ -16,6 +15,7 @@ from rafter_kv.data.rdb.values import (
     StreamEntry,
     Value,
 )
+from rafter_kv.data.types.registry import write_value
 
 ENTRY = StreamEntry((1, 0), [b"a", b"b"])
 

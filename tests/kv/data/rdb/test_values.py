@@ -11,8 +11,8 @@ from rafter_kv.data.rdb.values import (
     StreamId,
     Value,
     entries_read_until,
-    is_empty,
 )
+from rafter_kv.data.types.registry import is_empty
 
 
 def test_strings_and_streams_are_never_empty() -> None:

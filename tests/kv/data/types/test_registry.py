@@ -112,8 +112,8 @@ TALLY: DataType[Tally, TallyData] = DataType(
     whole=lambda value: plain_tally(value.counts.items()),
     parts=lambda value: map(plain_tally, pages_of(value.counts.items())),
     build=build_tally,
-    rdb_types=(8,),
-    dump=lambda part: (8, write_strings(len(part.words) // 2, part.words)),
+    rdb_types=(100,),
+    dump=lambda part: (100, write_strings(len(part.words) // 2, part.words)),
     load=load_tally,
     rebuild=lambda key, parts: (
         each for part in parts for each in adding(b"TADD", key, part.words, 2)
@@ -421,6 +421,15 @@ def test_a_page_has_a_high_code_after_the_escape() -> None:
     assert table.get(b"k") is not None
     assert table.pages.page[2:] == b"\x0e\x70\xcd\x1d\x01k\xc8\x92\xc4\x01a\x05"
     assert records.kinds_in(table.pages.page) == [200]
+
+
+@pytest.mark.interpreted
+@pytest.mark.usefixtures("tables")
+def test_restore_needs_the_level_of_the_type_and_older_entries_still_refuse_it() -> None:
+    register_tally()
+    restore = permitted([b"RESTORE", b"k", b"0", Sample("tally", SMALL).fill().run("DUMP k")])
+    assert DATA_COMMANDS[b"RESTORE"].needed_level(restore) == TALLY.level
+    assert Group().run(restore) == "-ERR Bad data format"
 
 
 @pytest.mark.parametrize("data", [b"", b"\x01\x90", b"\xc8\x90"])
