@@ -41,12 +41,12 @@ from rafter_kv.data.state.key_usage import FREQUENCY_MAX, FREQUENCY_OF_NEW
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import existing_limit, write_limit
 from rafter_kv.data.state.table.hashing import bucket_of
+from rafter_kv.data.state.unpacked_keys import TINY_BYTES
 from rafter_kv.data.types.streams import plain_parts_of_stream
 from rafter_kv.data.values.collection import Value
-from rafter_kv.data.values.columns import encode_exactly
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.long_string import LONG_BYTES
-from rafter_kv.data.values.packed_array import OF_TABLE, PACKED_BYTES_MAX, as_dense
+from rafter_kv.data.values.packed_array import OF_TABLE, PACKED_BYTES_MAX, as_dense, encode
 from rafter_kv.data.values.packed_collection import EMPTY_HASH, MEMBERS_MAX, PackedCollection
 from rafter_kv.data.values.sorted_set import SortedSet
 from rafter_kv.data.values.stream import Stream
@@ -71,6 +71,8 @@ _INVALID_FREQUENCY: Final = "-ERR Invalid FREQ value, must be >= 0 and <= 255"
 _BAD_FOOTER: Final = "-ERR DUMP payload version or checksum are wrong"
 _BAD_DATA: Final = "-ERR Bad data format"
 
+_COMPRESSED: Final = 0xC3
+"""The first byte of a compressed string in a payload."""
 _IDLE_SECONDS_MAX: Final = 1 << 31
 _WHOLE_BYTES_MAX: Final = 32 << 10
 """Shorter payloads are validated first. Part of the state machine: it decides between errors."""
@@ -109,6 +111,11 @@ def _dumped(value: Value) -> Result:
     return run_inline(dump_in_slices(len(value), plain_parts(value), earliest_ms))
 
 
+def _inflated_bytes(arguments: Arguments) -> int:
+    payload = arguments[3]
+    return inflated_bytes(payload) if _COMPRESSED in payload else len(payload)
+
+
 def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
     if has_field_deadlines(arguments[3]):
         arguments = [*arguments[:4], AHEAD, b"%d" % ahead_ms, *arguments[4:]]
@@ -118,12 +125,12 @@ def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
 
 @command(b"RESTORE", -4, GROW, "2.6.0", "Creates a key from a value serialized by DUMP.",
          _PER_MEMBER, categories=DANGEROUS_TO_KEYS, access=Access.WRITE, shift_times=_shift_times,
-         expands_to=lambda arguments: inflated_bytes(arguments[3]),
+         expands_to=_inflated_bytes,
          find_level=lambda arguments: level_of(arguments[3]))  # fmt: skip
 @command(b"RESTORE-ASKING", -4, (*GROW, "asking"), "3.0.0",
          "Alias of RESTORE, sent by MIGRATE in Redis Cluster.", _PER_MEMBER,
          categories=DANGEROUS_TO_KEYS, group="server", access=Access.WRITE,
-         shift_times=_shift_times, expands_to=lambda arguments: inflated_bytes(arguments[3]),
+         shift_times=_shift_times, expands_to=_inflated_bytes,
          find_level=lambda arguments: level_of(arguments[3]))  # fmt: skip
 @incremental
 def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
@@ -178,10 +185,13 @@ def _small_hash(payload: bytes, may_be_dense: bool) -> PackedCollection | None:
     count = len({pairs[at] for at in range(0, len(pairs), 2)})
     if not 0 < count <= MEMBERS_MAX or 2 * count != len(pairs):
         return None
-    data = encode_exactly([1, *pairs])
+    data = encode([1, *pairs])
+    if len(data) <= TINY_BYTES:  # as HSET stores it
+        return PackedCollection(EMPTY_HASH.number, data)
     if len(data) > PACKED_BYTES_MAX:
         return None
-    return PackedCollection(EMPTY_HASH.number, as_dense(data, OF_TABLE) if may_be_dense else data)
+    data = as_dense(data, OF_TABLE) if may_be_dense else data
+    return PackedCollection(EMPTY_HASH.number, bytes(memoryview(data)))  # no spare capacity
 
 
 def _loaded(payload: bytes, ahead_ms: int, has_stream_options: bool) -> Incremental[Value]:
