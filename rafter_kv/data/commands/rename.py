@@ -143,7 +143,7 @@ def _move(
 ) -> None:
     """Move a value with its deadline, overwriting the destination."""
     deadline_ms = keyspace.deadline_ms(key)
-    keyspace.remove(key, b"rename_from" if target is keyspace else b"move_from")
+    keyspace.remove(key, b"rename_from" if target is keyspace else b"move_from", is_moved=True)
     target.put(destination, value, b"rename_to" if target is keyspace else b"move_to")
     if deadline_ms is not None:
         target.set_deadline(destination, deadline_ms, b"")

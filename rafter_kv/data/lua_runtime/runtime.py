@@ -16,7 +16,7 @@ from rafter_kv.data.lua_runtime.program import SOURCE_BYTES_MAX, CompileError, F
 from rafter_kv.data.lua_runtime.program import Program as Program  # noqa: PLC0414 - public
 from rafter_kv.data.lua_runtime.source_cache import SourceCache
 from rafter_kv.data.lua_runtime.sources import read_script
-from rafter_kv.data.lua_runtime.stopped import ScriptStopped as ScriptStopped  # noqa: PLC0414 - public
+from rafter_kv.data.lua_runtime.stopped import ScriptStopped as ScriptStopped  # noqa: PLC0414 - API
 from rafter_kv.data.state.scripts import script_name
 from rafter_kv.results import CommandError, Result, printable
 

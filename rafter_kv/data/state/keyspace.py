@@ -655,11 +655,11 @@ class KeySpace:
             for _ in range(1, uses):
                 self.usage.touch(self.table.bucket_of(key), key)
 
-    def remove(self, key: bytes, event: bytes = b"del") -> bool:
+    def remove(self, key: bytes, event: bytes = b"del", is_moved: bool = False) -> bool:
         """Remove a key and its deadline; return whether it existed, even if expired."""
         if self.events is not None and self.is_due(key, self.events.now_ms):
             event = b"expired"
-        if not self._remove(key):
+        if not self._remove(key, is_moved):
             return False
         self.note(REMOVED, key, event)
         return True
@@ -696,7 +696,7 @@ class KeySpace:
             else:
                 self.watched.pop(key, None)
 
-    def _remove(self, key: bytes) -> bool:
+    def _remove(self, key: bytes, is_moved: bool = False) -> bool:
         self._keep(key)
         value = self.table.pop(key)
         if value is None:
@@ -705,7 +705,7 @@ class KeySpace:
         if self.usage is not None:
             self.usage.forget(number, key)
         self._moving_replaced(number, key, -1)
-        self._drop(key, value)
+        self._drop(key, value, is_moved)
         return True
 
     def deadline_ms(self, key: bytes) -> int | None:
@@ -776,8 +776,8 @@ class KeySpace:
             if self.awaited and key in self.awaited:
                 self.touched[key] = None
 
-    def _drop(self, key: bytes, value: Value) -> None:
-        """Record that a value has left its key."""
+    def _drop(self, key: bytes, value: Value, is_moved: bool = False) -> None:
+        """Record that a value has left its key, and free it unless it `is_moved` to another."""
         if isinstance(value, bytes):
             return
         self._index_fields(key, 0)
@@ -787,7 +787,7 @@ class KeySpace:
             return
         self._unpacked.keys.pop(key, None)
         value.is_dropped = True
-        if value.counted_bytes > _SMALL_BYTES:
+        if value.counted_bytes > _SMALL_BYTES and not is_moved:
             self._dropped_bytes += value.counted_bytes
             if self._dropped_bytes > LARGE_BYTES:
                 self.lazy_free(value.allocations())

@@ -20,6 +20,7 @@ from mypy_extensions import mypyc_attr
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.algorithms.patterns import parse_pattern
 from rafter_kv.data.command_spec import CommandSpec, Trait
+from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.keys import SCAN_COUNT_MAX, scan_options
 from rafter_kv.data.commands.rename import parse_database
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
@@ -129,6 +130,8 @@ class AppliedState(Base):
                 return value, deadline_ms or None
             if isinstance(value, PackedCollection) and value.number != EXPIRING_HASH:
                 return value.unpack(), deadline_ms or None
+            if isinstance(value, PackedCollection) and (keyspace.next_change_ms(key) or 0) > now_ms:
+                return value, deadline_ms or None  # unpacking takes long, and may not be needed
         value = keyspace.look_at(key, now_ms)
         if not isinstance(value, Collection):
             return value, keyspace.deadline_ms(key)
@@ -511,11 +514,14 @@ class Overlay:
 
     def _write_all_keys(self, layer: _Layer, command: Arguments) -> Result:
         name = command[0]
-        layers = [layer] if name == b"FLUSHDB" else [*map(self._layer, range(DATABASES))]
+        layers = [*map(self._layer, range(DATABASES))] if name == b"FLUSHALL" else [layer]
+        if name == b"SWAPDB":
+            numbers = [parse_integer(word) for word in command[1:]]
+            layers = [self._layer(n) for n in numbers if n is not None and 0 <= n < DATABASES]
         result = begin_command(layer.keyspace, command, self.now_ms)
         if result == OK and name == b"SWAPDB":
             one, other = parse_database(command[1]), parse_database(command[2])
-            self._layers[one], self._layers[other] = layers[other], layers[one]
+            self._layers[one], self._layers[other] = layers[1], layers[0]
         elif result == OK:
             for flushed in layers:
                 flushed.below, flushed.shadowed = None, {}

@@ -203,6 +203,7 @@ class KeyTable:
         self._count(key, value, 1)
         if self.objects[number] is NO_KEYS:
             self.objects[number] = {}
+            self.pages.touched[number] = 1
         self.objects[number][key] = value
         old_ms = 0 if old is None else deadlines.get(number, key) or 0
         if deadline_ms and deadline_ms != old_ms:
@@ -265,6 +266,9 @@ class KeyTable:
                 break
             left -= size
             number += 1
+            if not size:
+                following = self.pages.touched.find(1, number)
+                number = BUCKET_COUNT if following < 0 else following
         return number, left
 
     def emptied(self) -> KeyTable:
@@ -345,5 +349,7 @@ class KeyTable:
 
     def allocations(self) -> list[Sized]:
         """Return the parts to free incrementally once the table is dropped. It stays readable."""
-        buckets = [RemovedBuckets([*self.objects]), RemovedBuckets([*self.pages.buckets])]
-        return [*buckets, *self.object_deadlines.parts()]
+        parts: list[Sized] = [RemovedBuckets(self.objects)] if self._object_count else []
+        if self.pages.count:
+            parts.append(RemovedBuckets(self.pages.buckets))
+        return parts + self.object_deadlines.parts()

@@ -167,11 +167,14 @@ class PageTable:
         "deadlines",
         "expiring",
         "page",
+        "touched",
         "used_bytes",
     )
 
     def __init__(self) -> None:
         self.buckets = _NO_BUCKETS
+        self.touched = bytearray(len(_NO_BUCKETS))
+        """1 for each bucket that has ever had a key, as a record or as an object."""
         self.count = self.expiring = self.collections = self.used_bytes = 0
         self.deadlines = MinTree()
         """The earliest deadline of each bucket."""
@@ -262,6 +265,7 @@ class PageTable:
             if self.buckets is _NO_BUCKETS:
                 self.buckets = _NO_BUCKETS.copy()
             bucket = self.buckets[number] = PageBucket()
+            self.touched[number] = 1
         return bucket
 
     def _count_all(self, bucket: PageBucket, page: bytes, sign: int) -> None:

@@ -55,6 +55,14 @@ class Machine:
         return list(freeing(self.parts))
 
 
+@pytest.mark.parametrize("command", [b"RENAME k other", b"MOVE k 1"])
+def test_a_value_that_moves_is_not_walked_to_be_freed(command: bytes) -> None:
+    state = Machine(*FILLING["list"])
+    state.parts.clear()
+    state.apply(1, command.split())
+    assert state.steps() == []
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", FILLING)
 @pytest.mark.parametrize(

@@ -193,3 +193,12 @@ def test_a_scan_pauses_while_it_matches_a_costly_pattern() -> None:
 
     assert overlay.fiber.begin(scan)
     overlay.fiber.cancel()
+
+
+def test_deadlines_of_an_idle_hash_change_only_in_the_overlay() -> None:
+    lines = (
+        b"HSETEX h PX 90000 FIELDS 2 a 1 b 2,HPEXPIRE h 500 FIELDS 1 a,HGETEX h PX 70 FIELDS 1 b,"
+        b"HPTTL h FIELDS 2 a b,HSET h c 3,HGETALL h"
+    )
+    steps = steps_of([tuple(line.split()) for line in lines.split(b",")])
+    compare(steps[:1], steps[1:4], steps[4:], steps[2:])
