@@ -214,7 +214,11 @@ def _parsing(
         patterns += [pattern for pattern, access in page if access == READ_WRITE]
         limited += [item for item in page if item[1] != READ_WRITE]
         yield len(page)
-    about_commands = [*draft.about_commands.values()]
+    about_commands: list[bytes] = []
+    for numbers in pages_of(range(len(draft.about_commands))):  # frees the keys gradually
+        about_commands += [draft.about_commands.popitem()[1] for _ in numbers]
+        yield len(numbers)
+    about_commands.reverse()
     if not about_commands or about_commands[0][1:] != b"@all":
         about_commands.insert(0, b"-@all")
     allowed = yield from _allowed(about_commands, commands)
@@ -228,10 +232,7 @@ def _parsing(
         limited_patterns=tuple(limited),
         channels=tuple(draft.channels),
     )
-    selectors, unused = draft.selectors, [draft.patterns, draft.about_commands]
-    del draft
-    yield from freeing(unused)
-    return user, allowed, selectors
+    return user, allowed, draft.selectors
 
 
 def _selector_rules(first: bytes, remaining: Iterator[bytes]) -> Incremental[list[bytes]]:
