@@ -52,6 +52,7 @@ from rafter_kv.data.machine.steps import (
     TRANSACTION,
     VERSION,
     WATCH,
+    as_tuples,
     begin_batch,
     fit_results,
     step_of,
@@ -364,6 +365,7 @@ class KeyValueMachine(MachineState):
         if len(commands) > 0 and commands[0][0] == TOGETHER:
             if step_of(commands)[0] == HOLD:
                 self._replies.begin([])  # a dropped value would look like a missing key
+                commands = yield from as_tuples(commands)
             known, waiting = begin_batch(
                 self._transactions, commands, self._timestamp_ms, self._databases
             )

@@ -36,6 +36,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.costs import INLINE_BUDGET, Incremental, pages_of
 from rafter_kv.data.command_spec import Routing
 from rafter_kv.data.commands.scripts import LOW_MEMORY, WITHOUT_KEYS
 from rafter_kv.data.commands.table import DATA_COMMANDS
@@ -171,6 +172,17 @@ def begin_batch(
     else:
         waiting = following
     return [*results, told_ms] if is_timed else results, waiting
+
+
+def as_tuples(commands: Sequence[Arguments]) -> Incremental[Sequence[Arguments]]:
+    """Convert many commands to the form that HOLD stores, which `begin_batch` would do at once."""
+    if len(commands) <= INLINE_BUDGET:
+        return commands
+    converted: list[Arguments] = []
+    for page in pages_of(commands):
+        converted += map(tuple, page)
+        yield len(page)
+    return converted
 
 
 def timing(time_ms: int = 0, wait_ms: int = 0) -> list[bytes]:

@@ -9,7 +9,8 @@ from rafter_core.slices import Slices, Work
 from rafter_kv.data.command_spec import CommandSpec
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.table import DATA_COMMANDS
-from rafter_kv.data.machine.steps import TRANSACTION
+from rafter_kv.data.machine.steps import RESULT, TRANSACTION
+from rafter_kv.data.machine.wall_times import unit_of_result
 from rafter_kv.data.state.databases import split_database, with_database
 from rafter_kv.results import OK, Result, wrong_arity
 from rafter_kv.server.dispatch.keyless import ask_groups
@@ -40,6 +41,7 @@ from rafter_kv.server.transactions.planner import (
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import Groups
 
+_PLAIN_RESULT: Final = [RESULT]
 _LIFETIME_MAX: Final = 1 << 32
 """A TTL up to this value is valid in both seconds and milliseconds."""
 
@@ -47,13 +49,15 @@ _LIFETIME_MAX: Final = 1 << 32
 class GroupPart:
     """What one group does for a transaction. It may have only `watched` keys."""
 
-    __slots__ = ("_positions", "_slices", "_slots", "commands", "is_foreseen", "watched")
+    __slots__ = ("_positions", "_slices", "_slots", "commands", "is_foreseen", "places", "watched")
 
     def __init__(self, slices: Slices | None = None) -> None:
         self._slices = slices
         self.commands: list[list[bytes]] = []
         self.is_foreseen = True
         """Whether each command returns OK, whatever it finds."""
+        self.places: list[list[bytes]] = []
+        """A RESULT for each command, which asks for its result at the end of a commit."""
         self.watched: list[bytes] = []
         self._slots: list[Replies] = []
         self._positions: list[int] = []
@@ -61,6 +65,8 @@ class GroupPart:
     def add(self, command: list[bytes], slot: Replies, position: int) -> None:
         """Append a command with its database prefix, and where its result belongs."""
         self.commands.append(command)
+        unit = unit_of_result(command)
+        self.places.append([RESULT, b"%d" % unit] if unit else _PLAIN_RESULT)
         self.is_foreseen = self.is_foreseen and _returns_ok(command)
         self._slots.append(slot)
         self._positions.append(position)
@@ -68,6 +74,7 @@ class GroupPart:
     def extend(self, other: GroupPart) -> None:
         """Append the commands and the watched keys of another transaction."""
         self.commands += other.commands
+        self.places += other.places
         self.is_foreseen = self.is_foreseen and other.is_foreseen
         self.watched += other.watched
         self._slots += other._slots

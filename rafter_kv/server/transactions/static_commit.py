@@ -11,15 +11,13 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.sessions.outcome import Outcome, Status
-from rafter_kv.data.machine.steps import HELD, RESULT
-from rafter_kv.data.machine.wall_times import unit_of_result
-from rafter_kv.data.state.databases import names_in
+from rafter_kv.data.machine.steps import HELD
 from rafter_kv.data.state.transactions import with_hold_seconds
 from rafter_kv.results import OK
 from rafter_kv.server.front_end.in_flight.reply_slot import REPLY_LOST
 from rafter_kv.server.front_end.in_flight.transaction import End
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
-from rafter_kv.server.transactions.commit import Answer, Commands, Commit, Lane
+from rafter_kv.server.transactions.commit import Answer, Commit, Lane
 from rafter_kv.server.transactions.division import GroupPart
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, TOO_MANY
 
@@ -130,7 +128,7 @@ class StaticCommit:
                 self._lane.deadline_seconds = (
                     self._now_seconds() + _FINISH_PHASES * self.phase_seconds
                 )
-            places = {group: _places_for_results(part) for group, part in parts.items()}
+            places = {group: part.places for group, part in parts.items()}
             self._awaited, self._then = self._commit.finish(places, is_awaited=True), self._finished
 
     def _finished(self, answers: list[Answer]) -> None:
@@ -148,12 +146,3 @@ class StaticCommit:
         self._commit.abort()
         self._lane.close()
         self._end(outcome)
-
-
-def _places_for_results(part: GroupPart) -> Commands:
-    names = names_in(part.commands)
-    places: dict[bytes, list[bytes]] = {}
-    for name in set(names):
-        unit = unit_of_result([name])
-        places[name] = [RESULT, b"%d" % unit] if unit else [RESULT]
-    return [places[name] for name in names]
