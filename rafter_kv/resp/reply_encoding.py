@@ -6,11 +6,14 @@ for replies of a connection's own commands.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.resp.double_text import double_text
 from rafter_kv.resp.marked_values import Encoded, SetReply, Verbatim
 from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, OK, PAIRS, SET, LongResult, PagedArray
+
+if TYPE_CHECKING:
+    from rafter_kv.results import Result
 
 CHUNK_BYTES: Final = 512 << 10
 """The budget of one write to a client. A longer reply is encoded as the client reads it."""
@@ -279,3 +282,30 @@ def _scalar(value: object, is_new: bool) -> bytes:
     if isinstance(value, str):
         return _line(value)
     raise TypeError(f"{type(value).__name__} is no result of a command")
+
+
+def encode_push(parts: list[Result], protocol: int) -> bytes:
+    """Return an out-of-band message, such as of Pub/Sub: a push in RESP3, an array in RESP2."""
+    encoded = encode(parts, protocol)
+    return encoded if protocol == 2 else b">" + encoded[1:]
+
+
+class Push:
+    """One push for any number of connections, encoded at most once for each protocol version."""
+
+    __slots__ = ("_encoded_2", "_encoded_3", "_parts")
+
+    def __init__(self, parts: list[Result]) -> None:
+        self._parts = parts
+        self._encoded_2 = b""
+        self._encoded_3 = b""
+
+    def encoded(self, protocol: int) -> bytes:
+        """Return its bytes in protocol version 2 or 3."""
+        if protocol == 2:
+            if not self._encoded_2:
+                self._encoded_2 = encode_push(self._parts, 2)
+            return self._encoded_2
+        if not self._encoded_3:
+            self._encoded_3 = encode_push(self._parts, 3)
+        return self._encoded_3

@@ -15,9 +15,8 @@ from msgspec.structs import replace
 from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.results import OK, CommandError, Result
-from rafter_kv.server.commands.listed_users import ListedUsers
 from rafter_kv.server.commands.table import COMMANDS
-from rafter_kv.server.commands.user_rules import RulesError, lines_of, parse_user
+from rafter_kv.server.commands.user_rules import ListedUsers, RulesError, lines_of, parse_user
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, User
 from rafter_kv.server.front_end.acl.user_list import EditUsers, Finish
 from rafter_kv.server.front_end.monitoring.command_watch import USE_USERS

@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import Any, Final
 
-from rafter_core.slices import Slices
+from rafter_core.slices import STEPS_PER_TURN, Slices, Work
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.effects import EFFECTS, pack_effects, time_of
 from rafter_kv.data.machine.machine import KeyValueMachine
@@ -35,13 +35,13 @@ from rafter_kv.data.state.databases import split_database
 from rafter_kv.data.state.transactions import hold_seconds
 from rafter_kv.results import CHANGED, OK, Arguments, CommandError, PagedArray, Result, in_parts
 from rafter_kv.server.script_effects.evaluator import Claim, Evaluator
-from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.fiber import Fiber, Gate
 from rafter_kv.server.script_effects.script_run import LocalWorkspaces
-from rafterd.kv_service.entry_gate import EntryGate
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lock_admission import may_touch, refuse
 from rafterd.kv_service.long_answers import answer_in_pages
 from rafterd.kv_service.read_barrier import may_expire
+from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.routing.clock import LEAP_MILLISECONDS_MIN
 from rafterd.multiraft.routing.requests import ReplyStatus, Request
 
@@ -50,6 +50,9 @@ LEASE_MILLISECONDS: Final = 1000
 _NEVER_MS: Final = (1 << 62) - 1
 
 MakeEvaluator = Callable[[int, Fiber, Claim], Evaluator]
+
+_HELD_TURNS_MAX: Final = 16
+"""Loop iterations that the next entry waits for a woken fiber, which may have been cancelled."""
 
 
 class _Workspace:
@@ -418,3 +421,34 @@ class Workspaces(LocalWorkspaces):
 def _named(header: Arguments) -> dict[bytes, None] | None:
     """Return the keys that an OPEN asks for; None for all."""
     return None if header[3] == b"1" else dict.fromkeys(header[4:])
+
+
+class EntryGate(Gate):
+    """Keeps fibers that read a group's state from running while an entry is half applied.
+
+    Waiting fibers get a turn even if long entries never cease.
+    """
+
+    def __init__(self, replica: Replica, machine: KeyValueMachine) -> None:
+        self._replica = replica
+        self._machine = machine
+        self._is_expecting = False
+
+    def is_closed(self) -> bool:
+        self._is_expecting = False
+        return self._machine.is_mid_entry
+
+    def call_when_open(self, wake: Callable[[], None]) -> bool:
+        """See `Gate`. Unless the replica is busy, the entry is being applied up the stack."""
+        replica = self._replica
+        if replica.is_busy:
+            replica.add_slow_read(self._give_turn(wake))
+        return replica.is_busy
+
+    def _give_turn(self, wake: Callable[[], None]) -> Work:
+        """Wake a fiber, and delay the next entry until a fiber reaches the gate."""
+        wake()
+        self._is_expecting, turns = True, 0
+        while self._is_expecting and turns < _HELD_TURNS_MAX:
+            turns += 1
+            yield STEPS_PER_TURN

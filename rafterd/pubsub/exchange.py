@@ -16,8 +16,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
-from rafter_kv.server.front_end.message_hub import KINDS
-from rafter_kv.server.pubsub.local_hub import LocalHub, counted_names
+from rafter_kv.server.front_end.message_hub import KINDS, LocalHub, counted_names
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import PayloadError

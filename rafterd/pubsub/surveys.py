@@ -13,7 +13,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
-from rafter_kv.server.pubsub.local_hub import LocalHub
+from rafter_kv.server.front_end.message_hub import LocalHub
 from rafter_transport.payload import PayloadError
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers

@@ -13,8 +13,7 @@ from typing import Final, cast
 from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.password import Password
 from rafter_kv.resp.marked_values import Verbatim
-from rafter_kv.resp.push_encoding import encode_push
-from rafter_kv.resp.reply_encoding import encode
+from rafter_kv.resp.reply_encoding import encode, encode_push
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.results import OK, SYNTAX_ERROR, Result, wrong_arity

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.front_end.front_end import ClientRegistry
-from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, LocalHub
 from rafter_kv.server.front_end.monitoring.client_statistics import (
     CALLS,
     ERRORS_MAX,
@@ -22,7 +22,6 @@ from rafter_kv.server.front_end.monitoring.client_statistics import (
     ROW_WORDS,
     ClientStatistics,
 )
-from rafter_kv.server.pubsub.local_hub import LocalHub
 from rafterd.counters import Counter
 from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.shared import COUNTER_WORDS, STATISTICS_WORDS, WORD_BYTES, SharedState

@@ -23,13 +23,13 @@ from rafter_kv.server.front_end.front_end import (
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaits
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.server.front_end.message_hub import LocalHub
 from rafter_kv.server.front_end.monitoring.command_watch import (
     LOAD_USERS,
     SAVE_USERS,
     USE_USERS,
     WatchSettings,
 )
-from rafter_kv.server.pubsub.local_hub import LocalHub
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.server.transactions.coordinator import Coordinator
 from rafter_kv.slot_table import SlotTable

@@ -22,7 +22,7 @@ from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
-from rafter_kv.server.pubsub.local_hub import LocalHub
+from rafter_kv.server.front_end.message_hub import LocalHub
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import group_by_slot

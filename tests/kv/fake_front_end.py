@@ -55,9 +55,8 @@ from rafter_kv.server.front_end.discovery.topology import ClusterView, GroupView
 from rafter_kv.server.front_end.front_end import ClientConnection, ClientLimits, ClientRegistry
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter, KeyWaits
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
-from rafter_kv.server.front_end.message_hub import CHANNEL, SHARD_CHANNEL, Subscriber
+from rafter_kv.server.front_end.message_hub import CHANNEL, SHARD_CHANNEL, LocalHub, Subscriber
 from rafter_kv.server.front_end.monitoring.command_watch import USE_USERS
-from rafter_kv.server.pubsub.local_hub import LocalHub
 from rafter_kv.server.script_effects.evaluator import Evaluator
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.overlay import AppliedState, Overlay

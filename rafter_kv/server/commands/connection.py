@@ -1,4 +1,4 @@
-"""Commands about the connection itself: its protocol, name and identity."""
+"""Commands about connections: the protocol, name and login of one's own, and CLIENT."""
 
 from __future__ import annotations
 
@@ -10,13 +10,17 @@ from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import ALL_SUCCEEDED, EVERY_SHARD, VARIES
 from rafter_kv.data.commands.rename import parse_database
-from rafter_kv.resp.marked_values import Verbatim
+from rafter_kv.resp.marked_values import Encoded, Verbatim
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
-from rafter_kv.server.commands import client_kill, client_pause, client_reply, tracking
+from rafter_kv.server.commands import tracking
 from rafter_kv.server.commands.authentication import log_in, user_without_login
 from rafter_kv.server.commands.client_line import client_line
-from rafter_kv.server.commands.client_queries import LIST_CLIENTS, UNBLOCK_CLIENT
-from rafter_kv.server.commands.every_shard import ask_shards
+from rafter_kv.server.commands.client_queries import (
+    CLIENT_TYPES,
+    KILL_CLIENTS,
+    LIST_CLIENTS,
+    UNBLOCK_CLIENT,
+)
 from rafter_kv.server.commands.local_command import (
     ADMIN,
     FAST,
@@ -24,8 +28,11 @@ from rafter_kv.server.commands.local_command import (
     quoted,
     server_commands,
 )
-from rafter_kv.server.commands.long_handlers import incremental
-from rafter_kv.server.front_end.acl.user import EVERYTHING
+from rafter_kv.server.commands.long_handlers import ask_shards, incremental
+from rafter_kv.server.front_end.acl.user import DEFAULT_USER, EVERYTHING
+from rafter_kv.server.front_end.front_end import ALL_COMMANDS
+from rafter_kv.server.front_end.in_flight.reply_slot import SilentSlot
+from rafter_kv.server.front_end.monitoring.command_watch import PAUSE, UNPAUSE
 from rafter_kv.version import REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -81,7 +88,7 @@ def _reset(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.front_end.messages.forget(connection)
     connection.front_end.tracked_keys.end(connection.client_id, connection)
     connection.front_end.clients.watch.end_monitor(connection)
-    client_reply.hear_again(connection)
+    _hear_again(connection)
     connection.user = EVERYTHING
     connection.choose_commands()
     user = user_without_login(connection.front_end)
@@ -261,7 +268,7 @@ def _client_list(connection: ClientConnection, command: list[bytes]) -> Incremen
     if len(command) > 2:
         option = command[2].upper()
         if option == b"TYPE" and len(command) == 4:
-            error = client_kill.refuse_type(command[3])
+            error = _refuse_type(command[3])
             if error is not None:
                 return error
             filters.append((option, command[3]))
@@ -275,6 +282,115 @@ def _client_list(connection: ClientConnection, command: list[bytes]) -> Incremen
             return SYNTAX_ERROR
     query = [LIST_CLIENTS, connection.client_id, filters]
     return ask_shards(connection, query, lambda answers: Verbatim(b"".join(answers)))
+
+
+@local(b"CLIENT|KILL", -3, ADMIN, "2.4.0", "Closes connections.",
+       "O(N) where N is the number of client connections.",
+       differs="Commands that were already received are still answered.")  # fmt: skip
+@incremental
+def _client_kill(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
+    """CLIENT KILL address, or CLIENT KILL with filters, all of which must fit."""
+    if len(command) == 3:
+        query = [KILL_CLIENTS, connection.client_id, False, [(b"ADDR", command[2])]]
+        return ask_shards(
+            connection, query, lambda closed: OK if any(closed) else "-ERR No such client"
+        )
+    if len(command) % 2:
+        return SYNTAX_ERROR
+    wanted: dict[bytes, dict[bytes, None]] = {}
+    skips_own = True
+    for word, value in zip(command[2::2], command[3::2], strict=True):
+        yield CHANGE_COST
+        option = word.upper()
+        if option == b"SKIPME" and value.lower() in (b"yes", b"no"):
+            skips_own = value.lower() == b"yes"
+            continue
+        if option not in (b"ID", b"TYPE", b"ADDR", b"LADDR", b"USER", b"MAXAGE"):
+            return SYNTAX_ERROR
+        error = _refuse_filter(connection, option, value)
+        if error is not None:
+            return error
+        values = wanted.setdefault(option, {})
+        if option == b"MAXAGE":
+            wanted[option] = {max([value, *values], key=int): None}
+        elif len(values) < 2:  # no client fits two values
+            values[value.lower() if option == b"TYPE" else value] = None
+    filters = [(option, value) for option, values in wanted.items() for value in values]
+    return ask_shards(connection, [KILL_CLIENTS, connection.client_id, skips_own, filters], sum)
+
+
+def _refuse_filter(connection: ClientConnection, option: bytes, value: bytes) -> str | None:
+    """Return the error for an invalid option value, if any."""
+    if option == b"ID":
+        number = parse_integer(value)
+        return "-ERR client-id should be greater than 0" if number is None or number < 1 else None
+    if option == b"MAXAGE":
+        seconds = parse_integer(value)
+        if seconds is None:
+            return "-ERR maxage is not an integer or out of range"
+        return "-ERR maxage should be greater than 0" if seconds < 1 else None
+    if option == b"TYPE":
+        return _refuse_type(value)
+    users = connection.front_end.clients.users
+    if option == b"USER" and value != DEFAULT_USER and value not in users:
+        return f"-ERR No such user '{quoted(value)}'"
+    return None
+
+
+def _refuse_type(value: bytes) -> str | None:
+    """Return the error for an unknown client type, if any."""
+    return None if value.lower() in CLIENT_TYPES else f"-ERR Unknown client type '{quoted(value)}'"
+
+
+@local(b"CLIENT|PAUSE", -3, ADMIN, "2.9.50", "Suspends command processing.",
+       differs="Pauses only this node's clients. Other nodes keep serving all keys.")  # fmt: skip
+def _pause(connection: ClientConnection, command: list[bytes]) -> Result:
+    if len(command) > 4:
+        return SYNTAX_ERROR
+    holds_all = True
+    if len(command) == 4:
+        mode = command[3].upper()
+        if mode not in (b"WRITE", b"ALL"):
+            return "-ERR CLIENT PAUSE mode must be WRITE or ALL"
+        holds_all = mode == b"ALL"
+    milliseconds = parse_integer(command[2])
+    if milliseconds is None:
+        return "-ERR timeout is not an integer or out of range"
+    if milliseconds < 0:
+        return "-ERR timeout is negative"
+    connection.pause_commands()  # later commands may have to wait
+    query = [PAUSE, monotonic() + milliseconds / 1000, holds_all]
+    return ask_shards(connection, query, lambda _answers: OK)
+
+
+@local(b"CLIENT|UNPAUSE", 2, ADMIN, "6.2.0", "Resumes command processing.",
+       "O(N) where N is the number of paused clients")  # fmt: skip
+def _unpause(connection: ClientConnection, _command: list[bytes]) -> Result:
+    return ask_shards(connection, [UNPAUSE], lambda _answers: OK)
+
+
+@local(b"CLIENT|REPLY", 3, NO_SCRIPT, "3.2.0", "Turns replies on or off.")
+def _reply(connection: ClientConnection, command: list[bytes]) -> Result:
+    mode = command[2].upper()
+    if mode == b"ON":
+        _hear_again(connection)
+        return OK
+    if mode == b"OFF":
+        connection.silent_count = ALL_COMMANDS
+    elif mode == b"SKIP":
+        connection.silent_count = max(1, connection.silent_count)
+    else:
+        return SYNTAX_ERROR
+    connection.pause_commands()
+    return Encoded(b"")
+
+
+def _hear_again(connection: ClientConnection) -> None:
+    """Turn replies back on, starting with the current command."""
+    connection.silent_count = 0
+    slot = connection.current_slot
+    if isinstance(slot, SilentSlot):
+        slot.silent_count = min(slot.silent_count, connection.current_position)
 
 
 _CLIENT_HELP: Final = (
@@ -300,12 +416,29 @@ _CLIENT_HELP: Final = (
     "    Assign the name <name> to the current connection.",
     "UNBLOCK <clientid> [TIMEOUT|ERROR]",
     "    Unblock the specified blocked client.",
+    "KILL <ip:port>",
+    "    Kill connection made from <ip:port>.",
+    "KILL <option> <value> [<option> <value> [...]]",
+    "    Kill connections. Options are:",
+    "    * ADDR (<ip:port>|<unixsocket>:0)",
+    "      Kill connections made from the specified address",
+    "    * LADDR (<ip:port>|<unixsocket>:0)",
+    "      Kill connections made to specified local address",
+    "    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)",
+    "      Kill connections by type.",
+    "    * USER <username>",
+    "      Kill connections authenticated by <username>.",
+    "    * MAXAGE <maxage>",
+    "      Kill connections older than the specified age.",
+    "    * SKIPME (YES|NO)",
+    "      Skip killing current connection (default: yes).",
+    "PAUSE <timeout> [WRITE|ALL]",
+    "    Suspend all, or just write, clients for <timeout> milliseconds.",
+    "UNPAUSE",
+    "    Stop the current client pause, resuming traffic.",
+    "REPLY (ON|OFF|SKIP)",
+    "    Control the replies sent to the current connection.",
 )
 
 
-local.container(
-    b"CLIENT",
-    "2.4.0",
-    "client connection",
-    (*_CLIENT_HELP, *client_kill.HELP, *client_pause.HELP, *client_reply.HELP, *tracking.HELP),
-)
+local.container(b"CLIENT", "2.4.0", "client connection", (*_CLIENT_HELP, *tracking.HELP))

@@ -14,8 +14,8 @@ from rafter_kv.data.state.event_classes import CLASS_LETTERS, canonical_classes
 from rafter_kv.data.state.feed_definition import MAXLEN_DEFAULT, FeedDefinition, unpack_definition
 from rafter_kv.results import SYNTAX_ERROR, WRONG_TYPE, CommandError, Result, is_error
 from rafter_kv.server.commands.local_command import server_commands
+from rafter_kv.server.commands.long_handlers import reply_later
 from rafter_kv.server.front_end.acl.user import READ, User
-from rafter_kv.server.front_end.cluster_settings import reply_later
 from rafter_kv.server.front_end.in_flight.reply_slot import (
     PENDING,
     Answers,

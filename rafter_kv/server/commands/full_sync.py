@@ -30,7 +30,7 @@ from rafter_kv.server.commands.dialogues import (
 )
 from rafter_kv.server.commands.local_command import ADMIN, quoted, server_commands
 from rafter_kv.server.commands.long_handlers import incremental
-from rafter_kv.server.commands.revocation import require_permission
+from rafter_kv.server.commands.permissions import require_permission
 
 if TYPE_CHECKING:
     from rafter_kv.results import Result

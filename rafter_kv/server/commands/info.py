@@ -1,4 +1,4 @@
-"""Commands about the server: INFO, TIME, RAFTER.STATUS, and the refusals of others."""
+"""Commands about the server: INFO, TIME, MONITOR, RAFTER.STATUS, and the refusals of others."""
 
 from __future__ import annotations
 
@@ -219,6 +219,14 @@ def _lead(connection: ClientConnection, command: list[bytes]) -> Result:
     position = connection.current_position
     connection.front_end.request_leader(int(group), int(node), slot, position)
     return PENDING
+
+
+@local(b"MONITOR", 1, ADMIN, "1.0.0", "Shows all commands as they are executed.")
+def _monitor(connection: ClientConnection, _command: list[bytes]) -> Result:
+    connection.hold_pushes()
+    slot = connection.own_slot()
+    watch = connection.front_end.clients.watch
+    return watch.begin_monitor(connection, slot, connection.current_position)
 
 
 _MODULE_HELP: Final = (

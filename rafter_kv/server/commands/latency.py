@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING, Any, Final
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.commands.declare import ALL_SUCCEEDED, EVERY_NODE, VARIES
 from rafter_kv.resp.marked_values import Verbatim
-from rafter_kv.server.commands.every_shard import ask_shards
 from rafter_kv.server.commands.local_command import ADMIN, quoted, server_commands
-from rafter_kv.server.commands.long_handlers import incremental
-from rafter_kv.server.commands.sparkline import sparkline
+from rafter_kv.server.commands.long_handlers import ask_shards, incremental
 from rafter_kv.server.front_end.monitoring.client_statistics import BUCKETS_AT, CALLS, bucket_end
 from rafter_kv.server.front_end.monitoring.command_watch import FORGET_LATENCIES, LATENCIES
 from rafter_kv.server.front_end.monitoring.latency_history import COMMAND, FAST_COMMAND, SAMPLES_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -41,6 +42,10 @@ _ABOUT: Final = (
 _TIPS: Final = (*VARIES, *EVERY_NODE, "response_policy:special")
 
 local: Final = server_commands(group="server")
+
+_ROWS: Final = 4
+_LEVELS: Final = "_o#"
+"""The characters for increasing fill levels of one cell."""
 
 
 def _ask(connection: ClientConnection, tell: Callable[[Events], Result]) -> Result:
@@ -202,3 +207,29 @@ _HELP: Final = (
     "    If no commands are specified then all histograms are replied.",
 )
 local.container(b"LATENCY", "2.8.13", "latency diagnostics", _HELP)
+
+
+def sparkline(samples: Sequence[tuple[int, str]], scale: Sequence[int]) -> str:
+    """Draw samples (value, label): a column for each, its label below it from top to bottom.
+
+    The lowest value of `scale` has the lowest column, the highest one the highest.
+    """
+    steps = _ROWS * len(_LEVELS)
+    least = min(scale)
+    span = max(scale) - least or 1
+    heights = [min((value - least) * steps // span, steps - 1) for value, _ in samples]
+    lines = []
+    for row in reversed(range(_ROWS)):
+        above = [height - row * len(_LEVELS) for height in heights]
+        lines.append(
+            "".join(
+                " " if level < 0 else _LEVELS[level] if level < len(_LEVELS) else "|"
+                for level in above
+            )
+        )
+    lines.append(" " * len(samples))
+    lines += [
+        "".join(label[at : at + 1] or " " for _, label in samples)
+        for at in range(max(len(label) for _, label in samples))
+    ]
+    return "\n".join(lines) + "\n"

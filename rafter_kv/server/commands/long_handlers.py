@@ -1,20 +1,20 @@
-"""Server commands whose work grows with their arguments, of which there may be a million."""
+"""Server commands that reply later: after long work, or when other shards or nodes have."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.commands.long_commands import run_inline
-from rafter_kv.results import LongCommand
+from rafter_kv.results import LongCommand, Result
+from rafter_kv.server.front_end.acl.user_list import ClusterSettings, Finish
 from rafter_kv.server.front_end.connection_state import Stage
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
 
 if TYPE_CHECKING:
     from rafter_core.slices import Work
     from rafter_kv.costs import Incremental
-    from rafter_kv.results import Result
     from rafter_kv.server.commands.local_command import Handler
     from rafter_kv.server.front_end.front_end import ClientConnection
 
@@ -24,6 +24,7 @@ def incremental(
 ) -> Handler:
     """Turn a generator function into a handler. It may return PENDING, but must not hold.
 
+    For commands whose work grows with their arguments, of which there may be a million.
     If it does not finish at once, the client's next commands wait, except those of its MULTI.
     """
 
@@ -62,4 +63,38 @@ def _continue(connection: ClientConnection, rest: LongCommand) -> Result:
     if holds:
         connection.hold()
     connection.front_end.slices.begin_soon(run())
+    return PENDING
+
+
+def ask_shards(
+    connection: ClientConnection, query: list[Any], join: Callable[[list[Any]], Result]
+) -> Result:
+    """Reply with `join` of all shards' answers, or on a shard's own port, of that shard's.
+
+    The queries are those of `rafter_kv.server.front_end.monitoring.command_watch`.
+    """
+    watch, slot = connection.front_end.clients.watch, connection.own_slot()
+    ask = watch.ask_own if connection.answers_for_shard else watch.ask
+    return ask(query, join, slot, connection.current_position)
+
+
+def replicated_settings(connection: ClientConnection) -> ClusterSettings | None:
+    """Return the cluster's settings, or None if changes apply only to this node."""
+    settings = connection.front_end.clients.user_list.cluster
+    return settings if settings is not None and settings.is_replicated else None
+
+
+def reply_later(connection: ClientConnection, begin: Callable[[Finish], None]) -> Result:
+    """Begin a change. Outside a transaction, the client's next commands wait for it."""
+    slot, position = connection.own_slot(), connection.current_position
+    holds = slot.connection is connection
+    if holds:
+        connection.hold()
+
+    def finish(reply: Result) -> None:
+        deliver((slot,), (position,), (reply,))
+        if holds:
+            connection.release()
+
+    begin(finish)
     return PENDING

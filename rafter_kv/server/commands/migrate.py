@@ -17,7 +17,7 @@ from rafter_kv.data.commands.declare import VARIES
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server.commands.dialogues import Dialogue, asyncio, connect_to_shard, run_as_task
 from rafter_kv.server.commands.local_command import quoted, server_commands
-from rafter_kv.server.commands.revocation import require_permission
+from rafter_kv.server.commands.permissions import require_permission
 
 if TYPE_CHECKING:
     from rafter_kv.results import Arguments, Result

@@ -15,10 +15,10 @@ from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.declare import EACH, ONE
 from rafter_kv.resp.marked_values import Encoded
-from rafter_kv.resp.push_encoding import encode_push
+from rafter_kv.resp.reply_encoding import encode_push
 from rafter_kv.results import finish, unfit_subcommand
 from rafter_kv.server.commands.local_command import server_commands
-from rafter_kv.server.commands.revocation import recheck
+from rafter_kv.server.commands.permissions import recheck
 from rafter_kv.server.front_end.client_memory import NO_ROOM
 from rafter_kv.server.front_end.connection_state import Stage
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Gather, SilentSlot

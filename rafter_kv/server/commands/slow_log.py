@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import ALL_SUCCEEDED, EVERY_NODE, SUMMED, VARIES
 from rafter_kv.results import OK, unfit_subcommand
-from rafter_kv.server.commands.every_shard import ask_shards
 from rafter_kv.server.commands.local_command import server_commands
+from rafter_kv.server.commands.long_handlers import ask_shards
 from rafter_kv.server.front_end.monitoring.command_watch import (
     FORGET_SLOW_COMMANDS,
     SLOW_COMMANDS,

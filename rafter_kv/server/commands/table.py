@@ -6,9 +6,6 @@ from rafter_kv.data.command_spec import CommandSpec, Trait
 from rafter_kv.data.commands.table import DATA_SPECS
 from rafter_kv.server.commands import (
     authentication,
-    client_kill,
-    client_pause,
-    client_reply,
     cluster,
     command,
     configuration,
@@ -20,14 +17,12 @@ from rafter_kv.server.commands import (
     latency,
     memory,
     migrate,
-    monitor,
     nodes,
     persistence,
     pubsub,
     replication,
     scripts,
     sentinel,
-    slot_keys,
     slow_log,
     tracking,
     transactions,
@@ -37,10 +32,9 @@ from rafter_kv.server.commands import (
 from rafter_kv.server.commands.local_command import REGISTRY, with_subcommands
 
 _MODULES: Final = (
-    authentication, client_kill, client_pause, client_reply, cluster, command, configuration,
-    connection, full_sync, images, info, latency, memory, migrate, monitor, nodes, persistence,
-    pubsub, replication, scripts, sentinel, slot_keys, slow_log, tracking, transactions,
-    user_changes, users, feeds,
+    authentication, cluster, command, configuration, connection, full_sync, images, info, latency,
+    memory, migrate, nodes, persistence, pubsub, replication, scripts, sentinel, slow_log, tracking,
+    transactions, user_changes, users, feeds,
 )  # fmt: skip
 _SPECS: Final[list[CommandSpec]] = sorted(
     [*DATA_SPECS, *(spec for each in _MODULES for spec in each.local.specs)],

@@ -14,10 +14,10 @@ from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR
 from rafter_kv.results import finish as finish_work
 from rafter_kv.server.commands.local_command import NO_SCRIPT, quoted, server_commands
+from rafter_kv.server.commands.long_handlers import reply_later
 from rafter_kv.server.front_end.caching.client_tracking import OPT_IN, OPT_OUT, ClientTracking
 from rafter_kv.server.front_end.caching.redirect import LocalRedirect, Redirect
 from rafter_kv.server.front_end.client_memory import NO_ROOM
-from rafter_kv.server.front_end.cluster_settings import reply_later
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -12,7 +12,7 @@ from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.declare import EACH
 from rafter_kv.results import OK
 from rafter_kv.server.commands.local_command import NO_SCRIPT, server_commands
-from rafter_kv.server.front_end.in_flight.queued_commands import QueuedCommands
+from rafter_kv.server.front_end.in_flight.transaction import QueuedCommands
 
 if TYPE_CHECKING:
     from rafter_kv.results import Result

@@ -15,10 +15,10 @@ from rafter_kv.costs import pages_of
 from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.results import OK, CommandError, LongCommand, finish
 from rafter_kv.server.commands.local_command import ADMIN, REGISTRY, quoted, server_commands
+from rafter_kv.server.commands.long_handlers import replicated_settings, reply_later
 from rafter_kv.server.commands.user_rules import RulesError, editing_line, lines_of, parse_users
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER
 from rafter_kv.server.front_end.acl.user_list import EditUnfinished, EditUsers
-from rafter_kv.server.front_end.cluster_settings import replicated_settings, reply_later
 from rafter_kv.server.front_end.monitoring.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
 
 if TYPE_CHECKING:

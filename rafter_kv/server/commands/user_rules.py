@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import re
+from bisect import bisect_right
+from collections.abc import Callable, Iterator, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.slices import freeing
 from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
+from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.results import finish
 from rafter_kv.server.commands.command import all_categories, categories_of, find
-from rafter_kv.server.front_end.acl.pattern_index import PatternIndex
 from rafter_kv.server.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of, key_rule
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Iterable
 
     from rafter_kv.server.commands.command import Commands
 
@@ -49,6 +51,10 @@ _NO_DIGEST: Final = (
 )
 _NOT_THERE: Final = "The password you are trying to remove from the user does not exist"
 _NO_COMMAND: Final = "Unknown command or category name in ACL"
+
+_SPECIAL: Final = re.compile(rb"[*?[\\]")
+_GENERAL: Final = re.compile(rb" (([^ *?[\\]*+)(?!\*? )[^ ]++)")
+"""Among patterns between spaces: one that is neither a name nor a prefix, and its literal start."""
 
 
 class RulesError(Exception):
@@ -387,3 +393,80 @@ def flags_of(user: User) -> list[bytes]:
     """Return the flags of a user, as ACL GETUSER shows them."""
     flags = [b"on" if user.is_on else b"off"]
     return [*flags, b"nopass"] if user.needs_no_password else flags
+
+
+class PatternIndex:
+    """Finds the patterns of a user that match a name, without compiling or trying them all.
+
+    It takes the access that each pattern gives. Patterns contain no spaces.
+    It does nothing before its first use, since a cluster may have thousands of users.
+    """
+
+    def __init__(self, patterns: Mapping[bytes, int]) -> None:
+        self._patterns = patterns
+        self._lengths: list[int] | None = None  # of the literal starts
+        self._general: dict[bytes, list[bytes]] = {}  # by literal start
+        self._compiled: dict[bytes, Callable[[bytes], bool]] = {}
+
+    def gives(self, name: bytes, needed: int) -> bool:
+        """Return whether one pattern matches a name, and gives all the access that is needed."""
+        lengths = self._index() if self._lengths is None else self._lengths
+        special = _SPECIAL.search(name)
+        if special is None and self._allows(name, needed):
+            return True
+        end = len(name) if special is None else special.start()
+        for length in lengths[: bisect_right(lengths, end)]:
+            start = name[:length]
+            if self._allows(start + b"*", needed):
+                return True
+            for pattern in self._general.get(start, ()):
+                if self._allows(pattern, needed) and self._matcher(pattern)(name):
+                    return True
+        return False
+
+    def _allows(self, pattern: bytes, needed: int) -> bool:
+        access = self._patterns.get(pattern)
+        return access is not None and access & needed == needed
+
+    def _matcher(self, pattern: bytes) -> Callable[[bytes], bool]:
+        if pattern not in self._compiled:
+            self._compiled[pattern] = compile_pattern(pattern)
+        return self._compiled[pattern]
+
+    def _index(self) -> list[int]:
+        for pattern, start in _GENERAL.findall(b" %b " % b" ".join(self._patterns)):
+            self._general.setdefault(start, []).append(pattern)
+        prefix_lengths = {length - 1 for length in {*map(len, self._patterns)}}
+        self._lengths = sorted(prefix_lengths.union(map(len, self._general)))
+        return self._lengths
+
+
+class ListedUsers(Mapping[bytes, User]):
+    """The users of `lines`, which has the line of ACL LIST for each name.
+
+    They are parsed at their first use: parsing thousands at once would stall a shard.
+    """
+
+    def __init__(self, lines: Mapping[bytes, bytes], parse: Callable[[bytes], User]) -> None:
+        self.lines = lines
+        self._parse = parse
+        self._parsed: dict[bytes, User] = {}
+
+    def with_lines(self, lines: Mapping[bytes, bytes]) -> ListedUsers:
+        """Return an updated list. Unchanged users are not parsed again."""
+        users = ListedUsers(lines, self._parse)
+        users._parsed = {
+            name: user for name, user in self._parsed.items() if lines.get(name) == self.lines[name]
+        }
+        return users
+
+    def __getitem__(self, name: bytes) -> User:
+        if name not in self._parsed:
+            self._parsed[name] = self._parse(self.lines[name])
+        return self._parsed[name]
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.lines)
+
+    def __len__(self) -> int:
+        return len(self.lines)

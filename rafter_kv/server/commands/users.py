@@ -11,8 +11,6 @@ from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import NOT_AN_INTEGER, OK, unfit_subcommand, wrong_arity
 from rafter_kv.server.commands.command import all_categories, categories_of, find
-from rafter_kv.server.commands.every_shard import ask_shards
-from rafter_kv.server.commands.listed_users import ListedUsers
 from rafter_kv.server.commands.local_command import (
     ADMIN,
     NO_SCRIPT,
@@ -21,9 +19,9 @@ from rafter_kv.server.commands.local_command import (
     quoted,
     server_commands,
 )
-from rafter_kv.server.commands.long_handlers import incremental
+from rafter_kv.server.commands.long_handlers import ask_shards, incremental
 from rafter_kv.server.commands.permissions import checking
-from rafter_kv.server.commands.user_rules import described, flags_of
+from rafter_kv.server.commands.user_rules import ListedUsers, described, flags_of
 from rafter_kv.server.front_end.acl.refusal_log import Refusal
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, EVERYTHING, User
 from rafter_kv.server.front_end.monitoring.command_watch import FORGET_REFUSALS, REFUSALS

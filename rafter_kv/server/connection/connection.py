@@ -18,7 +18,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.server.commands.authentication import user_without_login
-from rafter_kv.server.commands.revocation import may_listen, recheck
+from rafter_kv.server.commands.permissions import may_listen, recheck
 from rafter_kv.server.connection.client_watch import ClientWatch
 from rafter_kv.server.connection.dispatcher import CommandDispatcher
 from rafter_kv.server.connection.endpoints import address, file_number
@@ -38,7 +38,7 @@ from rafter_kv.server.connection.routes import (
     find_route_while_subscribed,
 )
 from rafter_kv.server.connection.shown_commands import show_commands, show_waiting
-from rafter_kv.server.dispatch.other_database import OtherDatabase
+from rafter_kv.server.dispatch.relayed_groups import OtherDatabase
 from rafter_kv.server.front_end.client_memory import LARGE_BYTES, NO_ROOM
 from rafter_kv.server.front_end.connection_state import Activity, Client, Event, Login, Stage
 from rafter_kv.server.front_end.front_end import SLOW_SECONDS_MAX, ClientConnection

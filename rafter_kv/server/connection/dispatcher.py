@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from time import monotonic
 from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
+from rafter_core.sessions.completion import deliver
 from rafter_kv.data.command_spec import CommandSpec
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.machine.effects import MESSAGES
+from rafter_kv.data.machine.plain_reads import PLAIN_READS
+from rafter_kv.data.state.databases import split_database
 from rafter_kv.results import Result, wrong_arity
-from rafter_kv.server.connection.command_order import CommandOrder, has_outage, is_ordered
-from rafter_kv.server.connection.deferred_messages import DeferredMessages, follows_others
-from rafter_kv.server.connection.execution import run_handler
-from rafter_kv.server.connection.postponed_reads import PostponedReads, discard_taken, take_back
+from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.connection.command_order import (
+    AFTER_FAILURE,
+    CommandOrder,
+    has_outage,
+    is_ordered,
+)
+from rafter_kv.server.connection.execution import run_handler, submit_held
 from rafter_kv.server.connection.queueing import queue_commands
 from rafter_kv.server.connection.refusals import (
     answer_unroutable,
@@ -23,17 +31,23 @@ from rafter_kv.server.connection.refusals import (
     refuse_forbidden,
     take_paused,
 )
-from rafter_kv.server.connection.reply_queue import ReplyQueue
+from rafter_kv.server.connection.reply_queue import ReplyQueue, free_replies
 from rafter_kv.server.connection.routes import ROUTES, Route, counted_name, find_route
 from rafter_kv.server.connection.sampled_commands import note_keys, sample_command
-from rafter_kv.server.connection.script_pipelines import submit_scripts
 from rafter_kv.server.connection.shown_commands import shows_scripts
 from rafter_kv.server.connection.slot_rules import is_barrier, needs_own_slot, refuse_writes
-from rafter_kv.server.connection.tracked_commands import end_blocked_read, track
+from rafter_kv.server.connection.tracked_commands import (
+    end_blocked_read,
+    marks_writes,
+    track,
+    valid_spec,
+)
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_run
+from rafter_kv.server.front_end.client_memory import NO_ROOM
 from rafter_kv.server.front_end.connection_state import Activity, Event, Stage
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.server.front_end.in_flight.transaction import Step
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.server.front_end.turns import Turns
 from rafter_kv.slots import slot_of
@@ -41,6 +55,9 @@ from rafter_kv.slots import slot_of
 _LEVEL_POLL_SECONDS: Final = 0.02
 _LEVEL_POLLS_MAX: Final = 250
 """A client waits for a higher feature level for five seconds in all."""
+
+FAILURES_MAX: Final = 30
+_REPEATABLE: Final = PLAIN_READS | {b"PING", b"ECHO"}
 
 
 class CommandDispatcher:
@@ -408,3 +425,190 @@ def _end_http(connection: ClientConnection, slot: ReplySlot) -> None:
     connection.front_end.clients.protocol_errors_total += 1
     reason = "it speaks HTTP: a web page may be trying to send commands"
     connection.front_end.report(connection, reason)
+
+
+def follows_others(slots: deque[ReplySlot]) -> bool:
+    """Return whether commands other than messages may be unanswered, if none is deferred."""
+    name = slots[-1].command
+    return name is None or (len(slots) > 1 and slots[-2].command != name)
+
+
+class DeferredMessages:
+    """PUBLISH in a pipeline: a message leaves when the commands before it have taken effect.
+
+    A slot with messages completes twice: with its other commands, and then with the messages.
+
+    Later commands do not wait for it, which a subscriber cannot tell from slow delivery.
+    `slots` are the connection's unsent replies.
+    """
+
+    def __init__(self, connection: ClientConnection, slots: deque[ReplySlot]) -> None:
+        self._connection = connection
+        self._slots = slots
+        self._positions: dict[ReplySlot, list[int]] = {}
+        self._answered: set[ReplySlot] = set()
+        """The slots that wait only for their messages."""
+        self._refused: set[ReplySlot] = set()
+        self._is_sending = False
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether all messages are answered."""
+        return not (self._positions or self._answered)
+
+    def add(self, slot: ReplySlot, position: int) -> None:
+        """Defer the PUBLISH or SPUBLISH at a position. The caller counts it as answered."""
+        self._positions.setdefault(slot, []).append(position)
+
+    def reopens(self, slot: ReplySlot) -> bool:
+        """Return whether a completed slot must wait again. Call `send` afterwards."""
+        if slot not in self._answered and has_outage(slot.replies):
+            self._refused.update(self._positions)
+        if slot in self._positions:
+            slot.waiting = len(self._positions[slot])
+            self._answered.add(slot)
+            return True
+        self._answered.discard(slot)
+        self._refused.discard(slot)
+        return False
+
+    def send(self) -> None:
+        """Send the messages whose preceding commands are done. After an outage, refuse them."""
+        if self._is_sending or not self._positions:
+            return
+        due: list[ReplySlot] = []
+        for slot in self._slots:
+            if slot.waiting and slot not in self._answered:
+                break
+            if slot in self._positions:
+                due.append(slot)
+        self._is_sending = True
+        for slot in due:
+            for position in self._positions.pop(slot):
+                command = slot.requests[position]
+                result: Result = AFTER_FAILURE
+                if slot not in self._refused:
+                    spec = COMMANDS[command[0]]
+                    result = run_handler(self._connection, spec, command, slot, position)
+                if result is not PENDING:
+                    deliver((slot,), (position,), (result,))
+        self._is_sending = False
+        if due:
+            self.send()  # replies may have let further commands run
+
+
+class PostponedReads:
+    """The first `count` held commands: reads whose replies found no room; see `client_memory`.
+
+    They are repeated in steps that double from one command, so that few replies are built in vain.
+
+    A plain read may be executed later, provided that all commands after it are too. So this works
+    unless the client has sent another kind of command behind it. Then it gets the refusal.
+    """
+
+    __slots__ = ("count", "failures", "has_failed", "is_final", "since_seconds", "step")
+
+    def __init__(self, now_seconds: float) -> None:
+        self.count = 0
+        self.step = 1
+        self.since_seconds = now_seconds
+        self.failures = 0
+        self.has_failed = False
+        """Whether a reply of the current step was dropped."""
+        self.is_final = False
+        """Whether refusals go to the client."""
+
+    def end_step(self, now_seconds: float) -> bool:
+        """Choose the size of the next step; return whether the last one has succeeded."""
+        has_failed, self.has_failed = self.has_failed, False
+        if has_failed:
+            self.step, self.failures = 1, self.failures + 1
+        else:
+            self.step, self.failures, self.since_seconds = 2 * self.step, 0, now_seconds
+        return not has_failed
+
+    def begin_step(self, is_futile: bool) -> int:
+        """Return how many commands to repeat now."""
+        self.is_final = self.is_final or is_futile or self.failures >= FAILURES_MAX
+        count = self.count if self.is_final else min(self.step, self.count)
+        self.count -= count
+        return count
+
+
+def take_back(
+    connection: ClientConnection, replies: ReplyQueue, slot: ReplySlot
+) -> list[list[bytes]]:
+    """Return the commands from a complete slot's first refusal on, if all can be repeated.
+
+    Their replies are discarded. The slots stay in the queue, since pushes may wait for them.
+    """
+    state, tracking = connection.state, connection.tracking
+    if not state.is_open or state.activity is Activity.BLOCKED or NO_ROOM not in slot.replies:
+        return []
+    if (tracking is not None and tracking.mode) or slot not in replies.slots:
+        return []  # CLIENT CACHING has applied to the first attempt only
+    first = slot.replies.index(NO_ROOM)
+    slots = [*replies.slots][replies.slots.index(slot) :]
+    commands: list[list[bytes]] = []
+    for each in slots:
+        end = len(each.replies) if each.kept_count < 0 else each.kept_count
+        if end and (type(each) is not ReplySlot or each.is_shortened or len(each.requests) < end):
+            return []
+        for request in each.requests[first if each is slot else 0 : end]:
+            command = [*split_database(request)[1]]
+            if command[0] not in _REPEATABLE:
+                return []
+            commands.append(command)
+    for each in slots:
+        each.kept_count = first if each is slot else 0
+        if not each.waiting:
+            discard_taken(connection, replies, each)
+    return commands
+
+
+def discard_taken(connection: ClientConnection, replies: ReplyQueue, slot: ReplySlot) -> None:
+    """Remove the replies to the commands that were taken back from a slot, once it is complete."""
+    count = slot.kept_count
+    kept = slot.replies[:count]
+    del slot.replies[:count]
+    replies.commands -= len(slot.replies)
+    free_replies(slot, connection.front_end.slices)
+    slot.replies[:] = kept
+    slot.held_bytes = -1
+    if not count:
+        slot.command, slot.commands = b"", None
+    elif slot.commands is not None:
+        del slot.commands[count:]
+
+
+def submit_scripts(connection: ClientConnection, slot: ReplySlot, first: int) -> int:
+    """Submit the script at a position of a slot, and those after it; hold the connection.
+
+    Returns the position after the last command that was taken.
+
+    A script may touch any key, so it begins when the connection's earlier commands are answered,
+    and later commands wait for it. To keep pipelines fast, the scripts that were read together
+    become one transaction, with the single-key commands between them. Client-side caching sends
+    some commands the same way: see `tracked_commands`.
+    """
+    commands, end = slot.requests, first + 1
+    spec, joins_writes = valid_spec(commands[first]), marks_writes(connection)
+    assert spec is not None, "the caller has checked"
+    commands[first][0] = spec.name
+    may_join = connection.front_end.feature_level >= EFFECTS_LEVEL
+    for at in range(end, len(commands) if may_join else end):
+        route = find_route(commands[at][0])
+        if route is None or not route[1] <= len(commands[at]) <= route[2]:
+            break
+        if route[0] in RUNNING_SCRIPTS or (joins_writes and route[3] and route[4]):
+            end = at + 1
+        elif not route[3]:
+            break
+        commands[at][0] = route[0]
+    steps = [Step(connection.database, commands[at], slot, at) for at in range(first, end)]
+    for step in steps:
+        slot.note(step.position, step.command[0])
+        if len(step.command) > ARGUMENTS_PER_PART_MAX:
+            slot.shorten(step.position)
+    submit_held(connection, steps, is_tracked=True)
+    return end

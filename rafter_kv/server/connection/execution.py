@@ -20,7 +20,7 @@ from rafter_kv.data.machine.effects import MESSAGES
 from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.results import CROSS_SLOT, NO_ARRAY, CommandError, Result, is_error
 from rafter_kv.server.commands.local_command import find_subcommand
-from rafter_kv.server.commands.revocation import recheck, revoked_commands
+from rafter_kv.server.commands.permissions import recheck, revoked_commands
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.connection.command_order import CommandOrder
 from rafter_kv.server.connection.sampled_commands import sample_transaction

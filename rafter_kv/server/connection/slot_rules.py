@@ -14,7 +14,7 @@ from rafter_kv.server.connection.command_order import AFTER_FAILURE
 from rafter_kv.server.connection.routes import ROUTES, find_route
 from rafter_kv.server.connection.tracked_commands import marks_writes, needs_transaction
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, BY_KEYS, is_across
-from rafter_kv.server.front_end.in_flight.queued_commands import QueuedCommands
+from rafter_kv.server.front_end.in_flight.transaction import QueuedCommands
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import ClientConnection, Groups

@@ -32,9 +32,16 @@ from rafter_kv.data.command_spec import NO_WAIT, CommandSpec
 from rafter_kv.data.commands.stream_reading import ReadRequest
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.chains import SKIPPED, chain_header, must_block
-from rafter_kv.data.machine.steps import NOT_STARTED, TOO_LATE
+from rafter_kv.data.machine.steps import (
+    NOT_STARTED,
+    SMALL_ARGUMENTS_MAX,
+    SMALL_BYTES_MAX,
+    SMALL_COMMANDS,
+    TOO_LATE,
+    TRANSACTION_COMMANDS_MAX,
+)
 from rafter_kv.results import BY_KEY, NO_ARRAY, OK, CommandError, Result, is_error
-from rafter_kv.server.dispatch.chaining import followers_of
+from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.front_end.in_flight.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
@@ -547,3 +554,42 @@ def block(
     blocked = BlockedCommand(groups, spec, command, slot, position, keys, parts)
     slot.connection.block(blocked, timeout_seconds)
     return 0
+
+
+def followers_of(
+    requests: list[list[bytes]], is_write: bool, group: int, group_by_slot: Sequence[int]
+) -> list[list[bytes]]:
+    """Return the commands behind the first that may share its batch, with canonical names.
+
+    See `rafter_kv.data.machine.chains`. A blocking read needs no chain, if only reads follow it:
+    their results can be discarded.
+    """
+    followers: list[list[bytes]] = []
+    size_bytes = 0
+    for command in requests[1:TRANSACTION_COMMANDS_MAX]:
+        spec = COMMANDS.get(command[0]) or COMMANDS.get(command[0].upper())
+        if spec is None or len(command) > SMALL_ARGUMENTS_MAX or not spec.accepts(len(command)):
+            break
+        command[0] = spec.name
+        for argument in command:
+            size_bytes += len(argument)
+        if size_bytes > SMALL_BYTES_MAX or not _may_follow(spec, command, is_write):
+            break
+        keys = spec.keys(command)
+        for key in keys:
+            if group_by_slot[slot_of(key)] != group:
+                return followers
+        if not keys:
+            break
+        followers.append(command)
+    return followers
+
+
+def _may_follow(spec: CommandSpec, command: list[bytes], is_write: bool) -> bool:
+    if spec.blocking is None:
+        return is_write and spec.name in SMALL_COMMANDS
+    try:
+        spec.blocking.timeout_seconds(command)
+    except CommandError:
+        return False
+    return spec.is_write == is_write

@@ -34,9 +34,8 @@ if TYPE_CHECKING:
     from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
     from rafter_kv.server.front_end.discovery.topology import ClusterView
     from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaits
-    from rafter_kv.server.front_end.in_flight.queued_commands import QueuedCommands
     from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
-    from rafter_kv.server.front_end.in_flight.transaction import TransactionRunner
+    from rafter_kv.server.front_end.in_flight.transaction import QueuedCommands, TransactionRunner
     from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
     from rafter_kv.server.front_end.message_hub import MessageHub
     from rafter_kv.slot_table import SlotTable

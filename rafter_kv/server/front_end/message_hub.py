@@ -1,21 +1,25 @@
-"""The Pub/Sub interface of one shard's commands and connections.
-
-`server.pubsub.local_hub` implements `MessageHub` for one process. `rafterd` adds the other
-shards and nodes.
-"""
+"""Publish and subscribe among the connections of one shard."""
 
 from __future__ import annotations
 
+from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
 
-from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
+from rafter_core.sessions.completion import deliver
+from rafter_core.slices import STEPS_PER_SLICE, Work
+from rafter_kv.data.algorithms.patterns import compile_pattern
+from rafter_kv.resp.reply_encoding import Push
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, CommandSource
 from rafter_kv.server.front_end.turns import Turns
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from rafter_core.slices import Slices
+    from rafter_kv.costs import Incremental
+    from rafter_kv.data.algorithms.patterns import Matcher
     from rafter_kv.results import Result
     from rafter_kv.server.front_end.caching.client_tracking import ClientTracking
     from rafter_kv.server.front_end.in_flight.reply_slot import Replies
@@ -29,6 +33,13 @@ SHARD_CHANNEL: Final = 2
 CHANNEL_KINDS: Final = {b"PUBLISH": CHANNEL, b"SPUBLISH": SHARD_CHANNEL}
 """The kind of channel that each command publishes to."""
 KINDS: Final = 3
+
+NAMES_PER_PAGE: Final = STEPS_PER_SLICE
+
+BYTES_MAX: Final = 32 << 20
+_MESSAGE_BYTES: Final = 600
+
+_MATCHED_BYTES_PER_PAGE: Final = 32 << 10
 
 
 def subscription_bytes(kind: int, count: int, name_bytes: int) -> int:
@@ -140,3 +151,332 @@ class MessageHub:
     ) -> Result:
         """Answer each of the names, followed by the number of its subscribers."""
         raise NotImplementedError
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class LocalHub(MessageHub):
+    """Pub/Sub within a single shard.
+
+    A subclass that reaches other shards overrides `name_added`, `name_removed` and the forwarding.
+    A message that takes long or finds the turn over goes to the backlog, as do all behind it.
+    """
+
+    __slots__ = ("backlog", "slices", "subscriptions")
+
+    def __init__(self, slices: Slices) -> None:
+        super().__init__(Turns(slices))
+        self.backlog = Backlog(self.turns)
+        self.slices = slices
+        self.subscriptions = Subscriptions()
+
+    @property
+    def dropped_total(self) -> int:
+        """The number of messages that were dropped because a queue was full."""
+        return 0
+
+    def name_added(self, kind: int, name: bytes) -> None:
+        """Handle a name that got its first subscriber."""
+
+    def name_removed(self, kind: int, name: bytes) -> None:
+        """Handle a name that lost its last subscriber."""
+
+    def subscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
+        own = connection.subscriptions
+        if own is None:
+            own = connection.subscriptions = ClientSubscriptions()
+        if name in own.names[kind]:
+            return
+        own.names[kind][name] = None
+        own.size_bytes += subscription_bytes(kind, 1, len(name))
+        if self.subscriptions.add(kind, name, connection):
+            self.name_added(kind, name)
+
+    def unsubscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
+        own = connection.subscriptions
+        if own is None or name not in own.names[kind]:
+            return
+        del own.names[kind][name]
+        own.size_bytes -= subscription_bytes(kind, 1, len(name))
+        self._remove(connection, kind, name)
+
+    def forget(self, connection: Subscriber) -> None:
+        """End all subscriptions of a connection at once; the shard cleans up incrementally."""
+        own, connection.subscriptions = connection.subscriptions, None
+        if own is not None and own.total:
+            self.slices.begin(self._forget(connection, own))
+
+    def confirm(self, reply: Result, _slot: Replies, _position: int) -> Result:
+        """Return `reply` at once, since there are no other shards."""
+        return reply
+
+    def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
+        if self.must_wait(kind, channel):
+            self.backlog.make_room()
+            self.backlog.add(self._telling(kind, channel, message), len(channel) + len(message))
+        else:
+            self.subscriptions.deliver(kind, channel, message)
+            self.forward_uncounted(kind, channel, message)
+
+    def publish(
+        self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
+    ) -> Result:
+        if self.must_wait(kind, channel):
+            # The connection counts and limits its unanswered commands.
+            self.backlog.add(self._publishing(kind, channel, message, slot, position), 0)
+            return PENDING
+        count = self.subscriptions.deliver(kind, channel, message)
+        return self.forward((kind, channel, message), count, slot, position)
+
+    def after_backlog(self, action: Callable[[], None]) -> bool:
+        if not self.backlog.works:
+            return False
+        self.backlog.add(_calling(action), 0)
+        return True
+
+    def must_wait(self, kind: int, channel: bytes) -> bool:
+        """Return whether a message goes to the backlog. Without subscribers it costs little."""
+        subscriptions = self.subscriptions
+        if self.backlog.works or subscriptions.is_long(kind, channel):
+            return True
+        return not subscriptions.is_empty and self.turns.is_over()
+
+    def forward_uncounted(self, kind: int, channel: bytes, message: bytes) -> None:
+        """Send a message to other shards."""
+
+    def forward(
+        self, _message: tuple[int, bytes, bytes], count: int, _slot: Replies, _position: int, /
+    ) -> Result:
+        """Send (kind, channel, message) to other shards, and add their receivers to `count`."""
+        return count
+
+    def _telling(self, kind: int, channel: bytes, message: bytes) -> Work:
+        yield from self.subscriptions.delivering(kind, channel, message)
+        self.forward_uncounted(kind, channel, message)
+
+    def _publishing(
+        self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
+    ) -> Work:
+        count = yield from self.subscriptions.delivering(kind, channel, message)
+        result = self.forward((kind, channel, message), count, slot, position)
+        if result is not PENDING:
+            deliver((slot,), (position,), (result,))
+
+    def find_names(self, kind: int, pattern: bytes, slot: Replies, position: int) -> Result:
+        found: dict[bytes, None] = {}
+        self.slices.begin(
+            self.search(
+                kind,
+                pattern,
+                lambda names: found.update(dict.fromkeys(names)),
+                lambda: deliver((slot,), (position,), ([*found],)),
+            )
+        )
+        return PENDING
+
+    def count_names(self, kind: int, _slot: Replies, _position: int) -> Result:
+        return self.subscriptions.name_count(kind)
+
+    def count_subscribers(
+        self, kind: int, names: list[bytes], _slot: Replies, _position: int
+    ) -> Result:
+        count = self.subscriptions.subscriber_count
+        return counted_names(names, [count(kind, name) for name in names])
+
+    def search(
+        self,
+        kind: int,
+        pattern: bytes,
+        take: Callable[[list[bytes]], None],
+        finish: Callable[[], None],
+    ) -> Work:
+        """Hand the names that match a pattern to `take`, page by page, and then call `finish`."""
+        matches = compile_pattern(pattern)
+        names = self.subscriptions.names(kind)
+        for first in range(0, len(names), NAMES_PER_PAGE):
+            page = names[first : first + NAMES_PER_PAGE]
+            take([name for name in page if matches(name)])
+            yield len(page)
+        finish()
+
+    def _forget(self, connection: Subscriber, own: ClientSubscriptions) -> Work:
+        steps = 0
+        for kind, names in enumerate(own.names):
+            for name in names:
+                # It may have subscribed again in between (RESET).
+                now = connection.subscriptions
+                if now is None or name not in now.names[kind]:
+                    self._remove(connection, kind, name)
+                steps += 1
+                if steps == STEPS_PER_SLICE:
+                    yield steps
+                    steps = 0
+
+    def _remove(self, connection: Subscriber, kind: int, name: bytes) -> None:
+        if self.subscriptions.remove(kind, name, connection):
+            self.name_removed(kind, name)
+
+
+def _calling(action: Callable[[], None]) -> Work:
+    yield 1
+    action()
+
+
+def counted_names(names: list[bytes], counts: list[int]) -> Result:
+    """Return the reply of PUBSUB NUMSUB."""
+    reply: list[Result] = []
+    for name, count in zip(names, counts, strict=True):
+        reply += (name, count)
+    return reply
+
+
+class Backlog:
+    """The messages of a shard that wait for a turn, or take several, in their order."""
+
+    __slots__ = ("_is_running", "_is_scheduled", "_turns", "size_bytes", "works")
+
+    def __init__(self, turns: Turns) -> None:
+        self._turns = turns
+        self._is_running = self._is_scheduled = False
+        self.works: deque[tuple[Work, int]] = deque()
+        self.size_bytes = 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether a producer should drop its message, or `make_room` first."""
+        return self.size_bytes > BYTES_MAX
+
+    def add(self, work: Work, size_bytes: int) -> None:
+        """Queue a delivery. It never begins within this call."""
+        self.works.append((work, size_bytes + _MESSAGE_BYTES))
+        self.size_bytes += size_bytes + _MESSAGE_BYTES
+        self._schedule()
+
+    def make_room(self) -> None:
+        """Deliver the oldest messages at once while it is full, which slows the producer down."""
+        while self.is_full and not self._is_running:
+            self._step()
+
+    def _schedule(self) -> None:
+        if self.works and not self._is_scheduled:
+            self._is_scheduled = True
+            self._turns.wait(self._run)
+
+    def _run(self) -> None:
+        while self.works:
+            self._step()
+            if self._turns.is_over():
+                break
+        self._is_scheduled = False
+        self._schedule()
+
+    def _step(self) -> None:
+        work, size_bytes = self.works[0]
+        self._is_running = True
+        is_done = next(work, None) is None
+        self._is_running = False
+        if is_done:
+            self.works.popleft()
+            self.size_bytes -= size_bytes
+
+
+class Subscriptions:
+    """By kind and name, the connections that subscribed, in the order of subscription."""
+
+    __slots__ = ("_clients", "_matchers")
+
+    def __init__(self) -> None:
+        self._clients: list[dict[bytes, dict[Subscriber, None]]] = [{} for _ in range(KINDS)]
+        self._matchers: dict[bytes, Matcher] = {}
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is no subscription of any kind."""
+        return not any(self._clients)
+
+    def add(self, kind: int, name: bytes, connection: Subscriber) -> bool:
+        """Enter a connection; return whether the name had no subscriber before."""
+        clients = self._clients[kind].get(name)
+        if clients is not None:
+            clients[connection] = None
+            return False
+        self._clients[kind][name] = {connection: None}
+        if kind == PATTERN:
+            self._matchers[name] = compile_pattern(name)
+        return True
+
+    def remove(self, kind: int, name: bytes, connection: Subscriber) -> bool:
+        """Remove a connection; return whether it was the last subscriber of the name."""
+        clients = self._clients[kind].get(name)
+        if clients is None or connection not in clients:
+            return False
+        del clients[connection]
+        if clients:
+            return False
+        del self._clients[kind][name]
+        if kind == PATTERN:
+            del self._matchers[name]
+        return True
+
+    def deliver(self, kind: int, channel: bytes, message: bytes) -> int:
+        """Push a message to its subscribers, and return the number of pushes.
+
+        A connection gets it once for the channel, and once for each of its patterns that match.
+        """
+        count = self._to_channel(kind, channel, message)
+        if kind == CHANNEL:
+            for pattern, matches in self._matchers.items():
+                if matches(channel):
+                    count += self._to_pattern(pattern, channel, message)
+        return count
+
+    def is_long(self, kind: int, channel: bytes) -> bool:
+        """Return whether a message needs `delivering`, since there are many patterns to match."""
+        return kind == CHANNEL and len(self._matchers) > _patterns_per_page(channel)
+
+    def delivering(self, kind: int, channel: bytes, message: bytes) -> Incremental[int]:
+        """Like `deliver`, incrementally. Patterns that are added meanwhile miss the message."""
+        if not self.is_long(kind, channel):
+            return self.deliver(kind, channel, message)
+        count, step = self._to_channel(kind, channel, message), _patterns_per_page(channel)
+        patterns, matchers = [*self._matchers], [*self._matchers.values()]
+        for first in range(0, len(patterns), step):
+            for at in range(first, min(first + step, len(patterns))):
+                if matchers[at](channel):
+                    count += self._to_pattern(patterns[at], channel, message)
+            yield step
+        return count
+
+    def _to_channel(self, kind: int, channel: bytes, message: bytes) -> int:
+        clients = self._clients[kind].get(channel)
+        if clients is None:
+            return 0
+        name = b"message" if kind == CHANNEL else b"smessage"
+        return _push(clients, Push([name, channel, message]))
+
+    def _to_pattern(self, pattern: bytes, channel: bytes, message: bytes) -> int:
+        clients = self._clients[PATTERN].get(pattern)
+        if clients is None:
+            return 0
+        return _push(clients, Push([b"pmessage", pattern, channel, message]))
+
+    def names(self, kind: int) -> list[bytes]:
+        """Return the names with at least one subscriber."""
+        return [*self._clients[kind]]
+
+    def name_count(self, kind: int) -> int:
+        """Return how many names have a subscriber."""
+        return len(self._clients[kind])
+
+    def subscriber_count(self, kind: int, name: bytes) -> int:
+        """Return how many connections subscribed to a name."""
+        return len(self._clients[kind].get(name, ()))
+
+
+def _patterns_per_page(channel: bytes) -> int:
+    return 1 + _MATCHED_BYTES_PER_PAGE // (16 + len(channel))
+
+
+def _push(clients: dict[Subscriber, None], push: Push) -> int:
+    for client in clients:
+        client.push(push.encoded(client.protocol))
+    return len(clients)

@@ -6,7 +6,7 @@ from rafter_core import InvariantError
 from rafter_core.slices import Work
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.server.script_effects.fiber import Fiber
-from rafterd.kv_service.entry_gate import EntryGate
+from rafterd.kv_service.workspaces import EntryGate
 from tests.daemon.interleaved_bench import InterleavedBench
 from tests.kv.server.script_effects.kit import Loop
 

@@ -7,9 +7,8 @@ from itertools import count
 import pytest
 
 from rafter_core.slices import Slices
-from rafter_kv.server.front_end.message_hub import PATTERN, SHARD_CHANNEL
+from rafter_kv.server.front_end.message_hub import PATTERN, SHARD_CHANNEL, Backlog
 from rafter_kv.server.front_end.turns import Turns
-from rafter_kv.server.pubsub.backlog import Backlog
 from rafter_transport.payload import PayloadError
 from rafterd.pubsub.exchange import LATE_SECONDS, PENDING_BYTES_MAX
 from rafterd.pubsub.peers import WAIT_SECONDS, Item

@@ -1,6 +1,6 @@
 """Pushes in both versions of the protocol."""
 
-from rafter_kv.resp.push_encoding import Push, encode_push
+from rafter_kv.resp.reply_encoding import Push, encode_push
 
 
 def test_a_push_is_an_array_in_version_2() -> None:

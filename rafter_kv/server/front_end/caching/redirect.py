@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Protocol
 
-from rafter_kv.resp.push_encoding import encode_push
+from rafter_kv.resp.reply_encoding import encode_push
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.resp.push_encoding import encode_push
+from rafter_kv.resp.reply_encoding import encode_push
 from rafter_kv.server.front_end.client_memory import UNLIMITED
 
 if TYPE_CHECKING:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from rafter_kv.server.commands.ignored_parameters import IGNORED_DEFAULTS, OLD_NAMES
+from rafter_kv.server.commands.configuration import IGNORED_DEFAULTS, OLD_NAMES
 from tests.kv.fake_front_end import serving
 from tests.support.raw_client import RawClient
 from tests.support.redis_server import running_redis_cluster

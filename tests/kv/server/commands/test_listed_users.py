@@ -1,8 +1,7 @@
 """Users are parsed when they are needed."""
 
-from rafter_kv.server.commands.listed_users import ListedUsers
 from rafter_kv.server.commands.table import COMMANDS
-from rafter_kv.server.commands.user_rules import parse_user
+from rafter_kv.server.commands.user_rules import ListedUsers, parse_user
 from rafter_kv.server.front_end.acl.user import User
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.support.raw_client import RawClient

@@ -1,5 +1,5 @@
 """Subscribers on real connections. The replies themselves are compared with Redis in
-tests/kv/server/pubsub/test_against_redis.py.
+tests/kv/server/commands/test_pubsub_against_redis.py.
 """
 
 import socket

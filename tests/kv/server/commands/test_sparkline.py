@@ -1,4 +1,4 @@
-from rafter_kv.server.commands.sparkline import sparkline
+from rafter_kv.server.commands.latency import sparkline
 
 
 def test_a_graph_looks_as_in_redis() -> None:

@@ -1,5 +1,5 @@
 """Caches of clients on real connections. The replies themselves are compared with Redis in
-tests/kv/server/pubsub/test_against_redis.py.
+tests/kv/server/commands/test_pubsub_against_redis.py.
 """
 
 from collections.abc import Iterator

@@ -13,7 +13,6 @@ from rafter_kv.server.commands.user_rules import (
     parse_user,
     parse_users,
 )
-from rafter_kv.server.front_end.acl import pattern_index
 from rafter_kv.server.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of
 from tests.support.raw_client import RawClient
 from tests.support.redis_server import running_redis_cluster
@@ -114,7 +113,7 @@ def test_the_index_of_patterns_agrees_with_trying_each() -> None:
 
     for _ in range(500):
         patterns = {word(b"aaab**?[]\\", 1): draw.randint(1, 3) for _ in range(draw.randint(0, 5))}
-        index = pattern_index.PatternIndex(patterns)
+        index = user_rules.PatternIndex(patterns)
         for name in [*patterns, *[word(b"aaab*?[] \\", 0) for _ in range(10)]]:
             found = [access for each, access in patterns.items() if compile_pattern(each)(name)]
             for needed in (0, READ, WRITE, READ_WRITE):
@@ -132,7 +131,7 @@ def test_many_patterns_are_neither_parsed_singly_nor_all_compiled(
         return compile_pattern(pattern)
 
     monkeypatch.setattr(user_rules._Draft, "take", lambda _draft, word: taken.append(word))
-    monkeypatch.setattr(pattern_index, "compile_pattern", compiling)
+    monkeypatch.setattr(user_rules, "compile_pattern", compiling)
     bob = user(" ".join(f"~a{n} ~b{n}:* ~c{n}:*:x" for n in range(2000)))
     assert bob.matches_key is not None
     names = b"a7", b"b7:z", b"c7:z:x", b"a7x", b"c7:z"

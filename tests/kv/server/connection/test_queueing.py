@@ -5,7 +5,7 @@ import pytest
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.connection.queueing import queue_commands
-from rafter_kv.server.front_end.in_flight.queued_commands import QueuedCommands
+from rafter_kv.server.front_end.in_flight.transaction import QueuedCommands
 from tests.kv.fake_front_end import FakeFrontEnd
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from rafter_kv.results import Result
 from rafter_kv.server.connection.connection import RespConnection
-from rafter_kv.server.connection.unread_replies import UnreadReplies
+from rafter_kv.server.connection.flow_control import UnreadReplies
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from tests.kv.fake_front_end import FakeFrontEnd
 

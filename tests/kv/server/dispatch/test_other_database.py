@@ -1,4 +1,4 @@
-from rafter_kv.server.dispatch.other_database import OtherDatabase
+from rafter_kv.server.dispatch.relayed_groups import OtherDatabase
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.support.raw_client import RawClient

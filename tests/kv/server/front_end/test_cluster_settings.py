@@ -1,6 +1,6 @@
 from unittest.mock import Mock
 
-from rafter_kv.server.front_end.cluster_settings import replicated_settings
+from rafter_kv.server.commands.long_handlers import replicated_settings
 
 
 def test_changes_stay_on_the_node_until_the_cluster_replicates_them() -> None:

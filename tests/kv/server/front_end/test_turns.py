@@ -9,10 +9,8 @@ import pytest
 from rafter_core.slices import Slices
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.connection.gone_client import GoneClient
-from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, Subscriber
+from rafter_kv.server.front_end.message_hub import BYTES_MAX, CHANNEL, PATTERN, LocalHub, Subscriber
 from rafter_kv.server.front_end.turns import TURN_SECONDS
-from rafter_kv.server.pubsub.backlog import BYTES_MAX
-from rafter_kv.server.pubsub.local_hub import LocalHub
 from tests.kv.fake_front_end import FakeFrontEnd
 from tests.support.raw_client import request
 

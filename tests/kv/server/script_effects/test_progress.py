@@ -5,7 +5,7 @@ from itertools import count
 import pytest
 
 from rafter_kv.data.commands.table import DATA_COMMANDS
-from rafter_kv.server.script_effects.progress import Progress
+from rafter_kv.server.script_effects.script_run import Progress
 from tests.kv.server.script_effects.kit import State
 from tests.kv.server.transactions.kit import connected, script
 

@@ -1,6 +1,6 @@
 import pytest
 
-from rafter_kv.server.front_end.in_flight.queued_commands import (
+from rafter_kv.server.front_end.in_flight.transaction import (
     COMMANDS_ASSURED,
     EXECUTION_BYTES,
     QueuedCommands,

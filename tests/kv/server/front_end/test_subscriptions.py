@@ -1,7 +1,6 @@
 import pytest
 
-from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
-from rafter_kv.server.pubsub.subscriptions import Subscriptions
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, Subscriptions
 from tests.kv.fake_front_end import Listener
 
 

@@ -5,8 +5,7 @@ from collections.abc import Callable
 
 from rafter_core.slices import STEPS_PER_TURN, Slices
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN
-from rafter_kv.server.pubsub.local_hub import LocalHub
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, LocalHub
 from tests.kv.fake_front_end import Listener
 
 

@@ -1,1 +1,0 @@
-"""The subscriptions of one shard, and message delivery to its connections."""
