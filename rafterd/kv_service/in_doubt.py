@@ -8,6 +8,8 @@ and then forgets it. All steps are idempotent.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, cast
 
 from rafter_kv.data.machine.steps import FINISH, RESOLVE, TOGETHER, UNKNOWN, timing
@@ -55,8 +57,7 @@ class InDoubtTransactions:
                     self._leasing.append(group)
                 self._resolve_expired(group, service, executed)
                 for number, outcome in service.old_outcomes(OUTCOME_MILLISECONDS):
-                    if self._may_begin(group, number):
-                        ending = _Ending(self._lanes, group, number, self._ended)
+                    if ending := self._begin(group, number):
                         ending.finish(outcome, outcome.timestamp_ms - service.time.ahead_ms)
 
     def tick(self) -> None:
@@ -70,55 +71,35 @@ class InDoubtTransactions:
         self, group: int, service: KvService, executed: set[tuple[int, int]]
     ) -> None:
         for number, coordinator in service.expired_locks():
-            if self._may_begin(group, number):
-                ending = _Ending(self._lanes, group, number, self._ended)
+            if ending := self._begin(group, number):
                 is_patient = not service.has_leases and (group, number) not in executed
                 ending.resolve(coordinator, self._found_executed if is_patient else None)
 
-    def _may_begin(self, group: int, number: int) -> bool:
+    def _begin(self, group: int, number: int) -> "_Ending | None":
+        """Return a new recovery, unless one is in flight."""
         if (group, number) in self._in_flight:
-            return False
+            return None
         self._in_flight.add((group, number))
-        return True
+        end = partial(self._in_flight.discard, (group, number))
+        return _Ending(self._lanes, self._lanes.take(), group, number, end)
 
     def _found_executed(self, group: int, number: int) -> None:
         self._executed.add((group, number))
 
-    def _ended(self, group: int, number: int) -> None:
-        self._in_flight.discard((group, number))
 
-
+@dataclass(slots=True, eq=False)
 class _Ending:
     """The recovery of one transaction, by a group that has its prepared part or its outcome."""
 
-    __slots__ = (
-        "_commands",
-        "_end",
-        "_found_executed",
-        "_group",
-        "_lane",
-        "_lanes",
-        "_number",
-        "_others",
-        "_timestamp_ms",
-    )
-
-    def __init__(
-        self,
-        lanes: TransactionLanes,
-        group: int,
-        number: int,
-        end: Callable[[int, int], None],
-    ) -> None:
-        self._lanes = lanes
-        self._lane = lanes.take()
-        self._group = group
-        self._number = number
-        self._end = end
-        self._found_executed: Callable[[int, int], None] | None = None
-        self._timestamp_ms = 0
-        self._others: list[int] = []
-        self._commands: Mapping[int, Sequence[Arguments]] = {}
+    _lanes: TransactionLanes
+    _lane: int
+    _group: int
+    _number: int
+    _end: Callable[[], None]
+    _found_executed: Callable[[int, int], None] | None = None
+    _timestamp_ms: int = 0
+    _others: list[int] = field(default_factory=list)
+    _commands: Mapping[int, Sequence[Arguments]] = field(default_factory=dict)
 
     def resolve(self, coordinator: int, found_executed: Callable[[int, int], None] | None) -> None:
         """Query the coordinator group about a prepared part, and commit or abort it accordingly.
@@ -182,9 +163,9 @@ class _Ending:
             slot = StepResults(NO_CLIENT, group, 2 + len(commands), take)
             self._lanes.submit(self._lane, group, [[TOGETHER], step, *commands], slot)
         else:
-            self._end(self._group, self._number)
+            self._end()
 
     def _leave(self) -> None:
         if self._lane:
             self._lanes.give_back(self._lane)
-        self._end(self._group, self._number)
+        self._end()

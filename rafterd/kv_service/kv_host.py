@@ -69,16 +69,7 @@ class KvHost(GroupHost):
         self._feeds = FeedDelivery(self.lanes, self.rerouter, self.services)
         self._trimming = FeedTrimming(self.lanes, self.services)
         self._backlogs = FeedBacklogs(self.services, self._shared.shards)
-        self.key_waits = self._make_key_waits()
-        self.exchanger.serve_channel(Channel.WAITING, self.key_waits.receive)
-
-    def _make_router(
-        self, members: Mapping[int, tuple[int, ...]], router_type: type[Router] = KvRouter
-    ) -> Router:
-        return super()._make_router(members, router_type)
-
-    def _make_key_waits(self) -> ClientKeyWaits:
-        return ClientKeyWaits(
+        self.key_waits = ClientKeyWaits(
             node=self._config.node.id,
             shard=self._shard,
             shared=self._shared,
@@ -88,6 +79,12 @@ class KvHost(GroupHost):
             now_seconds=self._loop.time,
             schedule=self.engine.schedule,
         )
+        self.exchanger.serve_channel(Channel.WAITING, self.key_waits.receive)
+
+    def _make_router(
+        self, members: Mapping[int, tuple[int, ...]], router_type: type[Router] = KvRouter
+    ) -> Router:
+        return super()._make_router(members, router_type)
 
     def _serve(self, replica: Replica, machine: ServedMachine) -> KvService:
         assert isinstance(machine, KeyValueMachine)

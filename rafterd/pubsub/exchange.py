@@ -16,7 +16,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
-from rafter_kv.server.front_end.message_hub import KINDS, LocalHub, counted_names
+from rafter_kv.server.front_end.message_hub import KINDS, MessageHub, counted_names
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import PayloadError
@@ -39,7 +39,7 @@ LATE_SECONDS: Final = 60.0
 """How long a message that was not confirmed in time counts as in flight."""
 
 
-class MessageExchange(LocalHub):
+class MessageExchange(MessageHub):
     """The `MessageHub` of one shard of a server. Runs on that shard's event loop."""
 
     def __init__(

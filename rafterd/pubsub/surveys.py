@@ -13,7 +13,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
-from rafter_kv.server.front_end.message_hub import LocalHub
+from rafter_kv.server.front_end.message_hub import MessageHub
 from rafter_transport.payload import PayloadError
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers
@@ -41,7 +41,7 @@ class _Survey:
 class Surveys:
     """Runs on the event loop of its shard."""
 
-    def __init__(self, hub: LocalHub, peers: Peers, slices: Slices, timers: TickTimers) -> None:
+    def __init__(self, hub: MessageHub, peers: Peers, slices: Slices, timers: TickTimers) -> None:
         self._hub = hub
         self._peers = peers
         self._slices = slices

@@ -9,7 +9,7 @@ from typing import Final
 
 from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
 from rafter_kv.server.front_end.client_memory import UNLIMITED, ClientMemory
-from rafter_kv.server.front_end.message_hub import LocalHub
+from rafter_kv.server.front_end.message_hub import MessageHub
 from rafterd.counters import Counter
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.multiraft.counters import CounterId
@@ -30,7 +30,7 @@ class ClientBudget:
         memory: ClientMemory,
         router: KvRouter,
         tracked_keys: TrackedKeys,
-        messages: LocalHub,
+        messages: MessageHub,
     ) -> None:
         self._shared = shared
         self._counters = shared.counter_words(shard)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.front_end.front_end import ClientRegistry
-from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, LocalHub
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, MessageHub
 from rafter_kv.server.front_end.monitoring.client_statistics import (
     CALLS,
     ERRORS_MAX,
@@ -114,7 +114,7 @@ class ClientCounts(CountReader):
     """Writes the counts of one shard, and reads those of all shards since the last reset."""
 
     def __init__(
-        self, shared: SharedState, shard: int, clients: ClientRegistry, messages: LocalHub
+        self, shared: SharedState, shard: int, clients: ClientRegistry, messages: MessageHub
     ) -> None:
         super().__init__(shared, since_reset=True)
         self._shard = shard

@@ -23,7 +23,7 @@ from rafter_kv.server.front_end.front_end import (
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaits
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
-from rafter_kv.server.front_end.message_hub import LocalHub
+from rafter_kv.server.front_end.message_hub import MessageHub
 from rafter_kv.server.front_end.monitoring.command_watch import (
     LOAD_USERS,
     SAVE_USERS,
@@ -114,7 +114,7 @@ class ClientFront:
         node_requests: NodeRequests,
         leader_moves: LeaderMoves,
         part_requests: PartRequests,
-        messages: LocalHub,
+        messages: MessageHub,
         tracked_keys: TrackedKeys,
         links: ShardLinks,
         is_up: Callable[[int, int], bool],

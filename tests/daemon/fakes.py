@@ -22,7 +22,7 @@ from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
-from rafter_kv.server.front_end.message_hub import LocalHub
+from rafter_kv.server.front_end.message_hub import MessageHub
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import group_by_slot
@@ -103,9 +103,9 @@ def reraise(error: BaseException) -> None:
     raise error
 
 
-def lone_hub() -> LocalHub:
+def lone_hub() -> MessageHub:
     """Return the subscriptions of a shard that has no others beside it."""
-    return LocalHub(Slices(lambda _: None, lambda _: None))
+    return MessageHub(Slices(lambda _: None, lambda _: None))
 
 
 def script_environment(

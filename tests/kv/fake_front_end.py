@@ -55,7 +55,7 @@ from rafter_kv.server.front_end.discovery.topology import ClusterView, GroupView
 from rafter_kv.server.front_end.front_end import ClientConnection, ClientLimits, ClientRegistry
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter, KeyWaits
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
-from rafter_kv.server.front_end.message_hub import CHANNEL, SHARD_CHANNEL, LocalHub, Subscriber
+from rafter_kv.server.front_end.message_hub import CHANNEL, SHARD_CHANNEL, MessageHub, Subscriber
 from rafter_kv.server.front_end.monitoring.command_watch import USE_USERS
 from rafter_kv.server.script_effects.evaluator import Evaluator
 from rafter_kv.server.script_effects.fiber import Fiber
@@ -183,7 +183,7 @@ class FakeFrontEnd:
         self.errors: list[BaseException] = []
         self.slices = Slices(self._call_soon, self.errors.append)
         self.slice_turns = 0
-        self.messages = LocalHub(self.slices)
+        self.messages = MessageHub(self.slices)
         self.tracking_clients = 0
         self._writers: dict[int, bytes] = {}
         self.tracked_keys = TrackedKeys(self._count_tracking)

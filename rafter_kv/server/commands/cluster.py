@@ -235,7 +235,7 @@ def count_keys(connection: ClientConnection, command: list[bytes]) -> Result:
         return NOT_AN_INTEGER
     if not 0 <= number < SLOT_COUNT:
         return "-ERR Invalid slot"
-    return _Search(connection, number, None).begin()
+    return _search(connection, number, None)
 
 
 @local(b"CLUSTER|GETKEYSINSLOT", 4, ("stale",), "3.0.0", "Returns keys of a slot.", tips=VARIES,
@@ -247,37 +247,27 @@ def list_keys(connection: ClientConnection, command: list[bytes]) -> Result:
         return NOT_AN_INTEGER
     if not 0 <= number < SLOT_COUNT or count < 0:
         return "-ERR Invalid slot or number of keys"
-    return _Search(connection, number, count).begin()
+    return _search(connection, number, count)
 
 
-class _Search:
-    """One command while the group returns its keys, page by page."""
+def _search(connection: ClientConnection, number: int, count: int | None) -> Result:
+    """Reply with `count` keys of a slot, or with None count them. Its group returns pages."""
+    slot, position = connection.own_slot(), connection.current_position
+    kept: list[Result] = []
+    found = 0
 
-    def __init__(self, connection: ClientConnection, number: int, count: int | None) -> None:
-        """Without a `count` the keys are counted."""
-        self._groups = connection.groups
-        self._slot, self._position = connection.own_slot(), connection.current_position
-        self._number = number
-        self._count = count
-        self._keys: list[Result] = []
-        self._found = 0
+    def take(keys: list[bytes]) -> bool:
+        nonlocal found
+        found += len(keys)
+        if count is not None:
+            kept.extend(keys)
+        return count is None or found < count
 
-    def begin(self) -> Result:
-        """Ask for the first page."""
-        slots = ((self._number, self._number),)
-        SlotWalk(self._groups, self._slot.connection, slots, b"*", self._take, self._end).ask()
-        return PENDING
+    def end(error: str | None) -> None:
+        deliver((slot,), (position,), (error or (found if count is None else kept[:count]),))
 
-    def _take(self, keys: list[bytes]) -> bool:
-        self._found += len(keys)
-        if self._count is None:
-            return True
-        self._keys += keys
-        return self._found < self._count
-
-    def _end(self, error: str | None) -> None:
-        result = self._found if self._count is None else self._keys[: self._count]
-        deliver((self._slot,), (self._position,), (error or result,))
+    SlotWalk(connection.groups, slot.connection, ((number, number),), b"*", take, end).ask()
+    return PENDING
 
 
 _HELP: Final = (

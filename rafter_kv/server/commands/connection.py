@@ -29,6 +29,7 @@ from rafter_kv.server.commands.local_command import (
     server_commands,
 )
 from rafter_kv.server.commands.long_handlers import ask_shards, incremental
+from rafter_kv.server.commands.replication import refuse_timeout
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, EVERYTHING
 from rafter_kv.server.front_end.front_end import ALL_COMMANDS
 from rafter_kv.server.front_end.in_flight.reply_slot import SilentSlot
@@ -353,13 +354,10 @@ def _pause(connection: ClientConnection, command: list[bytes]) -> Result:
         if mode not in (b"WRITE", b"ALL"):
             return "-ERR CLIENT PAUSE mode must be WRITE or ALL"
         holds_all = mode == b"ALL"
-    milliseconds = parse_integer(command[2])
-    if milliseconds is None:
-        return "-ERR timeout is not an integer or out of range"
-    if milliseconds < 0:
-        return "-ERR timeout is negative"
+    if error := refuse_timeout(command[2]):
+        return error
     connection.pause_commands()  # later commands may have to wait
-    query = [PAUSE, monotonic() + milliseconds / 1000, holds_all]
+    query = [PAUSE, monotonic() + int(command[2]) / 1000, holds_all]
     return ask_shards(connection, query, lambda _answers: OK)
 
 

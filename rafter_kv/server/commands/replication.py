@@ -37,7 +37,7 @@ def wait_for_replicas(front_end: FrontEnd, command: list[bytes]) -> Result:
     """WAIT replicas timeout: returns at once how many replicas surely have the earlier writes."""
     if parse_integer(command[1]) is None:
         return NOT_AN_INTEGER
-    return _refuse_timeout(command[2]) or _copies(front_end)
+    return refuse_timeout(command[2]) or _copies(front_end)
 
 
 @local(b"WAITAOF", 4, ("noscript",), "7.2.0",
@@ -55,10 +55,11 @@ def _wait_aof(connection: ClientConnection, command: list[bytes]) -> Result:
         return NOT_AN_INTEGER
     if replica_count < 0:
         return NOT_POSITIVE
-    return _refuse_timeout(command[3]) or [1, _copies(connection.front_end)]
+    return refuse_timeout(command[3]) or [1, _copies(connection.front_end)]
 
 
-def _refuse_timeout(text: bytes) -> str | None:
+def refuse_timeout(text: bytes) -> str | None:
+    """Return the error for an invalid timeout in milliseconds, if any."""
     timeout_ms = parse_integer(text)
     if timeout_ms is None:
         return "-ERR timeout is not an integer or out of range"

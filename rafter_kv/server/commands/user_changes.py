@@ -6,6 +6,7 @@ Below feature level 2 they change those of one node, on all its shards.
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -50,19 +51,17 @@ def _set_user(connection: ClientConnection, command: list[bytes]) -> Result:
     return _change(connection, _UserEdit(connection.front_end, name, rules, may_wait).edit)
 
 
+@dataclass
 class _UserEdit:
-    """Applies rules to one user. If it `may_wait`, long work continues in the background."""
+    """Applies rules to one user. If it `_may_wait`, long work continues in the background."""
 
-    def __init__(
-        self, front_end: FrontEnd, name: bytes, rules: list[bytes], may_wait: bool
-    ) -> None:
-        self._front_end = front_end
-        self._name = name
-        self._rules = rules
-        self._may_wait = may_wait
-        self._before: bytes | None = None
-        self._after: Result = None
-        """The line that `_before` becomes, or an error; None while that is unknown."""
+    _front_end: FrontEnd
+    _name: bytes
+    _rules: list[bytes]
+    _may_wait: bool
+    _before: bytes | None = None
+    _after: Result = None
+    """The line that `_before` becomes, or an error; None while that is unknown."""
 
     def edit(self, users: Mapping[bytes, bytes]) -> tuple[dict[bytes, bytes], Result]:
         """See `EditUsers`. Raises EditUnfinished."""

@@ -27,8 +27,6 @@ _ALIASES: Final = {
     b"allcommands": b"+@all",
     b"nocommands": b"-@all",
 }
-NOBODY: Final = User(b"", is_on=False, rules=(b"-@all",), patterns=(), channels=())
-"""The initial state of a new user."""
 _WITHOUT_EFFECT: Final = frozenset((b"sanitize-payload", b"skip-sanitize-payload"))
 _KEY_RULE: Final = re.compile(rb"(?:%([RW]+))?~(.+)", re.IGNORECASE)
 _PATTERN_RULES: Final = re.compile(rb"([~&])\S++(?: \1\S++)*+")
@@ -73,18 +71,19 @@ class _Draft:
     """A user while its rules are read."""
 
     def __init__(self) -> None:
-        self._begin(NOBODY)
+        self._reset()
 
-    def _begin(self, before: User) -> None:
-        self.is_on, self.needs_no_password = before.is_on, before.needs_no_password
+    def _reset(self) -> None:
+        """Return to the state of a new user."""
+        self.is_on = self.needs_no_password = False
         # These keep an order, and have nothing twice.
-        self.passwords = dict.fromkeys(before.passwords)
-        self.patterns = dict.fromkeys(before.patterns, READ_WRITE) | dict(before.limited_patterns)
+        self.passwords: dict[bytes, None] = {}
+        self.patterns: dict[bytes, int] = {}
         self.selectors: list[bytes] = []
         """As ACL LIST shows them, without the parentheses."""
-        self.channels = dict.fromkeys(before.channels)
+        self.channels: dict[bytes, None] = {}
         # By the rule's subject: the last rule for each wins.
-        self.about_commands = {rule[1:]: rule for rule in before.rules}
+        self.about_commands = {b"@all": b"-@all"}
 
     def take(self, word: bytes) -> None:
         """Apply one rule. Raises RulesError."""
@@ -149,7 +148,7 @@ class _Draft:
             case b"clearselectors":
                 self.selectors.clear()
             case b"reset":
-                self._begin(NOBODY)
+                self._reset()
             case other if other not in _WITHOUT_EFFECT:
                 raise _no_rule(word)
 

@@ -30,6 +30,7 @@ from rafter_kv.server.connection.refusals import (
     refuse_above_level,
     refuse_forbidden,
     take_paused,
+    valid_route,
 )
 from rafter_kv.server.connection.reply_queue import ReplyQueue, free_replies
 from rafter_kv.server.connection.routes import ROUTES, Route, counted_name, find_route
@@ -597,8 +598,8 @@ def submit_scripts(connection: ClientConnection, slot: ReplySlot, first: int) ->
     commands[first][0] = spec.name
     may_join = connection.front_end.feature_level >= EFFECTS_LEVEL
     for at in range(end, len(commands) if may_join else end):
-        route = find_route(commands[at][0])
-        if route is None or not route[1] <= len(commands[at]) <= route[2]:
+        route = valid_route(commands[at])
+        if route is None:
             break
         if route[0] in RUNNING_SCRIPTS or (joins_writes and route[3] and route[4]):
             end = at + 1

@@ -58,7 +58,7 @@ def refuse_long_keys(commands: list[list[bytes]], limit: int) -> None:
     if max(map(len, chain.from_iterable(commands))) <= limit:
         return
     for position, command in enumerate(commands):
-        route = _valid_route(command)
+        route = valid_route(command)
         if route is not None and any(len(key) > limit for key in route[5].keys(command)):
             commands[position] = RefusedCommand(f"-ERR key exceeds the limit of {limit} bytes")
 
@@ -87,7 +87,7 @@ def refuse_unread(connection: ClientConnection, commands: list[list[bytes]], lim
         f"-ERR not executed: more than {limit} bytes of replies wait until the client reads them"
     )
     for position, command in enumerate(commands):
-        route = _valid_route(command)
+        route = valid_route(command)
         if route is not None and route[0] not in _TRANSACTION_MARKS:
             commands[position] = refusal
 
@@ -105,7 +105,7 @@ def refuse_above_level(
     """
     clients = front_end.clients
     for position, command in enumerate(commands):
-        route = _valid_route(command)
+        route = valid_route(command)
         if (clients.is_shut_out or clients.awaits_users) and route and _needs_cluster(route[5]):
             if may_wait and not clients.is_shut_out:
                 return _take_from(commands, position)
@@ -127,7 +127,7 @@ def _take_from(commands: list[list[bytes]], position: int) -> list[list[bytes]]:
     Commands that were held apart from their MULTI would be executed instead of queued.
     """
     for before in reversed(range(position)):
-        route = _valid_route(commands[before])
+        route = valid_route(commands[before])
         if route is not None and route[0] in _TRANSACTION_MARKS:
             if route[0] != b"MULTI":
                 break
@@ -164,7 +164,7 @@ def refuse_forbidden(
     is_transaction = connection.queued is not None
     for position in range(first, len(commands)):
         command = commands[position]
-        route = _valid_route(command)
+        route = valid_route(command)
         if route is None:
             continue
         if is_transaction and route[0] in _LOGINS:
@@ -190,7 +190,7 @@ def refuse_forbidden(
 def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[bytes]]:
     """Remove and return the first command that has to wait for the end of a pause, and the rest."""
     for position, command in enumerate(commands):
-        route = _valid_route(command)
+        route = valid_route(command)
         if route is not None and (
             pause.holds_all or route[4] or "write" in route[5].flags or route[0] in _REPLICATED
         ):
@@ -198,7 +198,7 @@ def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[by
     return []
 
 
-def _valid_route(command: list[bytes]) -> Route | None:
+def valid_route(command: list[bytes]) -> Route | None:
     """Return the route of a command that exists and has a right number of arguments."""
     route = find_route(command[0])
     return route if route is not None and route[1] <= len(command) <= route[2] else None

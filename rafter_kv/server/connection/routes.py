@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Container
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
-from rafter_kv.server.commands.local_command import find_subcommand
+from rafter_kv.server.commands.local_command import Handler, find_subcommand
 from rafter_kv.server.commands.table import COMMANDS, commands_with
 
 if TYPE_CHECKING:
@@ -36,6 +37,15 @@ ROUTES: Final[dict[bytes, Route]] = {
 }
 
 
+def _restricted(allowed: Container[bytes], refuse: Handler) -> dict[bytes, Route]:
+    """Return routes by canonical name, where `refuse` answers all but the allowed commands."""
+    refusal = CommandSpec(name=b"", arity=-1, handler=refuse)
+    return {
+        name: ROUTES[name] if name in allowed else (name, *ROUTES[name][1:3], 0, False, refusal)
+        for name in COMMANDS
+    }
+
+
 # -- before a client has logged in
 
 
@@ -43,11 +53,9 @@ def _refuse(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return "-NOAUTH Authentication required."
 
 
-_REFUSAL: Final = CommandSpec(name=b"", arity=-1, handler=_refuse)
-_ROUTES_BEFORE_LOGIN: Final[dict[bytes, Route]] = {
-    name: route if "no_auth" in route[5].flags else (name, *route[1:3], 0, False, _REFUSAL)
-    for name, route in ((name, ROUTES[name]) for name in COMMANDS)
-}
+_ROUTES_BEFORE_LOGIN: Final = _restricted(
+    {name for name, spec in COMMANDS.items() if "no_auth" in spec.flags}, _refuse
+)
 
 
 def find_route_before_login(name: bytes) -> Route | None:
@@ -73,13 +81,7 @@ def _refuse_subscribed(_connection: ClientConnection, command: list[bytes]) -> R
     )
 
 
-_SUBSCRIBED_REFUSAL: Final = CommandSpec(name=b"", arity=-1, handler=_refuse_subscribed)
-_ROUTES_WHILE_SUBSCRIBED: Final[dict[bytes, Route]] = {
-    name: route
-    if name in _COMMANDS_WHILE_SUBSCRIBED
-    else (name, *route[1:3], 0, False, _SUBSCRIBED_REFUSAL)
-    for name, route in ((name, ROUTES[name]) for name in COMMANDS)
-}
+_ROUTES_WHILE_SUBSCRIBED: Final = _restricted(_COMMANDS_WHILE_SUBSCRIBED, _refuse_subscribed)
 
 
 def find_route_while_subscribed(name: bytes) -> Route | None:

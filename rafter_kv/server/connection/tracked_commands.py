@@ -21,6 +21,7 @@ from rafter_kv.data.commands.writer import WRITER
 from rafter_kv.data.script_requests import REPORTS_READS
 from rafter_kv.results import CommandError, PagedArray, Result
 from rafter_kv.server.commands.local_command import find_subcommand
+from rafter_kv.server.connection.refusals import valid_route
 from rafter_kv.server.connection.routes import Route, find_route
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers, ReplySlot
@@ -33,10 +34,8 @@ if TYPE_CHECKING:
 
 def valid_spec(command: list[bytes]) -> CommandSpec | None:
     """Return the declaration of a command or subcommand, if its arity is right."""
-    route = find_route(command[0]) if command[0] else None
-    if route is None or not route[1] <= len(command) <= route[2]:
-        return None
-    found = find_subcommand(route[5], command)
+    route = valid_route(command)
+    found = None if route is None else find_subcommand(route[5], command)
     return None if isinstance(found, str) else found
 
 

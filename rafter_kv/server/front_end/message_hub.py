@@ -96,75 +96,20 @@ class Subscriber(CommandSource):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MessageHub:
-    """Handles subscriptions and messages. Called only on its shard's event loop.
+    """Pub/Sub within a single shard, on its event loop.
+
+    A subclass that reaches other shards overrides `name_added`, `name_removed` and the forwarding.
+    A message that takes long or finds the turn over goes to the backlog, as do all behind it.
 
     Where a method takes `slot` and `position` it returns the result of the command, or PENDING if
     it fills that position of the slot later.
     """
 
-    __slots__ = ("turns",)
-
-    def __init__(self, turns: Turns) -> None:
-        self.turns = turns
-        """The time that messages share with the commands of the shard's connections."""
-
-    def subscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
-        """Subscribe a connection to a name. Idempotent."""
-        raise NotImplementedError
-
-    def unsubscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
-        """Unsubscribe a connection from a name. Idempotent."""
-        raise NotImplementedError
-
-    def forget(self, connection: Subscriber) -> None:
-        """End all subscriptions of a connection."""
-        raise NotImplementedError
-
-    def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
-        """Send `reply` once all reachable shards know the current subscriptions."""
-        raise NotImplementedError
-
-    def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
-        """Publish a message from the server itself, without counting receivers."""
-        raise NotImplementedError
-
-    def publish(
-        self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
-    ) -> Result:
-        """Publish a message, and reply with the number of receivers."""
-        raise NotImplementedError
-
-    def after_backlog(self, action: Callable[[], None]) -> bool:
-        """If messages wait to be delivered, call `action` after them, and return True."""
-        raise NotImplementedError
-
-    def find_names(self, kind: int, pattern: bytes, slot: Replies, position: int) -> Result:
-        """Answer the names of a kind with at least one subscriber that match a pattern."""
-        raise NotImplementedError
-
-    def count_names(self, kind: int, slot: Replies, position: int) -> Result:
-        """Answer how many names of a kind have a subscriber."""
-        raise NotImplementedError
-
-    def count_subscribers(
-        self, kind: int, names: list[bytes], slot: Replies, position: int
-    ) -> Result:
-        """Answer each of the names, followed by the number of its subscribers."""
-        raise NotImplementedError
-
-
-@mypyc_attr(allow_interpreted_subclasses=True)
-class LocalHub(MessageHub):
-    """Pub/Sub within a single shard.
-
-    A subclass that reaches other shards overrides `name_added`, `name_removed` and the forwarding.
-    A message that takes long or finds the turn over goes to the backlog, as do all behind it.
-    """
-
-    __slots__ = ("backlog", "slices", "subscriptions")
+    __slots__ = ("backlog", "slices", "subscriptions", "turns")
 
     def __init__(self, slices: Slices) -> None:
-        super().__init__(Turns(slices))
+        self.turns = Turns(slices)
+        """The time that messages share with the commands of the shard's connections."""
         self.backlog = Backlog(self.turns)
         self.slices = slices
         self.subscriptions = Subscriptions()
@@ -181,6 +126,7 @@ class LocalHub(MessageHub):
         """Handle a name that lost its last subscriber."""
 
     def subscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
+        """Subscribe a connection to a name. Idempotent."""
         own = connection.subscriptions
         if own is None:
             own = connection.subscriptions = ClientSubscriptions()
@@ -192,6 +138,7 @@ class LocalHub(MessageHub):
             self.name_added(kind, name)
 
     def unsubscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
+        """Unsubscribe a connection from a name. Idempotent."""
         own = connection.subscriptions
         if own is None or name not in own.names[kind]:
             return
@@ -206,10 +153,11 @@ class LocalHub(MessageHub):
             self.slices.begin(self._forget(connection, own))
 
     def confirm(self, reply: Result, _slot: Replies, _position: int) -> Result:
-        """Return `reply` at once, since there are no other shards."""
+        """Send `reply` once all reachable shards know the current subscriptions: here, at once."""
         return reply
 
     def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
+        """Publish a message from the server itself, without counting receivers."""
         if self.must_wait(kind, channel):
             self.backlog.make_room()
             self.backlog.add(self._telling(kind, channel, message), len(channel) + len(message))
@@ -220,6 +168,7 @@ class LocalHub(MessageHub):
     def publish(
         self, kind: int, channel: bytes, message: bytes, slot: Replies, position: int
     ) -> Result:
+        """Publish a message, and reply with the number of receivers."""
         if self.must_wait(kind, channel):
             # The connection counts and limits its unanswered commands.
             self.backlog.add(self._publishing(kind, channel, message, slot, position), 0)
@@ -228,6 +177,7 @@ class LocalHub(MessageHub):
         return self.forward((kind, channel, message), count, slot, position)
 
     def after_backlog(self, action: Callable[[], None]) -> bool:
+        """If messages wait to be delivered, call `action` after them, and return True."""
         if not self.backlog.works:
             return False
         self.backlog.add(_calling(action), 0)
@@ -262,6 +212,7 @@ class LocalHub(MessageHub):
             deliver((slot,), (position,), (result,))
 
     def find_names(self, kind: int, pattern: bytes, slot: Replies, position: int) -> Result:
+        """Answer the names of a kind with at least one subscriber that match a pattern."""
         found: dict[bytes, None] = {}
         self.slices.begin(
             self.search(
@@ -274,11 +225,13 @@ class LocalHub(MessageHub):
         return PENDING
 
     def count_names(self, kind: int, _slot: Replies, _position: int) -> Result:
+        """Answer how many names of a kind have a subscriber."""
         return self.subscriptions.name_count(kind)
 
     def count_subscribers(
         self, kind: int, names: list[bytes], _slot: Replies, _position: int
     ) -> Result:
+        """Answer each of the names, followed by the number of its subscribers."""
         count = self.subscriptions.subscriber_count
         return counted_names(names, [count(kind, name) for name in names])
 

@@ -10,7 +10,7 @@ from rafter_kv.costs import pages_of
 from rafter_kv.data.machine.steps import WATCH
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.results import OK, Result
-from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Answers, Replies, joined_error
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Answers, joined_error
 from rafter_kv.server.front_end.in_flight.transaction import End, Transaction
 from rafter_kv.server.transactions.outcomes import DONE, WATCH_FAILED, outcome_of
 from rafter_kv.slot_table import MOVED
@@ -67,40 +67,29 @@ def _ask(connection: ClientConnection, keys: list[bytes], slot: ReplySlot, posit
     parts: dict[int, list[bytes]] = {}
     for key in keys:
         parts.setdefault(groups.group_by_slot[slot_of(key)], []).append(key)
-    tokens = _Tokens(connection, [*parts.values()], slot, position)
+    take = partial(_take_tokens, connection, [*parts.values()], slot, position)
+    tokens = Answers(connection, len(parts), take)
     for part, (group, of_group) in enumerate(parts.items()):
         groups.submit(group, [WATCH, *of_group], False, tokens, part)
 
 
-class _Tokens(Replies):
-    """The tokens from the leaders, for the keys of each group."""
-
-    __slots__ = ("_client", "_database", "_keys", "_position", "_slot")
-
-    def __init__(
-        self, client: ClientConnection, keys: list[list[bytes]], slot: ReplySlot, position: int
-    ) -> None:
-        super().__init__(client, len(keys))
-        self._client = client
-        self._database = client.database
-        self._keys = keys
-        self._slot = slot
-        self._position = position
-
-    def replans(self) -> bool:
-        return True
-
-    def complete(self) -> None:
-        client = self._client
-        if MOVED in self.replies:
-            _ask(client, [key for keys in self._keys for key in keys], self._slot, self._position)
-            return
-        error = joined_error(self.replies, False)
-        if error is None:
-            for keys, tokens in zip(self._keys, self.replies, strict=True):
-                assert isinstance(tokens, list)
-                for key, token in zip(keys, tokens, strict=True):
-                    assert isinstance(token, bytes)
-                    client.watched[self._database, key] = token
-        deliver((self._slot,), (self._position,), (error or OK,))
-        client.release()
+def _take_tokens(
+    client: ClientConnection,
+    parts: list[list[bytes]],
+    slot: ReplySlot,
+    position: int,
+    replies: list[Result],
+) -> None:
+    """Keep the tokens from the leaders, for the keys of each group."""
+    if MOVED in replies:
+        _ask(client, [key for keys in parts for key in keys], slot, position)
+        return
+    error = joined_error(replies, False)
+    if error is None:
+        for keys, tokens in zip(parts, replies, strict=True):
+            assert isinstance(tokens, list)
+            for key, token in zip(keys, tokens, strict=True):
+                assert isinstance(token, bytes)
+                client.watched[client.database, key] = token
+    deliver((slot,), (position,), (error or OK,))
+    client.release()

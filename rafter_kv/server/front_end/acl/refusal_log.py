@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import time
 from collections import deque
 from dataclasses import astuple, dataclass
@@ -34,33 +35,24 @@ class Refusal:
 class RefusalLog:
     """Keeps the newest entries. Their IDs are unique within a node, as in the slow log."""
 
-    __slots__ = ("_entries", "_next", "_step")
+    __slots__ = ("_entries", "_numbers")
 
     def __init__(self, first: int = 0, step: int = 1) -> None:
         self._entries: deque[Refusal] = deque(maxlen=ENTRIES_MAX)
-        self._next = first
-        self._step = step
+        self._numbers = itertools.count(first, step)
 
     def add(self, reason: bytes, context: bytes, about: bytes, user: bytes, client: bytes) -> None:
         """Add a refusal, or count up the entry of the same one."""
         now_ms = time.time_ns() // 1_000_000
-        about, user = about[:OBJECT_BYTES_MAX], user[:OBJECT_BYTES_MAX]
+        subject = reason, context, about[:OBJECT_BYTES_MAX], user[:OBJECT_BYTES_MAX]
         for entry in self._entries:
-            if (entry.reason, entry.context, entry.about, entry.user) == (
-                reason,
-                context,
-                about,
-                user,
-            ) and now_ms - entry.created_ms <= JOINED_MS:
+            is_same = (entry.reason, entry.context, entry.about, entry.user) == subject
+            if is_same and now_ms - entry.created_ms <= JOINED_MS:
                 entry.count += 1
                 entry.updated_ms = now_ms
                 entry.client = client
                 return
-        number = self._next
-        self._next += self._step
-        self._entries.append(
-            Refusal(number, 1, reason, context, about, user, client, now_ms, now_ms)
-        )
+        self._entries.append(Refusal(next(self._numbers), 1, *subject, client, now_ms, now_ms))
 
     def listed(self) -> list[tuple[Any, ...]]:
         """Return the entries as the arguments of `Refusal`."""

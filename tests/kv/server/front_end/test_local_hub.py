@@ -5,11 +5,11 @@ from collections.abc import Callable
 
 from rafter_core.slices import STEPS_PER_TURN, Slices
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, LocalHub
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, MessageHub
 from tests.kv.fake_front_end import Listener
 
 
-class Noted(LocalHub):
+class Noted(MessageHub):
     def __init__(self) -> None:
         self.callbacks: deque[Callable[[], None]] = deque()
         super().__init__(Slices(self.callbacks.append, lambda _: None))

@@ -9,7 +9,13 @@ import pytest
 from rafter_core.slices import Slices
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.connection.gone_client import GoneClient
-from rafter_kv.server.front_end.message_hub import BYTES_MAX, CHANNEL, PATTERN, LocalHub, Subscriber
+from rafter_kv.server.front_end.message_hub import (
+    BYTES_MAX,
+    CHANNEL,
+    PATTERN,
+    MessageHub,
+    Subscriber,
+)
 from rafter_kv.server.front_end.turns import TURN_SECONDS
 from tests.kv.fake_front_end import FakeFrontEnd
 from tests.support.raw_client import request
@@ -48,7 +54,7 @@ class Bench(Subscriber):
         front = self.front = FakeFrontEnd(groups=1)
         loop = asyncio.get_running_loop()
         front.slices = Slices(loop.call_soon, front.errors.append, lambda: self.seconds)
-        front.messages = LocalHub(front.slices)
+        front.messages = MessageHub(front.slices)
         front.messages.subscribe(self, CHANNEL, b"news")
         front.server_info = self.server_info  # type: ignore[method-assign]
 
