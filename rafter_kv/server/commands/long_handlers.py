@@ -87,7 +87,7 @@ def replicated_settings(connection: ClientConnection) -> ClusterSettings | None:
 def reply_later(connection: ClientConnection, begin: Callable[[Finish], None]) -> Result:
     """Begin a change. Outside a transaction, the client's next commands wait for it."""
     slot, position = connection.own_slot(), connection.current_position
-    holds = slot.connection is connection
+    holds = not connection.state.is_held
     if holds:
         connection.hold()
 
