@@ -13,8 +13,7 @@ from rafter_core.features import COLLECTIONS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.data.legacy.interface import ScriptEngine
 from rafter_kv.data.lua_runtime.runtime import prepare_interpreter
-from rafter_kv.data.machine.key_events import KeyEvents
-from rafter_kv.data.machine.key_watch import KeyWatch
+from rafter_kv.data.machine.key_watch import KeyEvents, KeyWatch
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.results import Arguments

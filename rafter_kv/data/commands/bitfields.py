@@ -6,7 +6,7 @@ from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data.commands.bitmaps import parse_bit_offset
 from rafter_kv.data.commands.declare import GROW, READ_FAST, data_commands
-from rafter_kv.data.commands.long_strings import part_of
+from rafter_kv.data.commands.long_replies import part_of
 from rafter_kv.data.state.keyspace import KeySpace, Text
 from rafter_kv.data.state.string_limit import (
     BAD_BIT_OFFSET,

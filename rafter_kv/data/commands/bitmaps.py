@@ -10,7 +10,7 @@ from rafter_kv.data.command_spec import Access, Stores, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import GROW, PER_BYTE, READ, READ_FAST, data_commands
 from rafter_kv.data.commands.long_commands import incremental
-from rafter_kv.data.commands.long_strings import part_of
+from rafter_kv.data.commands.long_replies import part_of
 from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace, Text
 from rafter_kv.data.state.string_limit import BAD_BIT_OFFSET, existing_limit, write_limit

@@ -9,10 +9,9 @@ from typing import Final
 from rafter_core.features import ENTRY_RULES_LEVEL, NEWER_PAYLOADS_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Access
-from rafter_kv.data.commands.absolute_times import shifted
+from rafter_kv.data.commands.absolute_times import AHEAD, has_field_deadlines, shifted
 from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data.commands.declare import DANGEROUS_TO_KEYS, GROW, READ, VARIES, data_commands
-from rafter_kv.data.commands.dumped_deadlines import AHEAD, has_field_deadlines
 from rafter_kv.data.commands.hash_access import of_live_fields
 from rafter_kv.data.commands.long_commands import incremental, run_inline
 from rafter_kv.data.commands.newer_payloads import NEWER

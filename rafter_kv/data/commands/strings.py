@@ -28,7 +28,7 @@ from rafter_kv.data.commands.declare import (
     data_commands,
 )
 from rafter_kv.data.commands.long_commands import incremental
-from rafter_kv.data.commands.long_strings import text_between, whole_text
+from rafter_kv.data.commands.long_replies import text_between, whole_text
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
 from rafter_kv.data.values.long_string import LongString

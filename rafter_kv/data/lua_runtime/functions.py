@@ -8,9 +8,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from rafter_core.features import SERVER_ALIAS_LEVEL
 from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.data.lua_runtime.calls import TickLimit
-from rafter_kv.data.lua_runtime.program import SOURCE_BYTES_MAX, CompileError, Function, Program
+from rafter_kv.data.lua_runtime.program import (
+    SOURCE_BYTES_MAX,
+    CompileError,
+    Function,
+    Program,
+    SourceCache,
+)
 from rafter_kv.data.lua_runtime.runtime import load_library
-from rafter_kv.data.lua_runtime.source_cache import SourceCache
 from rafter_kv.data.lua_runtime.sources import FLAGS, read_library
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.errors import RdbError

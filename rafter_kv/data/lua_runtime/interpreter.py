@@ -19,9 +19,14 @@ from rafter_kv.data.lua_runtime.meter import (
     TICK_INSTRUCTIONS,
     Meter,
 )
-from rafter_kv.data.lua_runtime.program import CompileError, Function, Program, read_functions
+from rafter_kv.data.lua_runtime.program import (
+    CompileError,
+    Function,
+    Program,
+    SourceCache,
+    read_functions,
+)
 from rafter_kv.data.lua_runtime.replies import LINE_BYTES_MAX, ReplyReader
-from rafter_kv.data.lua_runtime.source_cache import SourceCache
 from rafter_kv.data.lua_runtime.stopped import ScriptStopped
 from rafter_kv.data.lua_runtime.tables import Tables
 from rafter_kv.results import Result, printable

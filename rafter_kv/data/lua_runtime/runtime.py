@@ -12,9 +12,8 @@ from typing import Final
 from rafter_kv.data.lua_runtime.calls import ScriptCalls as ScriptCalls  # noqa: PLC0414 - public
 from rafter_kv.data.lua_runtime.compiler import compile_source
 from rafter_kv.data.lua_runtime.interpreter import Interpreter
-from rafter_kv.data.lua_runtime.program import SOURCE_BYTES_MAX, CompileError, Function
+from rafter_kv.data.lua_runtime.program import SOURCE_BYTES_MAX, CompileError, Function, SourceCache
 from rafter_kv.data.lua_runtime.program import Program as Program  # noqa: PLC0414 - public
-from rafter_kv.data.lua_runtime.source_cache import SourceCache
 from rafter_kv.data.lua_runtime.sources import read_script
 from rafter_kv.data.lua_runtime.stopped import ScriptStopped as ScriptStopped  # noqa: PLC0414 - API
 from rafter_kv.data.state.scripts import script_name

@@ -1,7 +1,7 @@
 """Estimates the memory that the short commands of a batch add, before the leader proposes it.
 
 The estimate is not part of the state machine, so it may change without affecting how logs replay.
-Where it may be too low, see `data.machine.growth_bound` and `data.machine.store_budget`.
+Where it may be too low, see `data.machine.growth_bound` and `StoreBudget`.
 """
 
 from typing import Final

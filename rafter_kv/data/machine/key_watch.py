@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
 
 from rafter_kv.data.state.key_changes import EXPIRED, FLUSHED
+from rafter_kv.data.types.registry import events_of
 
 if TYPE_CHECKING:
-    from rafter_kv.data.machine.key_events import KeyEvents
     from rafter_kv.data.state.databases import Databases
 
 _COLLECTED_KEYS_MAX: Final = 8192
+
+Publish = Callable[[bytes, bytes], None]
+"""Takes a channel and a message."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -90,3 +94,26 @@ class KeyWatch:
         if self._own_keys:
             self._owners.forget([*self._own_keys], self._writer)
             self._own_keys = {}
+
+
+class KeyEvents:
+    """Publishes keyspace events. `classes` is `notify-keyspace-events`.
+
+    Only the replica that proposed an entry publishes its events, so each is published at most once.
+    """
+
+    __slots__ = ("_enabled", "_publish", "_to_events", "_to_keys")
+
+    def __init__(self, classes: str, publish: Publish) -> None:
+        self._publish = publish
+        self._to_keys = "K" in classes
+        self._to_events = "E" in classes
+        self._enabled = events_of(classes)
+
+    def publish(self, database: int, event: bytes, key: bytes) -> None:
+        """Publish an event if its class is enabled."""
+        if event in self._enabled:
+            if self._to_keys:
+                self._publish(b"__keyspace@%d__:%b" % (database, key), event)
+            if self._to_events:
+                self._publish(b"__keyevent@%d__:%b" % (database, event), key)

@@ -5,7 +5,8 @@ the log: the time is the entry's timestamp, and the decoded batches that the lea
 only an optimization.
 """
 
-from collections.abc import Callable, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
@@ -23,14 +24,15 @@ from rafter_core.sessions.batch import (
     unpacking_commands,
 )
 from rafter_core.sessions.batch import BatchOutcome as BatchOutcome  # noqa: PLC0414 - re-exported
-from rafter_core.sessions.session import BatchStatus, Session
+from rafter_core.sessions.session import BatchStatus, Session, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE, slice_end
 from rafter_core.state_machine import Update
 from rafter_kv.costs import Incremental
+from rafter_kv.data.command_spec import Operation, Routing, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.data.commands.newer_payloads import RESTORING
-from rafter_kv.data.commands.table import OPERATIONS, READ_OPERATIONS
+from rafter_kv.data.commands.table import DATA_COMMANDS, OPERATIONS, READ_OPERATIONS, names_with
 from rafter_kv.data.machine.admission import (
     admitted,
     are_plain,
@@ -42,10 +44,9 @@ from rafter_kv.data.machine.chains import SKIPPED, chain_length, must_block
 from rafter_kv.data.machine.effects import EFFECTS, MESSAGES, replay
 from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
 from rafter_kv.data.machine.feed_writer import FeedWriter
-from rafter_kv.data.machine.growth import Allowance
+from rafter_kv.data.machine.growth import COPYING, Allowance, take_destination
 from rafter_kv.data.machine.key_watch import KeyWatch
 from rafter_kv.data.machine.machine_state import MachineState
-from rafter_kv.data.machine.reply_budget import ReplyBudget
 from rafter_kv.data.machine.steps import (
     HOLD,
     TOGETHER,
@@ -57,7 +58,6 @@ from rafter_kv.data.machine.steps import (
     fit_results,
     step_of,
 )
-from rafter_kv.data.machine.store_budget import StoreBudget
 from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.slot_transfer.commands import (
     COPY,
@@ -65,7 +65,7 @@ from rafter_kv.data.slot_transfer.commands import (
     MIGRATION_COMMANDS,
     execute_migration,
 )
-from rafter_kv.data.state.databases import count_names, split_database
+from rafter_kv.data.state.databases import Databases, count_names, split_database
 from rafter_kv.data.state.event_sink import EventSink
 from rafter_kv.data.state.expired_fields import remove_expired_fields
 from rafter_kv.data.state.keyspace import KeySpace
@@ -87,6 +87,32 @@ DUE_KEYS_PER_UPDATE_MAX: Final = 64
 
 _UNPACKED_BYTES_MAX: Final = 256 << 10
 """A longer batch is unpacked and freed incrementally."""
+
+REPLY_BYTES_MAX: Final = 256 << 20
+"""Part of the state machine. The reply that crosses it is still returned."""
+REPLY_DROPPED: Final = (
+    "-ERR The command was executed, but its reply was dropped: the replies to commands sent "
+    "together exceed 256 MiB; read less at a time"
+)
+
+_SHORT_BYTES: Final = 1024
+_BOUNDED: Final = names_with(Trait.DROPPABLE_REPLY) | {
+    name
+    for name, spec in DATA_COMMANDS.items()
+    if not spec.is_write and spec.division is None and spec.routing is not Routing.SPLIT_ARRAY
+}
+"""Excludes pops, whose reply is the only copy, and reads with one value per argument."""
+
+STORED_BYTES_MAX: Final = 2 << 30
+"""Part of the state machine. The command that crosses it still runs."""
+TOO_MUCH_STORED: Final = (
+    "-ERR commands sent together have stored more than 2 GiB, so this one was not executed; "
+    "send fewer at a time"
+)
+
+_FREEING: Final = names_with(Trait.DELETES) | {b"RENAME"}
+"""These usually remove a temporary result again."""
+_SMALL_BYTES: Final = 16 << 10
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -511,3 +537,120 @@ def _logged_positions(batch: Batch | None) -> list[int] | None:
     if batch is None or batch.write_positions is None:
         return None
     return batch.write_positions if len(batch.write_positions) < len(batch.commands) else None
+
+
+class ReplyBudget:
+    """Counts the replies of the batch that is being applied.
+
+    Commands are executed all the same, so the keys do not depend on it. Sessions keep the replies,
+    so the bound depends only on the logged commands, and not on whether an array comes in portions.
+    """
+
+    __slots__ = ("_logged", "_used_bytes")
+
+    def __init__(self) -> None:
+        self._logged: list[int] | None = None
+        self._used_bytes = 0
+
+    def begin(self, logged: list[int] | None) -> None:
+        """Begin a batch whose commands at these positions are in the log; None for all."""
+        self._logged = logged
+        self._used_bytes = 0
+
+    def drops(self, name: bytes, result: Result, position: int) -> bool:
+        """Return whether the reply at `position` is dropped, so that it need not be built."""
+        return self._used_bytes > REPLY_BYTES_MAX and self._counts(name, result, position)
+
+    def take(self, name: bytes, result: Result, position: int) -> Result:
+        """Count the reply at `position`; return it, or REPLY_DROPPED."""
+        if not self._counts(name, result, position):
+            return result
+        if self._used_bytes > REPLY_BYTES_MAX:
+            return REPLY_DROPPED
+        self._used_bytes += kept_bytes([result])
+        return result
+
+    def _counts(self, name: bytes, result: Result, position: int) -> bool:
+        is_long_string = isinstance(result, bytes) and len(result) > _SHORT_BYTES
+        if not (is_long_string or isinstance(result, (list, LongResult))) or name not in _BOUNDED:
+            return False
+        logged = self._logged
+        if logged is None:
+            return True
+        at = bisect_left(logged, position)
+        return at < len(logged) and logged[at] == position
+
+
+class StoreBudget:
+    """Counts the net growth of the keys in which the current batch has stored results.
+
+    The leader cannot know the size of such a result in advance (see `data.machine.growth`), so
+    every replica measures it. Sizes are those of unpacked values, which depend only on their
+    content.
+    """
+
+    __slots__ = ("_used_bytes",)
+
+    def __init__(self) -> None:
+        self._used_bytes = 0
+
+    def begin(self) -> None:
+        """Begin a batch."""
+        self._used_bytes = 0
+
+    def execute(
+        self, operation: Operation, keyspace: KeySpace, command: Arguments, now_ms: int
+    ) -> Result:
+        """Execute a data command, or return TOO_MUCH_STORED. Raises CommandError."""
+        name = word_at(command, 0)
+        if name in COPYING:
+            spec = DATA_COMMANDS[name]
+            sources = spec.keys(command)
+            if len(sources) < 2:
+                return operation(keyspace, command, now_ms)
+            changed = [take_destination(name, sources)]
+            if self._used_bytes > STORED_BYTES_MAX and (
+                spec.find_patterns is not None or _size([keyspace], sources, now_ms) > _SMALL_BYTES
+            ):
+                return TOO_MUCH_STORED
+        elif self._used_bytes > 0 and name in _FREEING:
+            changed = [*dict.fromkeys(command[1:])]
+        else:
+            return operation(keyspace, command, now_ms)
+        before = _size(_reached(keyspace, name), changed, now_ms)
+        result = operation(keyspace, command, now_ms)
+        if isinstance(result, LongCommand):
+            return LongCommand(self._finish(result, keyspace, name, changed, before, now_ms))
+        self._used_bytes += _size(_reached(keyspace, name), changed, now_ms) - before
+        return result
+
+    def _finish(
+        self,
+        work: LongCommand,
+        keyspace: KeySpace,
+        name: bytes,
+        changed: list[bytes],
+        before: int,
+        now_ms: int,
+    ) -> Generator[int, None, Result]:
+        result = yield from work.executed()
+        self._used_bytes += _size(_reached(keyspace, name), changed, now_ms) - before
+        return result
+
+
+def _reached(keyspace: KeySpace, name: bytes) -> list[KeySpace]:
+    """Return the databases in which a command may write."""
+    databases = keyspace.databases
+    return (
+        [*databases.used()] if name == b"COPY" and isinstance(databases, Databases) else [keyspace]
+    )
+
+
+def _size(keyspaces: list[KeySpace], keys: Sequence[bytes], now_ms: int) -> int:
+    total = 0
+    for keyspace in keyspaces:
+        for key in keys:
+            value = keyspace.look_at(key, now_ms)
+            if value is not None:
+                total += len(value) if isinstance(value, bytes) else value.size_bytes
+    return total

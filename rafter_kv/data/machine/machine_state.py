@@ -19,7 +19,7 @@ from rafter_core.features import (
 )
 from rafter_core.sessions.session import Sessions
 from rafter_core.slices import Slices
-from rafter_kv.data.commands.long_strings import whole_text
+from rafter_kv.data.commands.long_replies import whole_text
 from rafter_kv.data.commands.table import READ_OPERATIONS
 from rafter_kv.data.legacy.interface import ScriptEngine
 from rafter_kv.data.machine.batch_rules import REFUSED

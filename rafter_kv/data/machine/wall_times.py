@@ -8,8 +8,7 @@ apply the same commands.
 from collections.abc import Sequence
 
 from rafter_core.sessions.batch import Batch
-from rafter_kv.data.commands.absolute_times import shifted
-from rafter_kv.data.commands.dumped_deadlines import moved_payload
+from rafter_kv.data.commands.absolute_times import moved_payload, shifted
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.steps import OTHER, RESULT, TIMING
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, split_database

@@ -51,7 +51,7 @@ class Collection:
     def size_bytes(self) -> int:
         """The nominal size, which replicated limits count. Takes constant time.
 
-        It is part of the state machine: `data.machine.store_budget` needs the same value on
+        It is part of the state machine: `StoreBudget` needs the same value on
         all replicas and in all versions.
         """
         raise NotImplementedError

@@ -1,4 +1,4 @@
--- Puts the fast paths of codecs.py in front of cjson and cmsgpack.
+-- Puts the fast paths of `Codecs` (bridge.py) in front of cjson and cmsgpack.
 -- Returns the function that resets the settings of cjson.
 local host, cjson, reset_settings, cmsgpack, concat_at_once = ...
 local type, select, gcinfo = type, select, gcinfo

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from rafter_kv.data.algorithms.partial_sort import NUMBERS_MAX, smallest
+from rafter_kv.data.commands.geo import NUMBERS_MAX, smallest
 from rafter_kv.results import finish
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafter_kv.data.lua_runtime import similar_strings
+from rafter_kv.data.lua_runtime import tables
 from rafter_kv.results import Result
 from tests.kv.data.lua_runtime.runtime_kit import Calls, run
 
@@ -35,12 +35,12 @@ def test_strings_from_commands_equal_those_that_the_script_builds() -> None:
 
 @pytest.mark.interpreted
 def test_nearly_all_similar_strings_bypass_their_chain(monkeypatch: pytest.MonkeyPatch) -> None:
-    prepend, nodes = similar_strings._Chain.prepend, set()
+    prepend, nodes = tables._Chain.prepend, set()
 
-    def recording(chain: similar_strings._Chain, node: int) -> None:
+    def recording(chain: tables._Chain, node: int) -> None:
         nodes.add(node)
         prepend(chain, node)
 
-    monkeypatch.setattr(similar_strings._Chain, "prepend", recording)
+    monkeypatch.setattr(tables._Chain, "prepend", recording)
     assert run(TEXT + "return redis.call(1, 20000)[9999] == text(9999)", calls=Calls(answer)) == 1
     assert len(nodes) > 19_000

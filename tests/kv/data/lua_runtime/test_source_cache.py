@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafter_kv.data.lua_runtime.source_cache import SourceCache
+from rafter_kv.data.lua_runtime.program import SourceCache
 
 
 @pytest.mark.parametrize(("count_max", "bytes_max"), [(2, 100), (100, 25)])

@@ -11,8 +11,7 @@ from rafter_core.sessions.session import BatchStatus
 from rafter_core.slices import TURN_SECONDS, Slices
 from rafter_core.state_machine import Update
 from rafter_kv.data.commands.table import DATA_COMMANDS
-from rafter_kv.data.machine.key_events import KeyEvents
-from rafter_kv.data.machine.key_watch import CacheOwners, KeyWatch
+from rafter_kv.data.machine.key_watch import CacheOwners, KeyEvents, KeyWatch
 from rafter_kv.data.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.results import Result
 

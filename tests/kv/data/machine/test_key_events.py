@@ -7,7 +7,7 @@ import pytest
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.effects import begin_command
-from rafter_kv.data.machine.key_events import KeyEvents
+from rafter_kv.data.machine.key_watch import KeyEvents
 from rafter_kv.data.machine.machine import DUE_KEYS_PER_UPDATE_MAX
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.event_classes import canonical_classes

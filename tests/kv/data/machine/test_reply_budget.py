@@ -5,8 +5,7 @@ from typing import Any
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.reply_budget import REPLY_DROPPED
+from rafter_kv.data.machine.machine import REPLY_DROPPED, KeyValueMachine
 from rafter_kv.results import finish
 
 MEBIBYTE = b"x" * (1 << 20)

@@ -2,8 +2,7 @@
 
 import pytest
 
-from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.store_budget import TOO_MUCH_STORED
+from rafter_kv.data.machine.machine import TOO_MUCH_STORED, KeyValueMachine
 from rafter_kv.results import finish
 from tests.kv.data.machine.budgets import MEBIBYTE, apply, entry, results_of
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import lzf
 
 from rafter_kv.data.rdb.checksum import crc64
-from rafter_kv.data.rdb.listpack_writer import ListpackWriter
 from rafter_kv.data.rdb.primitives import write_length
+from rafter_kv.data.rdb.stream_writer import ListpackWriter
 from tests.kv.data.rdb.redis_values import NUMBERS
 
 TEXTS = [b"", b"a", b"x" * 63, b"x" * 64, b"x" * 253, b"x" * 254, b"x" * 16384, b"007", b"-"]

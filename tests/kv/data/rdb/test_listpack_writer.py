@@ -3,8 +3,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafter_kv.data.rdb.listpack_writer import ListpackWriter
 from rafter_kv.data.rdb.packed import unpack_listpack
+from rafter_kv.data.rdb.stream_writer import ListpackWriter
 
 numbers = st.integers(-(1 << 63), (1 << 63) - 1) | st.integers(-200, 200)
 

@@ -1,7 +1,7 @@
 import pytest
 
 from rafter_kv.data.rdb.errors import RdbError
-from rafter_kv.data.rdb.pending_columns import PendingColumns
+from rafter_kv.data.rdb.stream_reader import PendingColumns
 from rafter_kv.data.rdb.values import PendingEntry, StreamId
 
 IDS = [(1, 5), (2, 0), (2, 7), (2**64 - 1, 2**64 - 1)]

@@ -1,7 +1,6 @@
 import pytest
 
-from rafter_kv.data.machine.key_events import KeyEvents
-from rafter_kv.data.machine.key_watch import CacheOwners, KeyWatch
+from rafter_kv.data.machine.key_watch import CacheOwners, KeyEvents, KeyWatch
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import WATCH
 from rafter_kv.data.slot_transfer import commands
