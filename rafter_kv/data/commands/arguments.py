@@ -1,4 +1,4 @@
-"""Parses integers and expiry options as Redis does.
+"""Parses integers and shared options as Redis does.
 
 An operation executes a command. It is a function (keyspace, arguments, now_ms) -> result, with the
 canonical name at arguments[0] and valid arity. User errors are results or CommandError; any other
@@ -8,7 +8,14 @@ exception is a bug and stops the shard.
 from collections.abc import Iterator
 from typing import Final
 
-from rafter_kv.results import NOT_AN_INTEGER, Arguments, invalid_expire
+from rafter_kv.results import (
+    NOT_AN_INTEGER,
+    SYNTAX_ERROR,
+    TOO_FEW_KEYS,
+    Arguments,
+    CommandError,
+    invalid_expire,
+)
 
 INTEGER_MAX: Final = (1 << 63) - 1
 INTEGER_MIN: Final = -(1 << 63)
@@ -40,6 +47,52 @@ def parse_integer(text: bytes) -> int | None:
     if first:
         value = -value
     return value if length < _LENGTH_MAX - 1 or INTEGER_MIN <= value <= INTEGER_MAX else None
+
+
+def require_integer(text: bytes, error: str = NOT_AN_INTEGER) -> int:
+    """Parse an integer argument. Raises CommandError with `error`."""
+    value = parse_integer(text)
+    if value is None:
+        raise CommandError(error)
+    return value
+
+
+def integer_at_least(text: bytes, lowest: int, error: str) -> int:
+    """Parse an integer argument. Raises CommandError if it is invalid or below `lowest`."""
+    value = parse_integer(text)
+    if value is None or value < lowest:
+        raise CommandError(error)
+    return value
+
+
+def index_span(first: int, last: int, count: int) -> tuple[int, int]:
+    """Return begin and end of an inclusive range within `count` items; 0, 0 if it is empty.
+
+    Negative indexes count from the end.
+    """
+    begin = max(first + count, 0) if first < 0 else first
+    end = min(last + count if last < 0 else last, count - 1) + 1
+    return (begin, end) if begin < end else (0, 0)
+
+
+def parse_multiple_pop(words: Arguments, sides: dict[bytes, bool]) -> tuple[Arguments, int, bool]:
+    """Parse `numkeys key [key ...] side [COUNT count]` of LMPOP, ZMPOP and their variants.
+
+    Returns the keys, the count, and the side's value in `sides`. Raises CommandError.
+    """
+    end = 1 + integer_at_least(words[0], 1, TOO_FEW_KEYS)
+    side = sides.get(words[end].upper()) if end < len(words) else None
+    if side is None:
+        raise CommandError(SYNTAX_ERROR)
+    options = words[end + 1 :]
+    if not options:
+        return words[1:end], 1, side
+    if len(options) < 2 or options[0].upper() != b"COUNT":
+        raise CommandError(SYNTAX_ERROR)
+    count = integer_at_least(options[1], 1, "-ERR count should be greater than 0")
+    if len(options) > 2:
+        raise CommandError(SYNTAX_ERROR)
+    return words[1:end], count, side
 
 
 VALUE_CONDITIONS: Final = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")

@@ -3,7 +3,7 @@
 from typing import Final
 
 from rafter_kv.data.command_spec import Trait
-from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
+from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer, require_integer
 from rafter_kv.data.commands.bitmaps import parse_bit_offset
 from rafter_kv.data.commands.declare import GROW, READ_FAST, data_commands
 from rafter_kv.data.commands.long_replies import part_of
@@ -14,7 +14,7 @@ from rafter_kv.data.state.string_limit import (
     existing_limit,
     write_limit,
 )
-from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, CommandError, Result
+from rafter_kv.results import SYNTAX_ERROR, Arguments, CommandError, Result
 
 _PER_STEP: Final = "O(1) for each subcommand."
 
@@ -50,10 +50,7 @@ def _parse(arguments: Arguments, bytes_max: int) -> list[_Step]:
             raise CommandError(SYNTAX_ERROR)
         step = _Step(name, arguments[at + 1], overflow)
         step.offset = parse_bit_offset(arguments[at + 2], bytes_max, step.width)
-        amount = 0 if is_read else parse_integer(arguments[at + 3])
-        if amount is None:
-            raise CommandError(NOT_AN_INTEGER)
-        step.amount = amount
+        step.amount = 0 if is_read else require_integer(arguments[at + 3])
         steps.append(step)
         at += 3 if is_read else 4
     return steps

@@ -8,17 +8,18 @@ from typing import Final
 
 from rafter_kv.data.algorithms import long_double
 from rafter_kv.data.command_spec import Access, Blocking, Trait
+from rafter_kv.data.commands.arguments import parse_multiple_pop
 from rafter_kv.data.commands.declare import MOVABLE, NONE, TWO, counted_keys, data_commands
 from rafter_kv.data.commands.lists import (
+    SIDES,
     lmove,
     parse_ends,
-    parse_lmpop,
     pop_from_first,
     pop_one,
     rpoplpush,
 )
 from rafter_kv.data.commands.long_commands import run_inline
-from rafter_kv.data.commands.sorted_sets import parse_multiple_pop, pop_first, pop_member
+from rafter_kv.data.commands.sorted_sets import EXTREMES, pop_first, pop_member
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import NO_ARRAY, Arguments, CommandError, Result
@@ -67,7 +68,7 @@ def _push_back(arguments: Arguments, result: Result) -> Sequence[list[bytes]]:
     key, popped = result
     elements = popped if isinstance(popped, list) else [popped]
     if arguments[0] == b"BLMPOP":
-        at_left = parse_lmpop(arguments[2:])[2]
+        at_left = parse_multiple_pop(arguments[2:], SIDES)[2]
     else:
         at_left = arguments[0] == b"BLPOP"
     name = b"LPUSH" if at_left else b"RPUSH"
@@ -93,7 +94,7 @@ def blpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _blmpop_timeout(arguments: Arguments) -> float | None:
-    parse_lmpop(arguments[2:])
+    parse_multiple_pop(arguments[2:], SIDES)
     return parse_timeout(arguments[1])
 
 
@@ -170,7 +171,7 @@ def bzpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _bzmpop_timeout(arguments: Arguments) -> float | None:
-    parse_multiple_pop(arguments, 2)
+    parse_multiple_pop(arguments[2:], EXTREMES)
     return parse_timeout(arguments[1])
 
 
@@ -181,5 +182,4 @@ def _bzmpop_timeout(arguments: Arguments) -> float | None:
          group="sorted-set", traits=Trait.MULTI_POP)  # fmt: skip
 def bzmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BZMPOP timeout numkeys key [key ...] <MIN | MAX> [COUNT count]."""
-    keys, is_max, count = parse_multiple_pop(arguments, 2)
-    return run_inline(pop_first(keyspace, keys, is_max, count, now_ms))
+    return run_inline(pop_first(keyspace, arguments[2:], now_ms))

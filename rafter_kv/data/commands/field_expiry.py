@@ -6,7 +6,7 @@ from rafter_core.features import FIELD_EXPIRY_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.absolute_times import shifted
-from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
+from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer, require_integer
 from rafter_kv.data.commands.declare import GROW_FAST, READ_FAST, VARIES, WRITE_FAST, data_commands
 from rafter_kv.data.commands.hash_access import read_hash, take_hash
 from rafter_kv.data.commands.long_commands import incremental, run_inline
@@ -16,15 +16,7 @@ from rafter_kv.data.values.expiring_hash import DEADLINE_MAX, ExpiringHash, as_e
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.packed_array import decode
 from rafter_kv.data.values.packed_collection import PackedCollection
-from rafter_kv.results import (
-    NOT_AN_INTEGER,
-    Arguments,
-    CommandError,
-    PagedArray,
-    Result,
-    invalid_expire,
-    printable,
-)
+from rafter_kv.results import Arguments, CommandError, PagedArray, Result, invalid_expire, printable
 
 _NO_FIELD: Final = -2
 _NO_DEADLINE: Final = -1
@@ -154,9 +146,7 @@ def _take_fields(arguments: Arguments, at: int, count: int, options: FieldOption
 def _parse_time(arguments: Arguments, at: int, options: FieldOptions, now_ms: int) -> None:
     if at == len(arguments):
         raise CommandError("-ERR missing expire time")
-    amount = parse_integer(arguments[at])
-    if amount is None:
-        raise CommandError(NOT_AN_INTEGER)
+    amount = require_integer(arguments[at])
     if amount < 0:
         raise CommandError("-ERR invalid expire time, must be >= 0")
     deadline_ms = amount * 1000 if options.expiry.startswith(b"E") else amount

@@ -23,7 +23,7 @@ from rafter_kv.data.algorithms.geohash import (
 )
 from rafter_kv.data.algorithms.trigonometry import QUICK, SAME_EVERYWHERE, Trigonometry
 from rafter_kv.data.command_spec import Access, Division, Stores, Trait
-from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import GROW, LISTED, MOVABLE, READ, TWO, data_commands
 from rafter_kv.data.commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data.commands.sorted_set_keys import gather, read_sorted_set, store
@@ -36,7 +36,6 @@ from rafter_kv.data.values.table import Table
 from rafter_kv.results import (
     NO_ARRAY,
     NOT_A_FLOAT,
-    NOT_AN_INTEGER,
     NUMBER,
     PAGE_VALUES,
     SYNTAX_ERROR,
@@ -264,9 +263,7 @@ class _Search:
             self._order = word
             return 1
         if word == b"COUNT" and following:
-            count = parse_integer(following[0])
-            if count is None:
-                raise CommandError(NOT_AN_INTEGER)
+            count = require_integer(following[0])
             if count <= 0:
                 raise CommandError("-ERR COUNT must be > 0")
             self._count = count

@@ -7,7 +7,12 @@ from typing import Final
 from rafter_core.features import READ_OPTIONS_LEVEL
 from rafter_kv.data.algorithms import long_double
 from rafter_kv.data.command_spec import Access, Division, Joining, Trait
-from rafter_kv.data.commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
+from rafter_kv.data.commands.arguments import (
+    INTEGER_MAX,
+    INTEGER_MIN,
+    parse_integer,
+    require_integer,
+)
 from rafter_kv.data.commands.declare import (
     COUNTED,
     GROW_FAST,
@@ -21,6 +26,7 @@ from rafter_kv.data.commands.declare import (
 )
 from rafter_kv.data.commands.hash_access import of_live_fields, read_hash, take_hash
 from rafter_kv.data.commands.long_commands import (
+    REPEATED_MAX,
     change_members,
     random_members,
     remove_members,
@@ -39,7 +45,6 @@ from rafter_kv.results import (
     INCREMENT_OVERFLOW,
     MAP,
     NOT_A_FLOAT,
-    NOT_AN_INTEGER,
     OK,
     OUT_OF_RANGE,
     SYNTAX_ERROR,
@@ -48,8 +53,6 @@ from rafter_kv.results import (
     wrong_arity,
 )
 
-_REPEATED_MAX: Final = 1 << 20
-"""Fields that one HRANDFIELD with a negative count returns."""
 _TINY_ARGUMENTS: Final = 26
 _PER_FIELD: Final = "O(N) where N is the number of fields given."
 _PER_SIZE: Final = "O(N) where N is the size of the hash."
@@ -196,9 +199,7 @@ def hdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def hincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HINCRBY key field increment."""
     key, field, text = arguments[1:]
-    amount = parse_integer(text)
-    if amount is None:
-        return NOT_AN_INTEGER
+    amount = require_integer(text)
     fields = take_hash(keyspace, key, arguments, now_ms) or HashValue()
     old = fields.get(field)
     value = 0 if old is None else parse_integer(old)
@@ -245,13 +246,11 @@ def hrandfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if len(arguments) == 2:
         fields = read_hash(keyspace, arguments[1], now_ms)
         return None if fields is None else of_live_fields(fields, now_ms, partial(_pick, rng))
-    count = parse_integer(arguments[2])
-    if count is None:
-        return NOT_AN_INTEGER
+    count = require_integer(arguments[2])
     has_values = len(arguments) == 4 and arguments[3].upper() == b"WITHVALUES"
     if len(arguments) > 3 and not has_values:
         return SYNTAX_ERROR
-    if count < -_REPEATED_MAX:
+    if count < -REPEATED_MAX:
         return OUT_OF_RANGE
     fields = read_hash(keyspace, arguments[1], now_ms)
     if fields is None:

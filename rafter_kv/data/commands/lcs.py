@@ -9,13 +9,12 @@ from typing import Final, NamedTuple
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import BYTES_PER_STEP, CHANGE_COST, Incremental
-from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import READ, TWO, data_commands
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.results import (
     MAP,
-    NOT_AN_INTEGER,
     SYNTAX_ERROR,
     Arguments,
     CommandError,
@@ -62,10 +61,7 @@ def _parse(words: Arguments) -> _Options:
             value = next(remaining, None)
             if option != b"MINMATCHLEN" or value is None:
                 raise CommandError(SYNTAX_ERROR)
-            number = parse_integer(value)
-            if number is None:
-                raise CommandError(NOT_AN_INTEGER)
-            options.least_length = number
+            options.least_length = require_integer(value)
     if options.wants_length and options.wants_matches:
         raise CommandError("-ERR If you want both the length and indexes, please just use IDX.")
     return options

@@ -6,7 +6,13 @@ from typing import Final
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import COMPARED_PER_STEP, Incremental
 from rafter_kv.data.command_spec import Access, Division, Joining, Trait
-from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
+from rafter_kv.data.commands.arguments import (
+    INTEGER_MAX,
+    index_span,
+    integer_at_least,
+    parse_multiple_pop,
+    require_integer,
+)
 from rafter_kv.data.commands.declare import (
     GROW,
     GROW_FAST,
@@ -28,11 +34,9 @@ from rafter_kv.data.values.list_value import CHUNK_MEMBERS, ListValue
 from rafter_kv.results import (
     NO_ARRAY,
     NO_SUCH_KEY,
-    NOT_AN_INTEGER,
     NOT_POSITIVE,
     OK,
     SYNTAX_ERROR,
-    TOO_FEW_KEYS,
     WRONG_TYPE,
     Arguments,
     CommandError,
@@ -42,7 +46,8 @@ from rafter_kv.results import (
     wrong_arity,
 )
 
-_SIDES: Final = {b"LEFT": True, b"RIGHT": False}
+SIDES: Final = {b"LEFT": True, b"RIGHT": False}
+"""Whether each word means the left end."""
 _PER_ELEMENT: Final = "O(N) where N is the number of elements given."
 _PUSHES: Final = Division(joining=Joining.LAST)
 _PER_POPPED: Final = "O(N) where N is the number of elements returned."
@@ -70,34 +75,10 @@ def _take(keyspace: KeySpace, key: bytes, now_ms: int) -> ListValue | None:
 
 
 def _is_left(word: bytes) -> bool:
-    side = _SIDES.get(word.upper())
+    side = SIDES.get(word.upper())
     if side is None:
         raise CommandError(SYNTAX_ERROR)
     return side
-
-
-def _number(text: bytes, lowest: int, message: str) -> int:
-    """Parse an integer option. Raises CommandError if it is invalid or below the minimum."""
-    number = parse_integer(text)
-    if number is None or number < lowest:
-        raise CommandError(message)
-    return number
-
-
-def _borders(first: bytes, last: bytes) -> tuple[int, int]:
-    """Parse the two indexes of a range, the last one included. Raises CommandError."""
-    begin, end = parse_integer(first), parse_integer(last)
-    if begin is None or end is None:
-        raise CommandError(NOT_AN_INTEGER)
-    return begin, end
-
-
-def _within(borders: tuple[int, int], count: int) -> tuple[int, int]:
-    """Return the begin and the end of a range of `count` elements; 0, 0 if it has none."""
-    first, last = borders
-    begin = max(first + count, 0) if first < 0 else first
-    end = min(last + count if last < 0 else last, count - 1) + 1
-    return (begin, end) if begin < end else (0, 0)
 
 
 def _push(keyspace: KeySpace, arguments: Arguments, now_ms: int, must_exist: bool) -> Result:
@@ -168,7 +149,7 @@ def pop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return pop_one(keyspace, key, at_left, now_ms)
     if len(arguments) > 3:
         return wrong_arity(arguments[0])
-    count = _number(arguments[2], 0, NOT_POSITIVE)
+    count = integer_at_least(arguments[2], 0, NOT_POSITIVE)
     elements = _take(keyspace, key, now_ms)
     if elements is None:
         return [NO_ARRAY]
@@ -177,33 +158,13 @@ def pop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def pop_from_first(keyspace: KeySpace, words: Arguments, now_ms: int) -> Incremental[Result]:
     """Execute LMPOP or BLMPOP, given the arguments from `numkeys` on."""
-    keys, count, at_left = parse_lmpop(words)
+    keys, count, at_left = parse_multiple_pop(words, SIDES)
     for key in keys:
         elements = _take(keyspace, key, now_ms)
         if elements is not None:
             popped = yield from _pop_some(keyspace, key, elements, count, at_left)
             return array_of("", [key, popped])
     return [NO_ARRAY]
-
-
-def parse_lmpop(words: Arguments) -> tuple[Arguments, int, bool]:
-    """Parse `numkeys key [key ...] LEFT|RIGHT [COUNT count]`: keys, count, and whether it is LEFT.
-
-    Raises CommandError.
-    """
-    end = 1 + _number(words[0], 1, TOO_FEW_KEYS)
-    if end >= len(words):
-        raise CommandError(SYNTAX_ERROR)
-    at_left = _is_left(words[end])
-    options = words[end + 1 :]
-    if not options:
-        return words[1:end], 1, at_left
-    if len(options) < 2 or options[0].upper() != b"COUNT":
-        raise CommandError(SYNTAX_ERROR)
-    count = _number(options[1], 1, "-ERR count should be greater than 0")
-    if len(options) > 2:
-        raise CommandError(SYNTAX_ERROR)
-    return words[1:end], count, at_left
 
 
 @command(b"LMPOP", -4, (*WRITE, MOVABLE), "7.0.0", "Pops elements from the first non-empty list.",
@@ -272,9 +233,7 @@ def lindex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     elements = _read(keyspace, arguments[1], now_ms)
     if elements is None:
         return None
-    index = parse_integer(arguments[2])
-    if index is None:
-        return NOT_AN_INTEGER
+    index = require_integer(arguments[2])
     if index < 0:
         index += len(elements)
     return elements.get(index) if 0 <= index < len(elements) else None
@@ -288,9 +247,7 @@ def lset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     elements = _take(keyspace, key, now_ms)
     if elements is None:
         return NO_SUCH_KEY
-    index = parse_integer(arguments[2])
-    if index is None:
-        return NOT_AN_INTEGER
+    index = require_integer(arguments[2])
     if index < 0:
         index += len(elements)
     if not 0 <= index < len(elements):
@@ -304,11 +261,11 @@ def lset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          _PER_DISTANCE_AND_SIZE, traits=Trait.PLAIN_READ)  # fmt: skip
 def lrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LRANGE key start stop."""
-    borders = _borders(arguments[2], arguments[3])
+    first, last = require_integer(arguments[2]), require_integer(arguments[3])
     elements = _read(keyspace, arguments[1], now_ms)
     if elements is None:
         return []
-    begin, end = _within(borders, len(elements))
+    begin, end = index_span(first, last, len(elements))
     if not end:
         return []
     if is_long(elements, end - begin):
@@ -321,13 +278,13 @@ def lrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @incremental
 def ltrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """LTRIM key start stop."""
-    borders = _borders(arguments[2], arguments[3])
+    first, last = require_integer(arguments[2]), require_integer(arguments[3])
     key = arguments[1]
     elements = _take(keyspace, key, now_ms)
     if elements is None:
         return OK
     count = len(elements)
-    begin, end = _within(borders, count)
+    begin, end = index_span(first, last, count)
     if not end:
         keyspace.notify(b"ltrim", key)
         keyspace.remove(key)
@@ -347,9 +304,7 @@ def ltrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[
 def lrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """LREM key count element. A negative count begins at the right, 0 means all."""
     key = arguments[1]
-    count = parse_integer(arguments[2])
-    if count is None:
-        return NOT_AN_INTEGER
+    count = require_integer(arguments[2])
     elements = _take(keyspace, key, now_ms)
     if elements is None:
         return 0
@@ -398,17 +353,15 @@ class _PositionOptions:
                 raise CommandError(SYNTAX_ERROR)
             text = words[at + 1]
             if option == b"COUNT":
-                self.count = _number(text, 0, "-ERR COUNT can't be negative")
+                self.count = integer_at_least(text, 0, "-ERR COUNT can't be negative")
             elif option == b"MAXLEN":
-                self.length_max = _number(text, 0, "-ERR MAXLEN can't be negative")
+                self.length_max = integer_at_least(text, 0, "-ERR MAXLEN can't be negative")
             else:
                 self.rank = _rank(text)
 
 
 def _rank(text: bytes) -> int:
-    rank = parse_integer(text)
-    if rank is None:
-        raise CommandError(NOT_AN_INTEGER)
+    rank = require_integer(text)
     if rank < -INTEGER_MAX:
         raise CommandError(
             f"-ERR value is out of range, value must between {-INTEGER_MAX} and {INTEGER_MAX}"

@@ -6,7 +6,7 @@ See `rafter_kv.costs`. Commands that take constant time are plain functions.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import (
@@ -27,6 +27,9 @@ from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
 from rafter_kv.data.values.table import Table
 from rafter_kv.results import OK, PAIRS, Arguments, CommandError, LongCommand, LongResult, Result
+
+REPEATED_MAX: Final = 1 << 20
+"""Members that one SRANDMEMBER, HRANDFIELD or ZRANDMEMBER with a negative count returns."""
 
 Members: TypeAlias = HashValue | SetValue | SortedSet
 Change: TypeAlias = Callable[[Any, Arguments, int, int], int]

@@ -5,16 +5,9 @@ from typing import Final, TypeAlias
 
 from rafter_kv.costs import Incremental
 from rafter_kv.data.algorithms.patterns import parse_pattern
-from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.values.table import Table
-from rafter_kv.results import (
-    INVALID_CURSOR,
-    NOT_AN_INTEGER,
-    SYNTAX_ERROR,
-    Arguments,
-    CommandError,
-    Result,
-)
+from rafter_kv.results import INVALID_CURSOR, SYNTAX_ERROR, Arguments, CommandError, Result
 
 Show: TypeAlias = Callable[[Table, list[bytes]], list[Result]]
 
@@ -49,9 +42,7 @@ def scan_members(
         if option.upper() == b"MATCH":
             pattern = value
             continue
-        number = parse_integer(value)
-        if number is None:
-            raise CommandError(NOT_AN_INTEGER)
+        number = require_integer(value)
         if number < 1:
             raise CommandError(SYNTAX_ERROR)
         count = min(number, COUNT_MAX)

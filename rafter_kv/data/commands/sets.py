@@ -7,7 +7,7 @@ from typing import Final
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import CHANGE_COST, PICK_COST, Incremental, pages_of
 from rafter_kv.data.command_spec import Access, Stores, Trait
-from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
+from rafter_kv.data.commands.arguments import INTEGER_MAX, integer_at_least, require_integer
 from rafter_kv.data.commands.declare import (
     COUNTED,
     EACH,
@@ -25,6 +25,7 @@ from rafter_kv.data.commands.declare import (
     data_commands,
 )
 from rafter_kv.data.commands.long_commands import (
+    REPEATED_MAX,
     change_members,
     count_pages,
     incremental,
@@ -40,7 +41,6 @@ from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.table import Table
 from rafter_kv.results import (
-    NOT_AN_INTEGER,
     NOT_POSITIVE,
     OUT_OF_RANGE,
     SET,
@@ -52,9 +52,6 @@ from rafter_kv.results import (
     PagedArray,
     Result,
 )
-
-_REPEATED_MAX: Final = 1 << 20
-"""Members that one SRANDMEMBER with a negative count returns."""
 
 _PER_MEMBER: Final = "O(N) where N is the number of members given."
 _PER_SIZE: Final = "O(N) where N is the size of the set."
@@ -146,9 +143,7 @@ def spop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SPOP key [count]. Removes members at random, the same at all replicas."""
     if len(arguments) > 3:
         return SYNTAX_ERROR
-    count = parse_integer(arguments[2]) if len(arguments) == 3 else 1
-    if count is None or count < 0:
-        return NOT_POSITIVE
+    count = integer_at_least(arguments[2], 0, NOT_POSITIVE) if len(arguments) == 3 else 1
     key = arguments[1]
     members = _take(keyspace, key, now_ms)
     if members is None or not count:
@@ -191,12 +186,10 @@ def srandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
         return None if members is None else members.table.pick(rng.below)
     if len(arguments) > 3:
         return SYNTAX_ERROR
-    count = parse_integer(arguments[2])
-    if count is None:
-        return NOT_AN_INTEGER
+    count = require_integer(arguments[2])
     if count < -INTEGER_MAX:
         return f"{OUT_OF_RANGE}, value must between {-INTEGER_MAX} and {INTEGER_MAX}"
-    if count < -_REPEATED_MAX:
+    if count < -REPEATED_MAX:
         return OUT_OF_RANGE
     members = _read(keyspace, arguments[1], now_ms)
     return [] if members is None else random_members(members, count, rng)
@@ -281,9 +274,7 @@ def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          find_keys=counted_keys(1), traits=Trait.PLAIN_READ)  # fmt: skip
 def sintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SINTERCARD numkeys key [key ...] [LIMIT limit]."""
-    count = parse_integer(arguments[1])
-    if count is None or count < 1:
-        return TOO_FEW_KEYS
+    count = integer_at_least(arguments[1], 1, TOO_FEW_KEYS)
     if count > len(arguments) - 2:
         return "-ERR Number of keys can't be greater than number of args"
     limit = 0
@@ -292,10 +283,7 @@ def sintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         text = next(options, None)
         if text is None or option.upper() != b"LIMIT":
             return SYNTAX_ERROR
-        number = parse_integer(text)
-        if number is None or number < 0:
-            return "-ERR LIMIT can't be negative"
-        limit = number
+        limit = integer_at_least(text, 0, "-ERR LIMIT can't be negative")
     sets = _read_all(keyspace, arguments[2 : 2 + count], now_ms)
     return run_inline(count_pages(_combined(arguments[0], sets), limit))
 

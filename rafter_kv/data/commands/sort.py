@@ -13,7 +13,7 @@ from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.costs import BYTES_PER_STEP, COMPARED_PER_STEP, Incremental, pages_of
 from rafter_kv.data.algorithms.doubles import DIGITS_MAX, parse_double
 from rafter_kv.data.command_spec import Access, Stores, Trait
-from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.arguments import parse_integer, require_integer
 from rafter_kv.data.commands.declare import GROW, MOVABLE, READ, data_commands
 from rafter_kv.data.commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data.commands.sorted_set_encoding import convert
@@ -27,7 +27,6 @@ from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
 from rafter_kv.results import (
-    NOT_AN_INTEGER,
     OUT_OF_MEMORY,
     PAGE_VALUES,
     SYNTAX_ERROR,
@@ -130,9 +129,7 @@ class _Options:
             case b"ALPHA":
                 self.is_alpha = True
             case b"LIMIT":
-                first, count = parse_integer(words[0]), parse_integer(words[1])
-                if first is None or count is None:
-                    raise CommandError(NOT_AN_INTEGER)
+                first, count = require_integer(words[0]), require_integer(words[1])
                 self.first, self.count = max(first, 0), count
             case b"BY":
                 self.by = _Pattern(words[0], self._joined)

@@ -8,7 +8,7 @@ from typing import Final
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import Access, Stores, Trait
-from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.arguments import integer_at_least, require_integer
 from rafter_kv.data.commands.declare import (
     GROW,
     MOVABLE,
@@ -19,24 +19,13 @@ from rafter_kv.data.commands.declare import (
     data_commands,
 )
 from rafter_kv.data.commands.long_commands import count_pages, incremental, run_inline
-from rafter_kv.data.commands.sorted_set_keys import (
-    gather,
-    range_reply,
-    store,
-)
+from rafter_kv.data.commands.sorted_set_keys import gather, range_reply, store
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import Entry, SortedSet
 from rafter_kv.data.values.table import Table
-from rafter_kv.results import (
-    NOT_AN_INTEGER,
-    SYNTAX_ERROR,
-    WRONG_TYPE,
-    Arguments,
-    CommandError,
-    Result,
-)
+from rafter_kv.results import SYNTAX_ERROR, WRONG_TYPE, Arguments, CommandError, Result
 
 _MOVABLE_READ: Final = (*READ, MOVABLE)
 _SUM: Final = "O(N)+O(M*log(M)) where N is the size of all sets and M that of the result."
@@ -103,9 +92,7 @@ class _Request:
     def __init__(self, keyspace: KeySpace, arguments: Arguments, now_ms: int) -> None:
         name = arguments[0]
         at = 2 if name.endswith(b"STORE") else 1
-        count = parse_integer(arguments[at])
-        if count is None:
-            raise CommandError(NOT_AN_INTEGER)
+        count = require_integer(arguments[at])
         if count < 1:
             raise CommandError(
                 f"-ERR at least 1 input key is needed for '{name.decode().lower()}' command"
@@ -141,10 +128,7 @@ class _Request:
                 self.has_scores = True
             elif word == b"LIMIT" and name == b"ZINTERCARD" and left:
                 at += 1
-                limit = parse_integer(words[at])
-                if limit is None or limit < 0:
-                    raise CommandError("-ERR LIMIT can't be negative")
-                self.limit = limit
+                self.limit = integer_at_least(words[at], 0, "-ERR LIMIT can't be negative")
             else:
                 raise CommandError(SYNTAX_ERROR)
             at += 1

@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.algorithms.doubles import parse_bound
 from rafter_kv.data.command_spec import Access, Stores, Trait
-from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.arguments import index_span, require_integer
 from rafter_kv.data.commands.declare import GROW, READ, READ_FAST, TWO, WRITE, data_commands
 from rafter_kv.data.commands.long_commands import incremental, run_inline
 from rafter_kv.data.commands.sorted_set_keys import (
@@ -23,14 +23,7 @@ from rafter_kv.data.commands.sorted_set_keys import (
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.entry_order import Order
 from rafter_kv.data.values.sorted_set import SortedSet
-from rafter_kv.results import (
-    NOT_AN_INTEGER,
-    PAIRS,
-    SYNTAX_ERROR,
-    Arguments,
-    CommandError,
-    Result,
-)
+from rafter_kv.results import PAIRS, SYNTAX_ERROR, Arguments, CommandError, Result
 
 Span: TypeAlias = tuple[int, int]
 """A half-open range of positions, possibly empty."""
@@ -74,20 +67,14 @@ class RankRange(Range):
     __slots__ = ("_first", "_last")
 
     def __init__(self, low: bytes, high: bytes) -> None:
-        first, last = parse_integer(low), parse_integer(high)
-        if first is None or last is None:
-            raise CommandError(NOT_AN_INTEGER)
-        self._first = first
-        self._last = last
+        self._first = require_integer(low)
+        self._last = require_integer(high)
 
     def span(self, order: Order, is_reverse: bool) -> Span:
         """See `Range`. Ranks count from the end if `is_reverse`."""
         size = len(order)
-        first = max(self._first + size if self._first < 0 else self._first, 0)
-        end = min((self._last + size if self._last < 0 else self._last) + 1, size)
-        if first >= end:
-            return 0, 0
-        return (size - end, size - first) if is_reverse else (first, end)
+        first, end = index_span(self._first, self._last, size)
+        return (size - end, size - first) if is_reverse and end else (first, end)
 
 
 class ScoreRange(Range):
@@ -180,10 +167,7 @@ class _Options:
             if word == b"WITHSCORES" and name != b"ZRANGESTORE":
                 self.has_scores = True
             elif word == b"LIMIT" and at + 2 <= len(words):
-                offset, count = parse_integer(words[at]), parse_integer(words[at + 1])
-                if offset is None or count is None:
-                    raise CommandError(NOT_AN_INTEGER)
-                self.offset, self.count = offset, count
+                self.offset, self.count = require_integer(words[at]), require_integer(words[at + 1])
                 at += 2
             elif word == b"REV" and has_choice and not self.is_reverse:
                 self.is_reverse = True

@@ -1,13 +1,17 @@
 """Sorted set commands on individual members, and pops."""
 
-from collections.abc import Sequence
 from math import isnan
 from typing import Final
 
 from rafter_kv.costs import CHANGES_PER_PAGE, Incremental
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import Access, Division, Trait
-from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
+from rafter_kv.data.commands.arguments import (
+    INTEGER_MAX,
+    integer_at_least,
+    parse_multiple_pop,
+    require_integer,
+)
 from rafter_kv.data.commands.declare import (
     COUNTED,
     GROW_FAST,
@@ -23,6 +27,7 @@ from rafter_kv.data.commands.declare import (
     data_commands,
 )
 from rafter_kv.data.commands.long_commands import (
+    REPEATED_MAX,
     change_members,
     random_members,
     remove_members,
@@ -37,12 +42,10 @@ from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import (
     NO_ARRAY,
     NOT_A_FLOAT,
-    NOT_AN_INTEGER,
     NOT_POSITIVE,
     OUT_OF_RANGE,
     PAIRS,
     SYNTAX_ERROR,
-    TOO_FEW_KEYS,
     Arguments,
     CommandError,
     PagedArray,
@@ -51,8 +54,8 @@ from rafter_kv.results import (
     wrong_arity,
 )
 
-_REPEATED_MAX: Final = 1 << 20
-"""Members that one ZRANDMEMBER with a negative count returns."""
+EXTREMES: Final = {b"MIN": False, b"MAX": True}
+"""Whether each word means the highest scores."""
 _CONDITIONS: Final = (b"NX", b"XX", b"GT", b"LT")
 _ADD_OPTIONS: Final = (*_CONDITIONS, b"CH", b"INCR")
 _LOG_EACH: Final = "O(M*log(N)) where N is the size of the sorted set and M the number of members."
@@ -283,9 +286,7 @@ def zpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     key, is_max = arguments[1], arguments[0] == b"ZPOPMAX"
     if len(arguments) == 2:
         return pop_member(keyspace, key, is_max, now_ms)
-    count = parse_integer(arguments[2])
-    if count is None or count < 0:
-        return NOT_POSITIVE
+    count = integer_at_least(arguments[2], 0, NOT_POSITIVE)
     members = take_sorted_set(keyspace, key, now_ms)
     if members is None or not count:
         return [PAIRS]
@@ -324,41 +325,15 @@ def _pop_some(
          _LOG_EACH, positions=NONE, find_keys=counted_keys(1), traits=Trait.MULTI_POP)  # fmt: skip
 def zmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZMPOP numkeys key [key ...] <MIN | MAX> [COUNT count]."""
-    keys, is_max, count = parse_multiple_pop(arguments, 1)
-    return run_inline(pop_first(keyspace, keys, is_max, count, now_ms))
+    return run_inline(pop_first(keyspace, arguments[1:], now_ms))
 
 
-def parse_multiple_pop(arguments: Arguments, at: int) -> tuple[Sequence[bytes], bool, int]:
-    """Return the keys, whether it is MAX, and the count of ZMPOP and BZMPOP.
+def pop_first(keyspace: KeySpace, words: Arguments, now_ms: int) -> Incremental[Result]:
+    """Execute ZMPOP or BZMPOP, given the arguments from `numkeys` on. Raises CommandError.
 
-    `at` is the position of the number of keys. Raises CommandError.
+    Returns `[key, [[member, score] …]]`, or the null array if there are no members.
     """
-    key_count = parse_integer(arguments[at])
-    if key_count is None or key_count < 1:
-        raise CommandError(TOO_FEW_KEYS)
-    first, end = at + 1, at + 1 + key_count
-    if end >= len(arguments) or arguments[end].upper() not in (b"MIN", b"MAX"):
-        raise CommandError(SYNTAX_ERROR)
-    count = 1
-    if len(arguments) > end + 1:
-        if len(arguments) == end + 2 or arguments[end + 1].upper() != b"COUNT":
-            raise CommandError(SYNTAX_ERROR)
-        number = parse_integer(arguments[end + 2])
-        if number is None or number < 1:
-            raise CommandError("-ERR count should be greater than 0")
-        if len(arguments) > end + 3:
-            raise CommandError(SYNTAX_ERROR)
-        count = number
-    return arguments[first:end], arguments[end].upper() == b"MAX", count
-
-
-def pop_first(
-    keyspace: KeySpace, keys: Sequence[bytes], is_max: bool, count: int, now_ms: int
-) -> Incremental[Result]:
-    """Pop up to `count` members from the first non-empty key: `[key, [[member, score] …]]`.
-
-    The null array if there are none. Raises CommandError for a value of another type.
-    """
+    keys, count, is_max = parse_multiple_pop(words, EXTREMES)
     for key in keys:
         members = take_sorted_set(keyspace, key, now_ms)
         if members is not None:
@@ -376,15 +351,13 @@ def zrandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     if len(arguments) == 2:
         members = read_sorted_set(keyspace, arguments[1], now_ms)
         return None if members is None else members.table.pick(rng.below)
-    count = parse_integer(arguments[2])
-    if count is None:
-        return NOT_AN_INTEGER
+    count = require_integer(arguments[2])
     if count < -INTEGER_MAX:
         return OUT_OF_RANGE
     has_scores = len(arguments) == 4 and arguments[3].upper() == b"WITHSCORES"
     if len(arguments) > 3 and not has_scores:
         return SYNTAX_ERROR
-    if count < -_REPEATED_MAX:
+    if count < -REPEATED_MAX:
         return OUT_OF_RANGE
     members = read_sorted_set(keyspace, arguments[1], now_ms)
     if members is None:

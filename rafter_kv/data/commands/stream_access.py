@@ -6,7 +6,7 @@ from typing import Any
 
 from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.costs import CHANGES_PER_PAGE
-from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
+from rafter_kv.data.commands.arguments import INTEGER_MAX
 from rafter_kv.data.commands.long_replies import is_long, long_reply
 from rafter_kv.data.commands.stream_ids import id_text
 from rafter_kv.data.state.databases import entry_level
@@ -16,14 +16,7 @@ from rafter_kv.data.values.consumer_group import Consumer, ConsumerGroup
 from rafter_kv.data.values.entry_table import Entries, EntryTable
 from rafter_kv.data.values.id_table import ID_MAX, IdTable
 from rafter_kv.data.values.stream import Stream
-from rafter_kv.results import (
-    NOT_AN_INTEGER,
-    PAGE_VALUES,
-    WRONG_TYPE,
-    CommandError,
-    Result,
-    printable,
-)
+from rafter_kv.results import PAGE_VALUES, WRONG_TYPE, CommandError, Result, printable
 
 
 def _as_stream(value: Value | None) -> Stream | None:
@@ -65,14 +58,6 @@ def meet_consumer(
 def no_group(key: bytes, name: bytes) -> str:
     """Return Redis's error for a missing stream or group."""
     return f"-NOGROUP No such key '{printable(key)}' or consumer group '{printable(name)}'"
-
-
-def integer_option(text: bytes, error: str = NOT_AN_INTEGER) -> int:
-    """Return the integer after an option. Raises CommandError with `error`."""
-    value = parse_integer(text)
-    if value is None:
-        raise CommandError(error)
-    return value
 
 
 def has_new_options(keyspace: KeySpace) -> bool:

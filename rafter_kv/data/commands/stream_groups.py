@@ -6,12 +6,11 @@ from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.costs import CHANGE_COST, CHANGES_PER_PAGE, Incremental
 from rafter_kv.data.command_spec import Access, Division, Trait
 from rafter_kv.data.commands.absolute_times import shift_options
-from rafter_kv.data.commands.arguments import INTEGER_MAX
+from rafter_kv.data.commands.arguments import INTEGER_MAX, integer_at_least, require_integer
 from rafter_kv.data.commands.declare import GROW, READ, VARIES, WRITE, WRITE_FAST, data_commands
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.stream_access import (
     entry_reply,
-    integer_option,
     meet_consumer,
     no_group,
     one_more,
@@ -91,7 +90,7 @@ def _parse_group_options(arguments: Arguments) -> tuple[bool, int]:
             continue
         if option != b"ENTRIESREAD" or at + 1 == len(arguments):
             raise CommandError(unfit_subcommand("XGROUP", arguments[1]))
-        read_count = integer_option(arguments[at + 1])
+        read_count = require_integer(arguments[at + 1])
         if read_count < UNKNOWN:
             raise CommandError("-ERR value for ENTRIESREAD must be positive or -1")
         at += 2
@@ -222,15 +221,13 @@ class _ReleaseOptions:
         while at < len(arguments):
             option, left = arguments[at].upper(), len(arguments) - at - 1
             if option == b"IDS" and left:
-                count = integer_option(arguments[at + 1], _NO_IDS)
-                if count < 1:
-                    raise CommandError(_NO_IDS)
+                count = integer_at_least(arguments[at + 1], 1, _NO_IDS)
                 if count >= left:
                     raise CommandError("-ERR number of IDs doesn't match numids")
                 self.texts = arguments[at + 2 : at + 2 + count]
                 at += 2 + count
             elif option == b"RETRYCOUNT" and left:
-                self.deliveries = integer_option(arguments[at + 1])
+                self.deliveries = require_integer(arguments[at + 1])
                 if self.deliveries < 0:
                     raise CommandError("-ERR Invalid RETRYCOUNT value, must be >= 0")
                 at += 2
@@ -285,11 +282,11 @@ def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
     first, last, count = 0, ID_MAX, 0
     if words > 3:
         if arguments[3].upper() == b"IDLE":
-            idle_ms = integer_option(arguments[4])
+            idle_ms = require_integer(arguments[4])
             at = 5
             if words < 8:
                 return SYNTAX_ERROR
-        count = max(0, integer_option(arguments[at + 2]))
+        count = max(0, require_integer(arguments[at + 2]))
         first, last = parse_interval(arguments[at], arguments[at + 1])
     stream = read_stream(keyspace, arguments[1], now_ms)
     group = None if stream is None else stream.group(arguments[2])
@@ -376,7 +373,7 @@ class _ClaimOptions:
             if option == b"LASTID":
                 self.last_id = parse_id(value)
                 continue
-            number = integer_option(
+            number = require_integer(
                 value, f"-ERR Invalid {option.decode()} option argument for XCLAIM"
             )
             if option == b"RETRYCOUNT":
@@ -401,7 +398,7 @@ def xclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental
     """XCLAIM key group consumer min-idle-time id [id ...], and the options of `_ClaimOptions`."""
     key, group_name, name, idle_text = arguments[1:5]
     stream, group = take_group(keyspace, key, group_name, now_ms)
-    idle_ms = integer_option(idle_text, "-ERR Invalid min-idle-time argument for XCLAIM")
+    idle_ms = require_integer(idle_text, "-ERR Invalid min-idle-time argument for XCLAIM")
     ids: list[int] = []
     for text in arguments[5:]:
         try:
@@ -448,14 +445,14 @@ def xclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental
 def xautoclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]."""
     key, group_name, name, idle_text = arguments[1:5]
-    idle_ms = integer_option(idle_text, "-ERR Invalid min-idle-time argument for XAUTOCLAIM")
+    idle_ms = require_integer(idle_text, "-ERR Invalid min-idle-time argument for XAUTOCLAIM")
     position = parse_start(arguments[5])
     count, is_id_only = _CLAIMED_DEFAULT, False
     options = iter(arguments[6:])
     for option in options:
         value = next(options, None) if option.upper() == b"COUNT" else None
         if value is not None:
-            count = integer_option(value, _COUNT_TOO_LOW)
+            count = require_integer(value, _COUNT_TOO_LOW)
             if not 1 <= count <= _COUNT_MAX:
                 return _COUNT_TOO_LOW
         elif option.upper() == b"JUSTID":

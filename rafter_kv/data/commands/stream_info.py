@@ -5,16 +5,11 @@ from itertools import chain
 from typing import Any, Final
 
 from rafter_kv.costs import Incremental
+from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import READ, VARIES, data_commands
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.long_replies import reply_in_parts
-from rafter_kv.data.commands.stream_access import (
-    entry_replies,
-    integer_option,
-    pages,
-    range_reply,
-    read_stream,
-)
+from rafter_kv.data.commands.stream_access import entry_replies, pages, range_reply, read_stream
 from rafter_kv.data.commands.stream_ids import id_text
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.consumer_group import NEVER, UNKNOWN, Consumer, ConsumerGroup, Pending
@@ -58,7 +53,7 @@ def xinfo_stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incre
         if options != [b"FULL"] and (len(options) != 3 or options[:2] != [b"FULL", b"COUNT"]):
             return unfit_subcommand("XINFO", arguments[1])
         if len(options) == 3:
-            count = integer_option(options[2])
+            count = require_integer(options[2])
             if count < 0:
                 count = _COUNT_DEFAULT
     entries = stream.entries

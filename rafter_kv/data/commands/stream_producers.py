@@ -6,8 +6,9 @@ from xxhash import xxh3_128_intdigest
 
 from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.data.command_spec import Access
+from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import GROW_FAST, WRITE_FAST, data_commands
-from rafter_kv.data.commands.stream_access import integer_option, take_stream
+from rafter_kv.data.commands.stream_access import take_stream
 from rafter_kv.data.commands.stream_ids import parse_id
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.producers import COUNT_DEFAULT, COUNT_MAX, DURATION_DEFAULT, DURATION_MAX
@@ -54,7 +55,7 @@ def xcfgset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             return SYNTAX_ERROR
         if option in given:
             return f"-ERR {option.decode()} specified multiple times"
-        given[option] = integer_option(arguments[at + 1])
+        given[option] = require_integer(arguments[at + 1])
         highest, unit = _SETTINGS[option]
         if not 1 <= given[option] <= highest:
             return f"-ERR {option.decode()} must be between 1 and {highest} {unit}"

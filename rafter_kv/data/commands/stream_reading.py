@@ -10,12 +10,12 @@ from typing import Final
 from rafter_core.features import READ_OPTIONS_LEVEL, STREAM_OPTIONS_LEVEL
 from rafter_kv.costs import CHANGE_COST, CHANGES_PER_PAGE, Incremental
 from rafter_kv.data.command_spec import NO_WAIT, Access, Blocking, Trait
+from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import NONE, data_commands
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.stream_access import (
     entry_reply,
     has_new_options,
-    integer_option,
     meet_consumer,
     no_group,
     one_more,
@@ -93,19 +93,19 @@ class ReadRequest:
                     "You called XREAD instead."
                 )
             if option == b"BLOCK":
-                self.block_ms = integer_option(
+                self.block_ms = require_integer(
                     arguments[at + 1], "-ERR timeout is not an integer or out of range"
                 )
                 if self.block_ms < 0:
                     raise CommandError("-ERR timeout is negative")
             elif option == b"CLAIM":
-                self.claim_ms = integer_option(
+                self.claim_ms = require_integer(
                     arguments[at + 1], "-ERR min-idle-time is not an integer or out of range"
                 )
                 if self.claim_ms < 0:
                     raise CommandError("-ERR min-idle-time must be a positive integer")
             elif option == b"COUNT":
-                self.count = max(0, integer_option(arguments[at + 1]))
+                self.count = max(0, require_integer(arguments[at + 1]))
             elif option == b"GROUP":
                 has_group, self.group, self.consumer = True, arguments[at + 1], arguments[at + 2]
             else:

@@ -3,7 +3,7 @@
 from typing import Final
 
 from rafter_kv.costs import CHANGE_COST, INLINE_BUDGET, Incremental
-from rafter_kv.data.commands.stream_access import integer_option
+from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.stream_ids import parse_id
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.consumer_group import ConsumerGroup
@@ -56,12 +56,12 @@ class Trimming:
             if option == b"MINID":
                 self.below = parse_id(arguments[at + 1])
             else:
-                self.keep = integer_option(arguments[at + 1])
+                self.keep = require_integer(arguments[at + 1])
                 if self.keep < 0:
                     raise CommandError("-ERR The MAXLEN argument must be >= 0.")
             return at + 2
         if option == b"LIMIT" and left:
-            self.limit = integer_option(arguments[at + 1])
+            self.limit = require_integer(arguments[at + 1])
             if self.limit < 0:
                 raise CommandError("-ERR The LIMIT argument must be >= 0.")
             return at + 2

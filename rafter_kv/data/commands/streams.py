@@ -5,6 +5,7 @@ from typing import Final
 from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Access, Division, Trait
+from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import (
     GROW_FAST,
     READ,
@@ -17,7 +18,6 @@ from rafter_kv.data.commands.declare import (
 from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.data.commands.stream_access import (
     has_new_options,
-    integer_option,
     range_reply,
     read_stream,
     take_stream,
@@ -220,7 +220,7 @@ def xrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     for at in range(4, len(arguments), 2):
         if arguments[at].upper() != b"COUNT" or at + 1 == len(arguments):
             return SYNTAX_ERROR
-        count = max(0, integer_option(arguments[at + 1]))
+        count = max(0, require_integer(arguments[at + 1]))
     stream = read_stream(keyspace, arguments[1], now_ms)
     if stream is None:
         return []
@@ -255,7 +255,7 @@ def xsetid(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         if at + 1 == len(arguments) or option not in (b"ENTRIESADDED", b"MAXDELETEDID"):
             return SYNTAX_ERROR
         if option == b"ENTRIESADDED":
-            added_count = integer_option(arguments[at + 1])
+            added_count = require_integer(arguments[at + 1])
             if added_count < 0:
                 return "-ERR entries_added must be positive"
             continue

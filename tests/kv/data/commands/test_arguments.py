@@ -16,10 +16,11 @@ from rafter_kv.data.commands.arguments import (
     expiry_deadline,
     parse_integer,
     parse_set_options,
+    require_integer,
 )
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
-from rafter_kv.results import NOT_AN_INTEGER, Result
+from rafter_kv.results import NOT_AN_INTEGER, CommandError, Result
 from tests.differential.strings import ANYTHING, FAMILIES
 from tests.support.redis_server import RealRedis, running_redis
 
@@ -160,3 +161,11 @@ def test_short_texts_are_integers_only_in_their_canonical_spelling() -> None:
         for text in map(bytes, itertools.product(b"-+/019: _", repeat=length)):
             is_integer = re.fullmatch(rb"0|-?[1-9][0-9]*", text)
             assert parse_integer(text) == (int(text) if is_integer else None), text
+
+
+def test_an_option_that_is_no_integer_has_an_error_of_its_own() -> None:
+    assert require_integer(b"-5") == -5
+    for error in (NOT_AN_INTEGER, "-ERR odd"):
+        with pytest.raises(CommandError) as caught:
+            require_integer(b"x", error)
+        assert caught.value.line == error

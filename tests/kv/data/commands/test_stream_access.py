@@ -1,15 +1,10 @@
 import pytest
 
-from rafter_kv.data.commands.stream_access import (
-    entry_replies,
-    integer_option,
-    read_stream,
-    take_group,
-)
+from rafter_kv.data.commands.stream_access import entry_replies, read_stream, take_group
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.id_table import SEQUENCE_BITS
 from rafter_kv.data.values.stream import Stream
-from rafter_kv.results import NOT_AN_INTEGER, WRONG_TYPE, CommandError
+from rafter_kv.results import WRONG_TYPE, CommandError
 
 
 def with_stream() -> KeySpace:
@@ -43,11 +38,3 @@ def test_entries_are_shown_with_their_fields() -> None:
     stream = read_stream(with_stream(), b"s", 0)
     assert stream is not None
     assert entry_replies(stream.entries.between(0, 1 << 100)) == [[b"5-1", [b"f", b"v"]]]
-
-
-def test_an_option_that_is_no_integer_has_an_error_of_its_own() -> None:
-    assert integer_option(b"-5") == -5
-    for error in (NOT_AN_INTEGER, "-ERR odd"):
-        with pytest.raises(CommandError) as caught:
-            integer_option(b"x", error)
-        assert caught.value.line == error
