@@ -20,7 +20,7 @@ from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.reconciler import LEARNER, NOTHING, VOTER, assign, next_step
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class NodeReplacer:
     """Replaces nodes in the groups that this shard leads.
 

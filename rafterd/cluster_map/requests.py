@@ -78,7 +78,7 @@ class _PendingRequest(NamedTuple):
     """The client's reply once the map has recorded the request."""
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class MapRequests:
     """Sends a shard's requests to the system group; in shard 0, also answers those of others.
 

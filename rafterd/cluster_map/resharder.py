@@ -46,7 +46,7 @@ DECISION_SECONDS: Final = 30.0
 """An automatic decision is dropped if its target is not ready within this time."""
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class Resharder:
     """Turns the goal, the policy's decisions and the reports of migrations into commands.
 

@@ -40,7 +40,7 @@ class _Change:
     is_committed: bool = False
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class SettingsWriter:
     """Sends a change until the map has its token. If another change wins, it edits again.
 

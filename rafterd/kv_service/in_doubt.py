@@ -87,7 +87,7 @@ class InDoubtTransactions:
         self._executed.add((group, number))
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, repr=False)
 class _Ending:
     """The recovery of one transaction, by a group that has its prepared part or its outcome."""
 

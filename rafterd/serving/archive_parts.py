@@ -42,7 +42,7 @@ class _OpenSnapshot:
     read_seconds: float
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class ArchiveParts:
     """Answers for the groups of one shard. On its loop.
 

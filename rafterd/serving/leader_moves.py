@@ -18,7 +18,7 @@ POLLS_MAX: Final = 80
 POLL_SECONDS: Final = 0.05
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class LeaderMoves:
     """The moves that the clients of one shard have requested. Call it on the shard's event loop.
 

@@ -41,7 +41,7 @@ class StatusRequest(AdminMessage, tag="status"):
     number: int
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class StatusGatherer:
     """Handles the status requests of clients and of other nodes. Runs on the shard's event loop."""
 

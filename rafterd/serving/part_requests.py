@@ -46,7 +46,7 @@ class _Request(NamedTuple):
     node: int
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class PartRequests:
     """The requests of one shard's clients, and its answers to other shards. On its loop.
 

@@ -39,7 +39,7 @@ _LEVELS: Final = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)
 """The logging levels for the numbers that redis.log takes."""
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class DataGroups:
     """Opens a shard's data groups, and cleans up after closed ones. Use it on the shard's loop.
 

@@ -35,7 +35,7 @@ Run = Callable[..., Awaitable[Any]]
 """Calls a function on another thread, with these arguments."""
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class GroupKeeper:
     """Opens and closes the groups of one shard. On its event loop.
 

@@ -27,7 +27,7 @@ def client_delay_seconds(config: Config) -> float:
     return CALL_SECONDS if is_new else 0.0
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class GrowthWatch:
     """Runs on the loop of shard 0. `send` reaches the leader of the system group."""
 

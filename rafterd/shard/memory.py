@@ -76,7 +76,7 @@ class MemoryExcess(AdminMessage, tag="memory-excess", forbid_unknown_fields=True
     size_bytes: int
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class ShardMemory:
     """Measures the memory of one shard, and tells the shard's groups whether they may grow.
 

@@ -51,7 +51,7 @@ class _Damaged:
     is_blocked: bool = False
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class Repairs:
     """The repairs of one shard. Call it on the shard's event loop.
 

@@ -47,7 +47,7 @@ _HITS_MIN: Final = 8
 _KEY_BYTES_MAX: Final = 4096
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class Meter:
     """Makes the reports of one shard, on its event loop."""
 

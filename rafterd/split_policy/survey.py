@@ -44,7 +44,7 @@ class Busy(AdminMessage, tag="sharding-busy"):
     unused: int
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, repr=False, kw_only=True)
 class Survey:
     """Both sides of the exchange for one shard. `shards` returns the shard count of each node."""
 

@@ -51,7 +51,7 @@ def _set_user(connection: ClientConnection, command: list[bytes]) -> Result:
     return _change(connection, _UserEdit(connection.front_end, name, rules, may_wait).edit)
 
 
-@dataclass
+@dataclass(eq=False, repr=False)  # the rules may hold passwords
 class _UserEdit:
     """Applies rules to one user. If it `_may_wait`, long work continues in the background."""
 

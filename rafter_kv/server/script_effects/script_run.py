@@ -158,7 +158,7 @@ class ScriptEnvironment:
     ) -> None:
         self.front_end = front_end
         self.cpu_seconds_max = cpu_seconds_max
-        """For a script that makes no progress: see `rafter_kv.server.script_effects.script_run`."""
+        """For a script that makes no progress: see `Progress`."""
         self.total_cpu_seconds_max = 0.0
         """For any script, if it is higher."""
         self.free_bytes: Callable[[], int] = _nothing_free

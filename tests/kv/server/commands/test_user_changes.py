@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from rafter_kv.results import CommandError
+from rafter_kv.server.commands.user_changes import _UserEdit
 from rafter_kv.server.front_end.acl.user_list import EditUnfinished, EditUsers, Finish
 from rafter_kv.server.front_end.monitoring.command_watch import SAVE_USERS
 from tests.kv.fake_front_end import FakeServer, serving
@@ -107,3 +108,8 @@ def test_many_names_are_collected_after_the_deletion_has_taken_its_place(
     with RawClient(server.port) as client:
         assert client.command(b"ACL", b"DELUSER", *[b"%d" % n for n in range(3000)], last) == reply
     assert len(attempts) > 1
+
+
+def test_a_pending_edit_does_not_show_its_passwords_in_error_reports() -> None:
+    front_end: Any = SimpleNamespace()
+    assert "hunter2" not in repr(_UserEdit(front_end, b"ann", [b">hunter2"], True).edit)
