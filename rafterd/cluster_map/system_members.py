@@ -65,7 +65,7 @@ def advance_system_members(
     elif gone[0] == view.leader:
         if available:
             successor = min(available, key=lambda item: item in members.learners)
-            roles = {view.leader: NOTHING, successor: VOTER}
+            roles = dict.fromkeys(gone, NOTHING) | {successor: VOTER}
     elif gone[0] in members.learners:
         roles = {gone[0]: NOTHING}
     elif _strength(chosen, zones) >= min(_strength(best, zones), _strength(members.voters, zones)):

@@ -100,6 +100,18 @@ def test_the_only_voter_leaves_when_another_votes() -> None:
     assert system.membership == Membership((2,))
 
 
+def test_all_voters_leave_although_one_of_them_is_down() -> None:
+    system = System(4, Membership((1, 2, 3), learners=(4,)))
+    state = map_of(1, 2, 3, 4)._replace(groups={1: GroupRecord(1, 0, 16383, [4])})
+    system.cluster.down.add(2)
+    for node in (1, 2, 3):
+        state = do(state, StageNode(node, Stage.REMOVING))
+    for node in (1, 2, 3):
+        assert {*system.work(state)} == {ForgetNode(node)}
+        state = do(state, ForgetNode(node))
+    assert system.membership == Membership((4,))
+
+
 def test_a_node_with_replicas_stays_in_the_system_group() -> None:
     system = System(3, Membership((1, 2, 3)))
     assert system.work(do(map_of(1, 2, 3), StageNode(1, Stage.REMOVING))) == []
