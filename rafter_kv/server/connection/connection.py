@@ -338,6 +338,8 @@ class RespConnection(ClientConnection):
         state, dispatcher = self.state, self._dispatcher
         self._end_blocking()
         state.process(Event.RELEASE)
+        if self.few_keys_in is not None and any(x[0].upper() != b"KEYS" for x in dispatcher.held):
+            self.few_keys_in = None  # another command may add any number of keys
         if dispatcher.postponed is not None:
             state.process(Event.BARRIER)
             dispatcher.advance(self)
@@ -350,6 +352,7 @@ class RespConnection(ClientConnection):
             held_bytes, dispatcher.held_bytes = dispatcher.held_bytes, 0
             dispatcher.dispatch_checked(self, commands, held_bytes)
             self._is_resuming = False
+        self.few_keys_in = None  # unparsed input has not been checked
         if not state.is_held and self._held_error is not None:
             self._answer_and_close(self._held_error)
         elif self._flow.unparsed and not state.is_held:

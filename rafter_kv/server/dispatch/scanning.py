@@ -83,7 +83,7 @@ class KeysWalk:
 
     So it has the guarantees of SCAN. Pages are kept encoded, which takes less memory.
 
-    If the only group fits into one page, further KEYS among the waiting commands need no walk.
+    If the only group fits into one page, and the waiting commands are all KEYS, they need no walk.
     """
 
     def __init__(
