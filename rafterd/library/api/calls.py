@@ -51,7 +51,7 @@ def value_of(answer: object) -> Any:  # noqa: ANN401 - a value of any kind
         return unpack_value(answer)
     if answer is None:
         raise OutcomeUnknown("the command was executed, and its result was lost in a restart")
-    if status_of(answer) is Status.DONE:  # an error of the leader: "-CODE reason" on the wire
+    if status_of(answer) is Status.DONE:  # an error of the leader, sent with a code in front
         raise GroupError(str(answer).partition(" ")[2])
     if status_of(answer) is Status.UNKNOWN:
         raise OutcomeUnknown(str(answer))

@@ -77,7 +77,7 @@ LONG = b"a" * 60_000 + b"b"
 @pytest.mark.parametrize(
     ("write", "read", "expected"),
     [
-        (b"MSET" + b"".join(b" %d v" % n for n in range(1999)), b"KEYS *1199", [b"1199"]),
+        (b"MSET" + b"".join(b" %d v" % n for n in range(2199)), b"KEYS *1199", [b"1199"]),
         (b"SET %b v" % LONG, b"KEYS *a?b*", [LONG]),
         (b"SET %b v" % LONG, b"SCAN 0 MATCH *a?b*", [b"0", [LONG]]),
         (b"SADD k %b" % LONG, b"SSCAN k 0 MATCH *a?b*", [b"0", [LONG]]),
@@ -90,6 +90,7 @@ LONG = b"a" * 60_000 + b"b"
 )
 def test_a_slow_read_in_a_transaction_yields(write: bytes, read: bytes, expected: Any) -> None:
     assert len([*KeyValueMachine().update_in_slices(entry(write, read))]) > 40
+    assert len([*KeyValueMachine().update_in_slices(entry(write))]) < 30
     assert results_of(write, read)[-1] == expected
 
 
