@@ -33,6 +33,7 @@ from rafter_kv.data.rdb.payload import (
     load_in_slices,
     load_pairs,
 )
+from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.values import Value as PlainValue
 from rafter_kv.data.rdb.values import before_redis_8
 from rafter_kv.data.state.databases import entry_level
@@ -153,7 +154,7 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     if level >= NEWER_PAYLOADS_LEVEL and NEWER not in options:
         return _BAD_FOOTER
     try:
-        value: Value | None = _small_hash(payload, keyspace.may_pack_densely)
+        value = _small_value(payload, keyspace.may_pack_densely)
         if value is None:
             value = yield from _loaded(payload, options.get(AHEAD, 0), has_new_options(keyspace))
     except RdbError as error:
@@ -176,6 +177,14 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     if deadline_ms:
         keyspace.set_deadline(key, deadline_ms, b"")
     return OK
+
+
+def _small_value(payload: bytes, may_be_dense: bool) -> Value | None:
+    """Return a short string or a small hash, which need no slices. Raises RdbError."""
+    if not 0 < len(payload) <= _WHOLE_BYTES_MAX or payload[0] != ValueType.STRING:
+        return _small_hash(payload, may_be_dense)
+    text = load(payload)
+    return text if isinstance(text, bytes) else None
 
 
 def _small_hash(payload: bytes, may_be_dense: bool) -> PackedCollection | None:
