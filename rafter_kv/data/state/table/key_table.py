@@ -259,6 +259,8 @@ class KeyTable:
         buckets, objects = self.pages.buckets, self.objects
         number: i64 = first
         left: i64 = index
+        # A search costs as much as a dozen steps, so it pays only for long gaps, or only once.
+        is_sparse = self.pages.count + self._object_count < BUCKET_COUNT // 32
         while number < BUCKET_COUNT:
             size: i64 = buckets[number].count
             size += len(objects[number])
@@ -266,7 +268,7 @@ class KeyTable:
                 break
             left -= size
             number += 1
-            if not size:
+            if not size and (is_sparse or not left):
                 following = self.pages.touched.find(1, number)
                 number = BUCKET_COUNT if following < 0 else following
         return number, left
