@@ -260,10 +260,12 @@ class KeyTable:
         number: i64 = first
         left: i64 = index
         # A search costs as much as a dozen steps, so it pays only for long gaps, or only once.
-        is_sparse = self.pages.count + self._object_count < BUCKET_COUNT // 32
+        is_sparse = self.pages.count + self._object_count < BUCKET_COUNT // 64
+        has_objects = self._object_count != 0
         while number < BUCKET_COUNT:
             size: i64 = buckets[number].count
-            size += len(objects[number])
+            if has_objects:
+                size += len(objects[number])
             if left < size:
                 break
             left -= size
