@@ -270,7 +270,7 @@ class KeyTable:
                 break
             left -= size
             number += 1
-            if not size and (is_sparse or not left):
+            if (is_sparse or not left) and not size:  # in this order, the branch is predictable
                 following = self.pages.touched.find(1, number)
                 number = BUCKET_COUNT if following < 0 else following
         return number, left
