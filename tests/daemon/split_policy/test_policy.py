@@ -160,6 +160,7 @@ def test_a_daily_wave_keeps_its_groups_from_the_second_day_until_it_ends() -> No
 
 
 @pytest.mark.parametrize(("demand", "merge_seconds"), [(OVERLOAD, 1800), (0, 60)])
+@pytest.mark.slow
 def test_alternating_loads_back_off_across_leader_changes(demand: int, merge_seconds: int) -> None:
     model = Model(1, 2, merge_seconds=merge_seconds)
     for _ in range(20):

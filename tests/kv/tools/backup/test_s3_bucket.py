@@ -67,6 +67,7 @@ def store(port: int, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureReq
     return file_store(f"S3://{BUCKET}/{request.node.name}/")
 
 
+@pytest.mark.slow
 def test_files_are_listed_by_name_and_only_those_of_one_folder(store: FileStore) -> None:
     check_listing(store)
 
