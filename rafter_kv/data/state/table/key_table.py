@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Sized
 from typing import Final
 
-from mypy_extensions import i64
-
 from rafter_kv.data.state.deadlines import NO_KEYS, Deadlines, earlier
 from rafter_kv.data.state.removed import RemovedBuckets
 from rafter_kv.data.state.table.hashing import (
@@ -19,7 +17,7 @@ from rafter_kv.data.state.table.hashing import (
     RANK_BITS,
     position_of,
 )
-from rafter_kv.data.state.table.pages import PageTable, memory_of
+from rafter_kv.data.state.table.pages import BLOCK_BITS, PageTable, memory_of
 from rafter_kv.data.state.table.records import (
     CODES,
     NEVER,
@@ -198,12 +196,13 @@ class KeyTable:
         number, deadlines = self._number, self.object_deadlines
         if old is not None:
             self._count(key, old, -1)
+        else:
+            self.pages.block_counts[number >> BLOCK_BITS] += 1
         if not isinstance(value, bytes):
             value.counted_bytes = value.memory_bytes
         self._count(key, value, 1)
         if self.objects[number] is NO_KEYS:
             self.objects[number] = {}
-            self.pages.touched[number] = 1
         self.objects[number][key] = value
         old_ms = 0 if old is None else deadlines.get(number, key) or 0
         if deadline_ms and deadline_ms != old_ms:
@@ -217,6 +216,7 @@ class KeyTable:
         del objects[key]
         if not objects:
             self.objects[self._number] = NO_KEYS  # a dict never shrinks
+        self.pages.block_counts[self._number >> BLOCK_BITS] -= 1
         self._count(key, value, -1)
         self._object_expiring -= self.object_deadlines.discard(self._number, key)
 
@@ -256,23 +256,17 @@ class KeyTable:
 
         The bucket is BUCKET_COUNT if there are fewer keys.
         """
-        buckets, objects = self.pages.buckets, self.objects
-        number: i64 = first
-        left: i64 = index
-        # A search costs as much as a dozen steps, so it pays only for long gaps, or only once.
-        is_sparse = self.pages.count + self._object_count < BUCKET_COUNT // 64
-        has_objects = self._object_count != 0
+        number, left, block_size = first, index, 1 << BLOCK_BITS
         while number < BUCKET_COUNT:
-            size: i64 = buckets[number].count
-            if has_objects:
-                size += len(objects[number])
-            if left < size:
-                break
+            size = self.pages.block_counts[number >> BLOCK_BITS]
+            if number % block_size == 0 and size <= left:
+                number += block_size
+            else:
+                size = self.count_in(number)
+                if left < size:
+                    break
+                number += 1
             left -= size
-            number += 1
-            if (is_sparse or not left) and not size:  # in this order, the branch is predictable
-                following = self.pages.touched.find(1, number)
-                number = BUCKET_COUNT if following < 0 else following
         return number, left
 
     def emptied(self) -> KeyTable:

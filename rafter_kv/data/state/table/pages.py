@@ -32,6 +32,8 @@ from rafter_kv.data.values.untracked import untracked
 
 PAGE_BYTES_MAX: Final = 16 << 10
 """No write makes a page larger, even if hashes collide."""
+BLOCK_BITS: Final = 5
+"""Keys are also counted per 32 buckets, so that a search can skip them together."""
 _PAGE_LOAD: Final = 2048
 _RECORD_LOAD: Final = 128
 """The load of a record is this plus its size. A page splits when the average exceeds _PAGE_LOAD."""
@@ -45,13 +47,13 @@ def memory_of(size_bytes: int) -> int:
 class PageBucket:
     """The pages of one bucket, and the earliest deadline of each."""
 
-    __slots__ = ("count", "deadlines", "expiring", "mask", "pages", "size_bytes")
+    __slots__ = ("block", "count", "deadlines", "expiring", "mask", "pages", "size_bytes")
 
     def __init__(self) -> None:
         self.pages = [b""]
         self.mask = 1
         """The bits of a code that select a page."""
-        self.count = self.expiring = self.size_bytes = 0
+        self.block = self.count = self.expiring = self.size_bytes = 0
         self.deadlines = MinTree()
 
     def __len__(self) -> int:
@@ -161,20 +163,20 @@ class PageTable:
         "_index",
         "_number",
         "at",
+        "block_counts",
         "buckets",
         "collections",
         "count",
         "deadlines",
         "expiring",
         "page",
-        "touched",
         "used_bytes",
     )
 
     def __init__(self) -> None:
         self.buckets = _NO_BUCKETS
-        self.touched = bytearray(len(_NO_BUCKETS))
-        """1 for each bucket that has ever had a key, as a record or as an object."""
+        self.block_counts = [0] * (BUCKET_COUNT >> BLOCK_BITS)
+        """The keys in each block of consecutive buckets. `KeyTable` adds its objects."""
         self.count = self.expiring = self.collections = self.used_bytes = 0
         self.deadlines = MinTree()
         """The earliest deadline of each bucket."""
@@ -265,7 +267,7 @@ class PageTable:
             if self.buckets is _NO_BUCKETS:
                 self.buckets = _NO_BUCKETS.copy()
             bucket = self.buckets[number] = PageBucket()
-            self.touched[number] = 1
+            bucket.block = number >> BLOCK_BITS
         return bucket
 
     def _count_all(self, bucket: PageBucket, page: bytes, sign: int) -> None:
@@ -281,6 +283,7 @@ class PageTable:
         bucket.count += sign
         bucket.size_bytes += size_bytes if sign > 0 else -size_bytes
         self.count += sign
+        self.block_counts[bucket.block] += sign
         self.used_bytes += memory_of(size_bytes) if sign > 0 else -memory_of(size_bytes)
         if kind_at(page, at) != STRING_KIND:
             self.collections += sign

@@ -6,7 +6,7 @@ import pytest
 from xxhash import xxh3_64_intdigest
 
 from rafter_kv.data.state.table.frozen_keys import FrozenKeys
-from rafter_kv.data.state.table.hashing import bucket_of, position_of
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT, bucket_of, position_of
 from rafter_kv.data.state.table.key_table import KEEP, KeyTable
 from rafter_kv.data.state.table.min_tree import MinTree
 from rafter_kv.data.state.table.pages import PAGE_BYTES_MAX
@@ -103,6 +103,9 @@ class Model:
             assert (plain(table.get(key)), table.found_ms) == expected.get(key, (None, 0))
         assert sorted(key for at in self.buckets for key in table.keys_in(at)) == sorted(expected)
         assert table.key_count == sum(map(table.count_in, self.buckets)) == len(expected)
+        places = [(at, index) for at in sorted(self.buckets) for index in range(table.count_in(at))]
+        found = [table.locate(0, index) for index in range(len(places) + 1)]
+        assert found == [*places, (BUCKET_COUNT, 0)]
         expiring = {key: ms for key, (_, ms) in expected.items() if ms}
         assert table.expires_count == sum(map(table.expiring_in, self.buckets)) == len(expiring)
         samples = [table.sample_in(at, first, 2, True) for at in self.buckets for first in (0, 1)]
