@@ -446,6 +446,8 @@ class Overlay:
                 databases.first.changes = [] if has_changes else None
                 databases.first.events = self.events
             layer = self._layers[database] = _Layer(databases.open(database), database)
+            if isinstance(self.base, AppliedState):  # it may adopt what the layer has packed
+                layer.keyspace.may_pack_densely = self.base._databases.first.may_pack_densely
         return layer
 
     def _run(self, layer: _Layer, keys: list[bytes], command: Arguments) -> Result:

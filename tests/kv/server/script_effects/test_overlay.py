@@ -6,6 +6,8 @@ import pytest
 
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.state.table.scratch_table import SCRATCH_KEYS_MAX
+from rafter_kv.data.values.packed_array import is_dense
+from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import Arguments
 from rafter_kv.server.script_effects.overlay import Overlay
@@ -202,3 +204,20 @@ def test_deadlines_of_an_idle_hash_change_only_in_the_overlay() -> None:
     )
     steps = steps_of([tuple(line.split()) for line in lines.split(b",")])
     compare(steps[:1], steps[1:4], steps[4:], steps[2:])
+
+
+@pytest.mark.parametrize("may_be_dense", [False, True])
+def test_an_overlay_packs_numbers_in_binary_only_if_its_base_does(may_be_dense: bool) -> None:
+    state, keys = State(), [b"%d" % number for number in range(200)]
+    keyspace = state.machine.databases.first
+    keyspace.may_pack_densely = may_be_dense
+    for key in keys:
+        state.run((b"SADD", key, *[b"100%03d" % number for number in range(200)]), 0)
+    for _ in range(20):
+        keyspace.rest()
+    overlay = state.overlay()
+    for key in keys:
+        assert run(overlay, (b"SREM", key, b"100007")) == 1
+    values = [overlay._layer(0).keyspace.table.get(key) for key in keys]
+    forms = {is_dense(value.data) for value in values if isinstance(value, PackedCollection)}
+    assert forms == {may_be_dense}
