@@ -3,12 +3,17 @@
 import os
 import pickle
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rafter_core.state_machine import Update
-from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.state.digest import StateDigest
 from rafter_kv.results import LongResult, finish
+
+if TYPE_CHECKING or __name__ != "__main__":
+    from rafter_kv.data.machine.machine import KeyValueMachine
+    from rafter_kv.data.state.digest import StateDigest
+else:  # the layout up to 0.3.0
+    from rafter_kv.machine.machine import KeyValueMachine
+    from rafter_kv.state.digest import StateDigest
 
 
 def fingerprint(machine: KeyValueMachine) -> tuple[int, int]:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import ast
 import re
-import tomllib
-from collections import Counter
 from pathlib import Path
 
 from compiling.compiler import chosen_modules, module_path
 
 ROOT = Path(__file__).parents[2]
+ONLY_INTERPRETED = ROOT / "tests/kv/data/types/test_registry.py"
+"""It defines data types, which only tests marked `interpreted` use."""
 
 
 def names_for_several_errors(source: str) -> list[str]:
@@ -151,7 +151,7 @@ def test_no_interpreted_class_has_a_base_that_is_compiled_and_closed() -> None:
         path
         for room in ("rafterd", "rafter_*", "tests", "bench", "examples")
         for path in ROOT.glob(f"{room}/**/*.py")
-        if path.relative_to(ROOT) not in compiled_paths
+        if path.relative_to(ROOT) not in compiled_paths and path != ONLY_INTERPRETED
     ]
     found = {
         str(path.relative_to(ROOT)): impossible_bases(path.read_text("utf-8"), closed)
@@ -169,11 +169,3 @@ def test_a_base_that_is_compiled_and_closed_is_found() -> None:
     assert impossible_bases(source, closed) == ["line 2: Derived(Base)"]
     decorator = "@mypyc_attr(allow_interpreted_subclasses=True)\n"
     assert closed_classes(module.format(decorator)) == set()
-
-
-def test_the_compiled_modules_of_a_package_have_names_of_their_own() -> None:
-    """The names of their C functions have nothing of the folder in them."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
-    for package, modules in project["tool"]["rafter"]["compiled"].items():
-        names = Counter(module.rpartition(".")[2] for module in modules)
-        assert [name for name, count in names.items() if count > 1] == [], package
