@@ -71,8 +71,6 @@ _INVALID_FREQUENCY: Final = "-ERR Invalid FREQ value, must be >= 0 and <= 255"
 _BAD_FOOTER: Final = "-ERR DUMP payload version or checksum are wrong"
 _BAD_DATA: Final = "-ERR Bad data format"
 
-_COMPRESSED: Final = 0xC3
-"""The first byte of a compressed string in a payload."""
 _IDLE_SECONDS_MAX: Final = 1 << 31
 _WHOLE_BYTES_MAX: Final = 32 << 10
 """Shorter payloads are validated first. Part of the state machine: it decides between errors."""
@@ -112,8 +110,7 @@ def _dumped(value: Value) -> Result:
 
 
 def _inflated_bytes(arguments: Arguments) -> int:
-    payload = arguments[3]
-    return inflated_bytes(payload) if _COMPRESSED in payload else len(payload)
+    return inflated_bytes(arguments[3])
 
 
 def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:

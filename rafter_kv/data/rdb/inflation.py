@@ -157,7 +157,7 @@ def inflated_bytes(payload: bytes) -> int:
 
     Raises CommandError for a node that would take too long to unpack.
     """
-    return glance_at(payload).size_bytes
+    return glance_at(payload).size_bytes if _COMPRESSED in payload else len(payload)
 
 
 def _decompressed_head(data: bytes, size: int) -> bytes:
