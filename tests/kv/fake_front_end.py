@@ -33,7 +33,6 @@ from rafter_kv.data.machine.steps import TOGETHER, TRANSACTION, VERSION, WATCH
 from rafter_kv.data.script_requests import has_scripts
 from rafter_kv.data.state.databases import Databases, split_database, with_database
 from rafter_kv.data.state.key_changes import FLUSHED, KeyChange
-from rafter_kv.data.state.key_walk import keys_of
 from rafter_kv.data.state.transactions import Transactions
 from rafter_kv.data.state.watched_keys import WatchedKeys
 from rafter_kv.data.values.stream import Stream
@@ -68,6 +67,7 @@ from rafter_transport.tls_session import TlsSession
 from rafter_transport.tls_stream import TlsStream
 from rafterd.config.parameters import PARSERS, parameter_values
 from rafterd.config.schema import Config
+from tests.kv.data.state.kit import keys_of
 from tests.kv.fake_lanes import FakeLanes, as_of_router
 from tests.kv.fibers import run_in
 

@@ -1,4 +1,4 @@
-"""Iteration over a keyspace: all keys, a SCAN page, or a random key."""
+"""Iteration over a keyspace: the keys of a bucket, a SCAN page, or a random key."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from rafter_kv.data.state.table.hashing import BUCKET_COUNT, RANK_BITS, RANK_COU
 from rafter_kv.slots import POSITION_BITS
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
+    from collections.abc import Generator
 
     from rafter_kv.data.state.keyspace import KeySpace
 
@@ -25,15 +25,6 @@ class ScanPage:
     def __init__(self, keys: list[bytes], position: int) -> None:
         self.keys = keys
         self.position = position
-
-
-def keys_of(
-    keyspace: KeySpace, now_ms: int, first: int = 0, end: int = BUCKET_COUNT
-) -> Iterator[bytes]:
-    """Iterate over the keys at `now_ms` in a range of buckets. The key space must not change."""
-    for number in range(first, end):
-        if keyspace.table.count_in(number):
-            yield from keys_in(keyspace, number, now_ms)
 
 
 def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:

@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Sized
+from collections.abc import Iterator, Sized
 from functools import cache
 from itertools import count, islice
 
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
+from rafter_kv.data.state.key_walk import keys_in
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.removed import RemovedBuckets
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, bucket_of
 from rafter_kv.data.values.collection import Value
 from rafter_kv.results import LongCommand, Result
+
+
+def keys_of(
+    keyspace: KeySpace, now_ms: int, first: int = 0, end: int = BUCKET_COUNT
+) -> Iterator[bytes]:
+    """Iterate over the keys at `now_ms` in a range of buckets. The key space must not change."""
+    for number in range(first, end):
+        if keyspace.table.count_in(number):
+            yield from keys_in(keyspace, number, now_ms)
 
 
 def stored_values(keyspace: KeySpace) -> dict[bytes, Value]:

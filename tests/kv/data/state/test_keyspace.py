@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
 from rafter_kv.data.commands.hashes import hset
-from rafter_kv.data.state.key_walk import keys_of, scan_keys
+from rafter_kv.data.state.key_walk import scan_keys
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.snapshots import collection_digest
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, BUCKET_MASK, bucket_of
@@ -19,7 +19,7 @@ from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.list_value import ListValue
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.results import finish
-from tests.kv.data.state.kit import contents, filled, stored_values
+from tests.kv.data.state.kit import contents, filled, keys_of, stored_values
 
 
 def test_a_key_lives_until_its_deadline_and_not_at_it() -> None:

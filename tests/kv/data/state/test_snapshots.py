@@ -15,13 +15,12 @@ from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.state import giving_way
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.image_frames import CHUNK_BYTES, FrameKind
-from rafter_kv.data.state.key_walk import keys_of
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.snapshots import ImageReader, PreparedSnapshot, read_frames, write_image
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.packed_collection import PackedCollection, type_of
-from tests.kv.data.state.kit import stored_values
+from tests.kv.data.state.kit import keys_of, stored_values
 from tests.kv.server.script_effects.kit import State
 
 # Written by format version 1; it must stay readable for good.
