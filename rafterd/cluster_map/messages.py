@@ -47,6 +47,7 @@ class Publication(MapRecord, frozen=True, tag="map"):
 
     version: Uint64
     nodes: Annotated[list[NodeRecord], Meta(max_length=NODES_MAX)]
+    # msgspec copies the default.
     replacements: Annotated[list[Replacement], Meta(max_length=NODES_MAX)] = []  # noqa: RUF012
     feature_level: RaisedLevel = 0
     layout: LayoutRecord = LayoutRecord()

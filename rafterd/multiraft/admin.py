@@ -18,7 +18,7 @@ class AdminLinks(Protocol):
     """The links to other shards; an `Exchanger` is one."""
 
     def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:  # noqa: ANN401
-        """Queue one item for the next flush. Returns False if the link refused it."""
+        """Queue any msgpack value for the next flush. Returns False if the link refused it."""
 
 
 class AdminMessage(msgspec.Struct, array_like=True):
