@@ -35,6 +35,8 @@ class Limited(ScriptBench):
             *[f"XADD stream {number} f v" for number in range(1, 900)],
         )  # fmt: skip
         self.settle()
+        # As in a shard, the cache of unpacked collections gets a third of the free memory.
+        self.machine.databases.first.live_bytes_max = FREE_BYTES // 3
         self.limit_bytes = self.machine.used_bytes + FREE_BYTES
         self.service.claims.claim = lambda size_bytes: self.limit_bytes - size_bytes
 
