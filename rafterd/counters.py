@@ -123,6 +123,8 @@ class Counter(engine.Counter):
     MEMORY_DATA_BYTES = counter()
     MEMORY_CLAIMED_BYTES = counter()
     """What groups have added or reserved since their data was last counted."""
+    MEMORY_TRIMMABLE_BYTES = counter()
+    """What the streams of change feeds give up before keys are evicted or writes are refused."""
     MEMORY_SAFE_BYTES = counter()
     """The limit of the node that follows from its machine or cgroup; 0 if unknown."""
     MEMORY_SHARD_SAFE_BYTES = counter()

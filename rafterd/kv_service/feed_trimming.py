@@ -56,6 +56,20 @@ class FeedTrimming:
             if any(feed.is_home for feed in service.machine.databases.feeds.feeds)
         }
 
+    def trimmable_bytes(self) -> int:
+        """Return what the streams hold beyond their reserved shares. It may be called mid-entry."""
+        size_bytes = 0
+        for group in self._homes & self._services.keys():
+            databases = self._services[group].machine.databases
+            for feed in databases.feeds.feeds:
+                stream = databases.find(feed.database).table.get_object(feed.stream)
+                if feed.is_home and isinstance(stream, Stream) and len(stream) > 1:
+                    newest = stream.entries.chunks[-1]
+                    reserved_bytes = self._reserved_bytes(feed, databases.feeds.feeds)
+                    kept_bytes = max(reserved_bytes, newest.size_at(len(newest) - 1))
+                    size_bytes += max(0, stream.entries.memory_bytes - kept_bytes)
+        return size_bytes
+
     def follow_memory(self, used_bytes: int, limit_bytes: int) -> None:
         """Divide the memory that is left, just after it was measured. A limit of 0 is none."""
         spare_bytes = limit_bytes * TRIM_PERCENT // 100 - used_bytes

@@ -156,6 +156,10 @@ class KvHost(GroupHost):
         self._backlogs.watch(group)
         self._feeds.poll(group)
 
+    def measure_feeds(self) -> None:
+        """Publish what trimming can free. Call it before the memory is measured."""
+        self._counters[Counter.MEMORY_TRIMMABLE_BYTES] = self._trimming.trimmable_bytes()
+
     def trim_feeds(self, configured_bytes: int) -> None:
         """Fit the feeds into the memory just measured, given the node's configured `maxmemory`."""
         own, shared = self._counters, self._shared

@@ -14,7 +14,8 @@ of its groups once a second. Older versions ignore this message. From level 3, a
 limit reports its free memory, so that a leader admits only what the smallest replica can hold.
 
 Caches give way to data. Log tails and unpacked collections may each take a third of the space that
-the data leaves, so they are gone before a write is refused.
+the data leaves, so they are gone before a write is refused. The streams of change feeds give way
+too. What they are about to free does not count against `maxmemory`.
 
 A node near its limit also asks the leaders of its groups to evict. A group that does so may grow.
 """
@@ -54,6 +55,10 @@ _REPORTED_BYTES_MAX: Final = 4 << 30
 """More free memory is not reported, since no batch can add that much."""
 _OVERDRAFT_BYTES_MIN: Final = VALUE_BYTES_MAX + (1 << 20)
 """Commands that begin below a limit may exceed it by an eighth, or by this."""
+
+
+def _overdraft(limit_bytes: int) -> int:
+    return max(limit_bytes // 8, _OVERDRAFT_BYTES_MIN)
 
 
 class MemoryFull(AdminMessage, tag="memory-full"):
@@ -137,7 +142,7 @@ class ShardMemory:
         return min(free) - self.shared.total(Counter.MEMORY_CLAIMED_BYTES)
 
     def _free_bytes(self) -> int:
-        free = [top + max(top // 8, _OVERDRAFT_BYTES_MIN) - used for used, top in self._limits()]
+        free = [top + _overdraft(top) - used for used, top in self._limits()]
         return min(free, default=UNLIMITED)
 
     def _limits(self, *, is_configured_too: bool = True) -> list[tuple[int, int]]:
@@ -162,6 +167,10 @@ class ShardMemory:
     def _needed_bytes(self) -> int:
         total = self.shared.total
         return max(0, total(Counter.MEMORY_USED_BYTES) - total(Counter.WAL_TAIL_BYTES))
+
+    def _trimmable_bytes(self) -> int:
+        """Return what feeds are about to free. Trimming may stall, so only an overdraft counts."""
+        return min(self.shared.total(Counter.MEMORY_TRIMMABLE_BYTES), _overdraft(self._bytes_max))
 
     def publish(self) -> None:
         """Publish the memory in use, and update `may_grow` of the groups. Call it every 100 ms."""
@@ -196,9 +205,12 @@ class ShardMemory:
         permille = max([1000 * used // top for used, top in self._limits()], default=0)
         self._counters[Counter.MEMORY_LIMIT_PERMILLE] = permille
         if permille >= 1000:
-            full.add(self.node)
+            total = self.shared.total
             if any(used >= top for used, top in self._limits(is_configured_too=False)):
+                full.add(self.node)
                 self._exhausted.add(self.node)
+            elif total(Counter.MEMORY_USED_BYTES) - self._trimmable_bytes() >= self._bytes_max:
+                full.add(self.node)
         if full or self._full_nodes:
             self._full_nodes = frozenset(full)
             for group, service in self.services.items():
@@ -237,7 +249,7 @@ class ShardMemory:
         """
         bytes_max = self._bytes_max
         needed_bytes = self._needed_bytes() if bytes_max else 0
-        excess_bytes = needed_bytes - bytes_max * EVICTION_PERCENT // 100
+        excess_bytes = needed_bytes - self._trimmable_bytes() - bytes_max * EVICTION_PERCENT // 100
         if excess_bytes <= bytes_max // 500:
             return False
         if self.shared.shards > 1:

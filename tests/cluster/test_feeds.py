@@ -261,6 +261,24 @@ def test_a_feed_is_trimmed_before_keys_are_evicted_or_refused(client, policy, op
         client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)
 
 
+@pytest.mark.parametrize(
+    "policy", ["allkeys-lru", pytest.param("noeviction", marks=pytest.mark.long)]
+)
+def test_a_feed_gives_way_to_a_write_that_reaches_the_limit_at_once(client, policy):
+    value = "v" * 100_000
+    client.config_set("maxmemory-policy", policy, "maxmemory", 32 << 20)
+    try:
+        feed(client, "CREATE", "s", "MATCH", "a", "VALUES")
+        for _ in range(300):
+            client.set("a", value)
+        length, keys = len(entries(client)), [f"k{number}" for number in range(140)]
+        client.mset(dict.fromkeys(keys, value))
+        wait_for(lambda: client.set("b", 1) and client.xlen("s") < length - 100, "it is trimmed")
+        assert client.exists(*keys) == len(keys)
+    finally:
+        client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)
+
+
 def test_a_blocked_feed_stops_its_writes_before_it_takes_the_memory_of_keys(client):
     keys = [f"k{number}" for number in range(6)]
 

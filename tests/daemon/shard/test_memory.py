@@ -183,6 +183,22 @@ def test_an_excess_is_divided_by_size_and_a_group_that_evicts_may_grow() -> None
         receive(bench.memory, 5, 0, [item[:3]])
 
 
+def test_what_the_feeds_of_any_shard_will_free_causes_neither_eviction_nor_refusal() -> None:
+    bench = Bench(100 * MIB)
+    bench.memory.count(1, 110 * MIB)
+    for trimmable_mib, growing, evicts in (15, [1, 2], False), (11, [1, 2], True), (10, [], True):
+        bench.shared.set_counter(1, Counter.MEMORY_TRIMMABLE_BYTES, trimmable_mib * MIB)
+        assert (bench.growing(), bench.memory.ask_for_space([])) == (growing, evicts)
+
+
+def test_feeds_that_are_not_trimmed_let_a_node_exceed_its_limit_by_an_eighth_at_most() -> None:
+    bench = Bench(800 * MIB)
+    bench.shared.set_counter(0, Counter.MEMORY_TRIMMABLE_BYTES, 700 * MIB)
+    for data_mib, growing in (899, [1, 2]), (900, []):
+        bench.memory.count(1, data_mib * MIB)
+        assert (bench.growing(), bench.memory.ask_for_space([])) == (growing, True)
+
+
 @pytest.mark.parametrize("limit", [Counter.MEMORY_SAFE_BYTES, Counter.MEMORY_SHARD_SAFE_BYTES])
 def test_the_limit_of_the_machine_stops_growth_even_with_an_eviction_policy(
     limit: CounterId,
