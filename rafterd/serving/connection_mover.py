@@ -48,7 +48,8 @@ class ConnectionMover:
 
     `serve(is_tcp)` returns the protocol of a new connection. No connection leaves while
     `is_delivering()`: messages that it has published may still be on their way, and later ones from
-    another shard could overtake them.
+    another shard could overtake them. `publish_counts()` runs before one leaves, so that the INFO
+    of the next shard includes its commands.
     """
 
     def __init__(
@@ -62,6 +63,7 @@ class ConnectionMover:
         environment: Environment,
         serve: Callable[[bool], asyncio.Protocol],
         is_delivering: Callable[[], bool],
+        publish_counts: Callable[[], None],
     ) -> None:
         self._config = config
         self._shard = shard
@@ -71,6 +73,7 @@ class ConnectionMover:
         self._buggify = environment.buggify
         self._serve = serve
         self._is_delivering = is_delivering
+        self._publish_counts = publish_counts
         self._loop = asyncio.get_running_loop()
         self._arriving: set[asyncio.Task[object]] = set()
         self._is_open = True
@@ -236,6 +239,7 @@ class ConnectionMover:
         """Pass a connection on, if one should still leave: its last command may have taken long."""
         if not self._targets or self._is_delivering():
             return False
+        self._publish_counts()
         highest = self._mailboxes.highest_id
         highest[self._shard] = max(highest[self._shard], connection.client_id)
         return self._pass(self._targets.pop(), pack_state(connection), connection.file_number)

@@ -77,6 +77,7 @@ class ClientListeners:
                 environment=self._environment,
                 serve=self._serve,
                 is_delivering=is_delivering,
+                publish_counts=front.counts.publish,
             )
         await self._listen(functools.partial(self._accept, True), client.port, is_shared=True)
         await self._listen(lambda: self._secure(self._connect(True)), client.shard_port(boot.shard))

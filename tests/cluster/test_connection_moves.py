@@ -102,3 +102,25 @@ def test_unix_connections_keep_moving_unnoticed_beside_tls_ones_that_stay(
         wait_for(count_on, "it has moved five times")
         assert [client.client_id() for client in clients] == ids
         assert local.client_getname() in ("local", b"local")
+
+
+def test_info_counts_the_commands_that_a_connection_sent_before_it_moved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(kit, "MODULE", kit.RESTLESS_MODULE)
+    with (
+        running_cluster(tmp_path, 1, shards=2, groups=2) as cluster,
+        RawClient(cluster[1].client_port) as client,
+    ):
+        shards, counts = [b""], iter(range(1, 99999))
+
+        def count_on() -> bool:
+            for _ in range(20):
+                client.command(b"ECHO", b"a")
+                found = client.command(b"INFO", b"commandstats")
+                assert b"cmdstat_echo:calls=%d," % next(counts) in found
+            if (shard := client.command(b"CLUSTER", b"MYID")) != shards[-1]:
+                shards.append(shard)
+            return len(shards) > 20
+
+        wait_for(count_on, "it has moved many times")

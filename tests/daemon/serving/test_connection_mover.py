@@ -57,6 +57,7 @@ class Shards:
             ),
             serve=serve,
             is_delivering=lambda: self.is_delivering,
+            publish_counts=lambda: None,
         )
 
     def poll(self, commands: int = COMMANDS_PER_POLL_MIN, order: tuple[int, ...] = (1, 0)) -> None:
