@@ -95,7 +95,6 @@ class KvService(GroupService):
     ) -> None:
         super().__init__(replica, machine, clock, counters, scheduler, replies, buggify)
         self.machine = machine
-        self._clock = clock
         self._timeout_ms = int(1000 * request_timeout_seconds)
         self.locked_keys = LockedKeys(machine, request_timeout_seconds)
         self._lock_reports: LockReports | None = None

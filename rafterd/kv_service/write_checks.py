@@ -12,7 +12,7 @@ from rafter_core.slices import Work
 from rafter_kv.data.script_requests import READ_INDEX, RECALL
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.routing.clock import Clock
-from rafterd.multiraft.routing.group_service import SLICES_PER_KEEPALIVE, GroupService
+from rafterd.multiraft.routing.group_service import KEEPALIVE_MILLISECONDS, GroupService
 from rafterd.multiraft.routing.requests import ReplyStatus, Request
 
 SLICES_AT_ONCE: Final = 64
@@ -53,15 +53,15 @@ class WriteChecks:
         self, service: GroupService, request: Request, check: Work, receive: Receive
     ) -> Work:
         """Finish a check. Its own duration does not count against the request's deadline."""
-        slices, left_ms = 0, request.start_by_ms - self._clock.elapsed_ms()
+        due_ms, left_ms = 0, request.start_by_ms - self._clock.elapsed_ms()
         while self.current is request:
             self.is_delayed = False
-            if slices % SLICES_PER_KEEPALIVE == 0:
+            if (now_ms := self._clock.elapsed_ms()) >= due_ms:
+                due_ms = now_ms + KEEPALIVE_MILLISECONDS
                 service.keep_alive(request)
                 self._report_waiting(service)
-            slices += 1
             if left_ms > 0:
-                request.start_by_ms = self._clock.elapsed_ms() + left_ms
+                request.start_by_ms = now_ms + left_ms
             steps = next(check, None)
             if steps is not None:
                 yield steps

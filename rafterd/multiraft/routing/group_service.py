@@ -54,8 +54,8 @@ LARGE_COMMANDS_MIN: Final = 128
 READ_ROUNDS_IN_FLIGHT_MAX: Final = 2
 ENTRY_BYTES_MAX = 1 << 20
 
-SLICES_PER_KEEPALIVE: Final = 256
-"""Slices of long work between two keepalives to its routers: a tenth of a second."""
+KEEPALIVE_MILLISECONDS: Final = 100
+"""The time between two keepalives to the routers of long work."""
 STATUS_OF_OUTCOME: Final = {
     BatchStatus.RUN: ReplyStatus.DONE,
     BatchStatus.DUPLICATE: ReplyStatus.DUPLICATE,
@@ -219,6 +219,7 @@ class GroupService(ReplicaListener):
         self.replica = replica
         self._machine = machine
         self.time = GroupTime(clock)
+        self._clock = clock
         self._counters = counters
         self._replies = replies
         self._buggify = buggify
@@ -555,14 +556,14 @@ class GroupService(ReplicaListener):
 
         That keeps them from timing out or resending the request.
         """
-        slices = 0
+        due_ms = self._clock.elapsed_ms() + KEEPALIVE_MILLISECONDS
         while True:
             try:
                 steps = next(work)
             except StopIteration as end:
                 return end.value
-            slices += 1
-            if slices % SLICES_PER_KEEPALIVE == 0:
+            if (now_ms := self._clock.elapsed_ms()) >= due_ms:
+                due_ms = now_ms + KEEPALIVE_MILLISECONDS
                 self._report_progress(requests, start)
             yield steps
 

@@ -136,7 +136,7 @@ def keepalives(bench):
 
 @pytest.mark.interpreted
 def test_the_keepalives_of_an_entry_name_its_running_command(monkeypatch):
-    monkeypatch.setattr(group_service, "SLICES_PER_KEEPALIVE", 4)
+    monkeypatch.setattr(group_service, "KEEPALIVE_MILLISECONDS", 0)
     bench = Bench().lead()
     bench.machine.may_stop = True
     bench.write("RPUSH list " + " ".join(map(str, range(5000))))
@@ -145,6 +145,16 @@ def test_the_keepalives_of_an_entry_name_its_running_command(monkeypatch):
     bench.turn()
     bench.acknowledge()
     assert keepalives(bench) == [("other", 3), ("own", 1)]
+
+
+@pytest.mark.parametrize("slice_seconds", [1 / 1024, 1 / 16])
+def test_keepalives_follow_the_clock_however_slow_the_slices_are(slice_seconds):
+    bench = Bench().lead()
+    bench.submit("own", "INCR a")
+    work = (1 for _ in range(round(4 / slice_seconds)))
+    for _ in bench.service.with_keepalives(work, bench.service.pending_writes()):
+        bench.now_seconds += slice_seconds
+    assert 30 <= len([reply for _, reply in bench.answers if not reply.is_last]) <= 40
 
 
 def test_the_keepalives_of_an_evaluation_name_its_running_script():
