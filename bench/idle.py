@@ -27,12 +27,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench idle", description=about)
     parser.add_argument("--groups", type=int, action="append", help="only so many, such as 1000")
     parser.add_argument("--seconds", type=float, default=MEASURE_SECONDS, help="for each of them")
+    parser.add_argument("--awake", action="store_true", help="with raft.quiesce_after_ticks = 0")
     parser.add_argument("--json", action="store_true")
     arguments = parser.parse_args()
     figures: list[Figure] = []
     fewest: float | None = None
     for groups in arguments.groups or GROUPS:
-        percent, wakeups = measure(groups, arguments.seconds)
+        percent, wakeups = measure(groups, arguments.seconds, is_awake=arguments.awake)
         goal = "for comparison"
         if fewest is None:
             fewest = percent
@@ -43,10 +44,11 @@ def main() -> None:
     show(figures, as_json=arguments.json)
 
 
-def measure(groups: int, seconds: float) -> tuple[float, float]:
+def measure(groups: int, seconds: float, *, is_awake: bool = False) -> tuple[float, float]:
     """Return the CPU time of a shard in percent and its wake-ups a second: means of three nodes."""
     with tempfile.TemporaryDirectory(prefix="rafter-bench-") as directory:
-        cluster = Cluster(Path(directory), 3, groups=groups)
+        extra = {"raft": "quiesce_after_ticks = 0"} if is_awake else {}
+        cluster = Cluster(Path(directory), 3, groups=groups, extra=extra)
         try:
             for node in cluster:
                 node.start()
