@@ -92,9 +92,11 @@ test-slow: $(STAMP) tools programs $(REWRITTEN) ## Run the tests that CI adds to
 	$(PYTEST) --numprocesses 3 -m 'slow and not long' $(ARGS)
 
 test-all: export RAFTER_TEST_ALL := 1
+test-all: export PYTEST_TIMEOUT := 600
 test-all: EXTRA_PACKAGES := golang-go golang-etcd-server-dev golang-gopkg-redis.v5-dev php-cli php-predis
 test-all: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run both and the long tests, with more seeds and larger data
-	$(PYTEST) $(or $(ARGS),--numprocesses 3)
+	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not alone')
+	$(if $(ARGS),,$(PYTEST) -m alone tests/cluster)
 
 # Fill pytest's cache of rewritten assertions once, not in every worker. The test run reports errors.
 $(REWRITTEN): $(STAMP)

@@ -80,6 +80,7 @@ def test_one_transaction_deletes_each_key_with_a_command(client: Any) -> None:
     assert client.dbsize() == 0
 
 
+@pytest.mark.alone
 def test_values_of_the_largest_size_go_wherever_data_goes(tmp_path: Path) -> None:
     value, long_key = random.Random(1).randbytes(VALUE_BYTES), b"k" * (65 << 10)
 

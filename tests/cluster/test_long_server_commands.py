@@ -85,6 +85,7 @@ def test_a_long_command_is_answered_like_a_short_one(node, spec):
 
 
 @pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(1800)
 def test_the_longest_request_costs_no_leadership(tmp_path):
     extra = {"client": "query_buffer_bytes_max = 134217728", "peer": "frame_bytes_max = 134217728"}

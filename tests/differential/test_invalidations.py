@@ -112,7 +112,6 @@ def differences(servers, commands, context, options=b""):
             yield command[:9], ours[0][:30], theirs[0][:30], ours[1:], theirs[1:]
 
 
-@pytest.mark.timeout(scaled(120, 600))
 @pytest.mark.parametrize("context", CONTEXTS)
 def test_commands_track_and_invalidate_the_keys_that_they_do_in_redis(servers, context):
     random = map(Commands, range(scaled(0, 1)))
