@@ -8,6 +8,7 @@ from tests.sim.plans import Plan, quick
 
 POWER = Sim(("power loss", "slow disk"))
 SUFFIX_KEPT = "tests/core/test_snapshots.py::test_a_snapshot_of_what_the_log_holds_only_commits_it"
+STORE = "tests/storage/test_snapshot_store.py::"
 CRASH = "tests/crash/test_enumeration.py::"
 
 
@@ -48,7 +49,8 @@ MUTANTS = (
                 "for parent in ():",
             ),
         ),
-        SNAPSHOTS,
+        # Removing the older snapshot syncs the name too, so random power losses rarely find it.
+        Script((STORE + "test_crash_at_every_operation_loses_no_acknowledged_snapshot",)),
     ),
     Mutant(
         "log-cut-too-far",
