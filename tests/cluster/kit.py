@@ -11,6 +11,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from rafter_core.features import FEATURE_LEVEL
@@ -122,9 +123,9 @@ class Node:
             raise AssertionError(f"node {self.node} ended:\n{self.log_tail()}")
         return self.http("/readyz")[0] == 200
 
-    def has_all_commands(self) -> bool:
-        """Whether the cluster has the feature level of this version, as far as the node knows."""
-        return self.metric("rafter_feature_level") == FEATURE_LEVEL
+    def has_all_commands(self, level: int = FEATURE_LEVEL) -> bool:
+        """Whether the cluster has the feature level of its version, as far as the node knows."""
+        return self.metric("rafter_feature_level") == level
 
     def accepts_clients(self) -> bool:
         try:
@@ -251,11 +252,15 @@ class Cluster:
         Groups lead before the cluster has its feature level; a node that a test kills in between
         would keep it from all that is above level 0. `packages` is as for `Node.start`.
         """
+        level = FEATURE_LEVEL
+        if packages is not None:
+            program = "from rafter_core.features import FEATURE_LEVEL; print(FEATURE_LEVEL)"
+            level = int(subprocess.check_output([sys.executable, "-c", program], cwd=packages))
         for node in self:
             node.start(packages=packages)
         for node in self:
             node.wait_ready()
-            wait_for(node.has_all_commands, f"node {node.node} has its level")
+            wait_for(partial(node.has_all_commands, level), f"node {node.node} has its level")
 
     def stop(self) -> None:
         """Kill whatever still runs."""
