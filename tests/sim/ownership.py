@@ -15,6 +15,9 @@ from typing import NamedTuple
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.slot_transfer.commands import prepared_handover
 from rafter_kv.data.state.snapshots import collection_digest
+from rafter_kv.data.values.expiring_hash import ExpiringHash
+from rafter_kv.data.values.hash_value import HashValue
+from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.slot_table import SlotTable, initial_table
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafterd.testing.world import World
@@ -30,8 +33,8 @@ MIGRATION_STEPS = (COPYING, SOURCE_LOCKED, TARGET_LOCKED, COPIED, DECIDED, FINIS
 KEYS_MOVED = "keys moved"
 REROUTED = "commands rerouted"
 
-Contents = dict[tuple[int, bytes], tuple[bytes | int, int | None]]
-"""By database and key: the string or the digest of the collection, and the deadline."""
+Contents = dict[tuple[int, bytes, bytes], tuple[bytes | int, tuple[int, ...]]]
+"""By database, key and hash field: the string or the collection's digest, and its deadlines."""
 
 
 class _Group(NamedTuple):
@@ -142,10 +145,10 @@ class Ownership:
             self._world.violated(f"migration {table.epoch} sets the time of its keys back")
         sent, arrived = (
             {
-                (database, key): (value, deadline_ms)
-                for (database, key), (value, deadline_ms) in contents.items()
-                if old[slot_of(key)] != new[slot_of(key)]
-                and (deadline_ms is None or deadline_ms > target.timestamp_ms)
+                name: (value, deadlines)
+                for name, (value, deadlines) in contents.items()
+                if old[slot_of(name[1])] != new[slot_of(name[1])]
+                and not any(0 < each <= target.timestamp_ms for each in deadlines)
             }
             for contents in (at_source, _contents(target))
         )
@@ -163,11 +166,17 @@ def _keys(machine: KeyValueMachine) -> Iterator[tuple[int, bytes]]:
 
 
 def _contents(machine: KeyValueMachine) -> Contents:
-    return {
-        (database, key): (
-            value if isinstance(value, bytes) else collection_digest(value, 0),
-            keyspace.deadline_ms(key),
-        )
-        for database, keyspace in machine.databases.numbered()
-        for key, value in stored_values(keyspace).items()
-    }
+    """List each field of a hash, since fields may expire one by one during the handover."""
+    contents: Contents = {}
+    for database, keyspace in machine.databases.numbered():
+        for key, stored in stored_values(keyspace).items():
+            key_ms = keyspace.deadline_ms(key) or 0
+            value = stored.unpack() if isinstance(stored, PackedCollection) else stored
+            if isinstance(value, HashValue):
+                for field, text in value.table.items():
+                    field_ms = value.deadline_ms(field) if isinstance(value, ExpiringHash) else 0
+                    contents[database, key, field] = text, (key_ms, field_ms)
+            else:
+                whole = stored if isinstance(stored, bytes) else collection_digest(stored, 0)
+                contents[database, key, b""] = whole, (key_ms,)
+    return contents
