@@ -33,8 +33,8 @@ MIGRATION_STEPS = (COPYING, SOURCE_LOCKED, TARGET_LOCKED, COPIED, DECIDED, FINIS
 KEYS_MOVED = "keys moved"
 REROUTED = "commands rerouted"
 
-Contents = dict[tuple[int, bytes, bytes], tuple[bytes | int, tuple[int, ...]]]
-"""By database, key and hash field: the string or the collection's digest, and its deadlines."""
+Contents = dict[tuple[int, bytes] | tuple[int, bytes, bytes], tuple[bytes | int, tuple[int, ...]]]
+"""By database, key and perhaps hash field: the string or the digest, and its deadlines."""
 
 
 class _Group(NamedTuple):
@@ -143,16 +143,24 @@ class Ownership:
         at_source, source_ms = self._locked.pop(handover)
         if target.timestamp_ms < source_ms:
             self._world.violated(f"migration {table.epoch} sets the time of its keys back")
+
+        def is_expired(deadlines: tuple[int, ...]) -> bool:
+            return any(0 < each <= target.timestamp_ms for each in deadlines)
+
+        # The digest of a hash changes when a field expires, so only its other fields are compared.
+        shrunk = {
+            name[:2] for name, (_, ends) in at_source.items() if name[2:] and is_expired(ends)
+        }
         sent, arrived = (
             {
                 name: (value, deadlines)
                 for name, (value, deadlines) in contents.items()
                 if old[slot_of(name[1])] != new[slot_of(name[1])]
-                and not any(0 < each <= target.timestamp_ms for each in deadlines)
+                and not (is_expired(deadlines) or name in shrunk)
             }
             for contents in (at_source, _contents(target))
         )
-        self._world.tally[KEYS_MOVED] += len(sent)
+        self._world.tally[KEYS_MOVED] += len({name[:2] for name in sent})
         for name in sorted({name for name, _ in sent.items() ^ arrived.items()}):
             self._world.violated(
                 f"migration {table.epoch} changes {name} "
@@ -166,7 +174,7 @@ def _keys(machine: KeyValueMachine) -> Iterator[tuple[int, bytes]]:
 
 
 def _contents(machine: KeyValueMachine) -> Contents:
-    """List each field of a hash, since fields may expire one by one during the handover."""
+    """List each key, and each field of a hash too, since fields may expire one by one."""
     contents: Contents = {}
     for database, keyspace in machine.databases.numbered():
         for key, stored in stored_values(keyspace).items():
@@ -176,7 +184,6 @@ def _contents(machine: KeyValueMachine) -> Contents:
                 for field, text in value.table.items():
                     field_ms = value.deadline_ms(field) if isinstance(value, ExpiringHash) else 0
                     contents[database, key, field] = text, (key_ms, field_ms)
-            else:
-                whole = stored if isinstance(stored, bytes) else collection_digest(stored, 0)
-                contents[database, key, b""] = whole, (key_ms,)
+            whole = stored if isinstance(stored, bytes) else collection_digest(stored, 0)
+            contents[database, key] = whole, (key_ms,)
     return contents
