@@ -242,6 +242,8 @@ class ConnectionMover:
         self._publish_counts()
         highest = self._mailboxes.highest_id
         highest[self._shard] = max(highest[self._shard], connection.client_id)
+        # Publish again once the connection has closed here, or two shards would count it.
+        self._loop.call_soon(self._loop.call_soon, self._publish_counts)
         return self._pass(self._targets.pop(), pack_state(connection), connection.file_number)
 
     def _pass(self, target: int, state: bytes, descriptor: int) -> bool:

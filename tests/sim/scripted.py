@@ -19,14 +19,20 @@ LOST = "no connection"
 
 @contextlib.contextmanager
 def scripted(
-    nodes: int = 3, shards: int = 1, replication: int = 0, seed: int = 1, groups: int = 1
+    nodes: int = 3,
+    shards: int = 1,
+    replication: int = 0,
+    seed: int = 1,
+    groups: int = 1,
+    *,
+    moves_connections: bool = False,
 ) -> Iterator[Cluster]:
     """Run nodes until they take all commands."""
     world = World(seed)
     with determined_by(world):
         plan = dataclasses.replace(
             make_plan(world.draw, ()), nodes=nodes, replication=replication or nodes,
-            groups=groups, shards=shards,
+            groups=groups, shards=shards, moves_connections=moves_connections,
             starts_old=False, has_moves=False, buggify_chance=0.0, delay_seconds=(1e-4, 1e-3),
             sync_seconds=(1e-4, 1e-3), settings={"storage.segment_bytes": 64 << 10},
         )  # fmt: skip
