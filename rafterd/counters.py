@@ -124,13 +124,14 @@ class Counter(engine.Counter):
     MEMORY_CLAIMED_BYTES = counter()
     """What groups have added or reserved since their data was last counted."""
     MEMORY_TRIMMABLE_BYTES = counter()
-    """What the streams of change feeds give up before keys are evicted or writes are refused."""
+    """What the streams of change feeds could give up, including their reserved shares."""
     MEMORY_SAFE_BYTES = counter()
     """The limit of the node that follows from its machine or cgroup; 0 if unknown."""
     MEMORY_SHARD_SAFE_BYTES = counter()
     """The limit of the shard that follows from its address space; 0 for none."""
     MEMORY_LIMIT_PERMILLE = counter(
-        "Memory in use, as a share of the tightest limit. At 1, writes are refused.",
+        "Memory in use, as a share of the tightest limit. At 1, writes are refused"
+        " unless eviction or the trimming of feeds makes space.",
         "memory_limit_ratio",
         divisor=1000,
         join=max,

@@ -57,7 +57,7 @@ class FeedTrimming:
         }
 
     def trimmable_bytes(self) -> int:
-        """Return what the streams hold beyond their reserved shares. It may be called mid-entry."""
+        """Return what trimming could free without reserved shares. It may be called mid-entry."""
         size_bytes = 0
         for group in self._homes & self._services.keys():
             databases = self._services[group].machine.databases
@@ -65,8 +65,7 @@ class FeedTrimming:
                 stream = databases.find(feed.database).table.get_object(feed.stream)
                 if feed.is_home and isinstance(stream, Stream) and len(stream) > 1:
                     newest = stream.entries.chunks[-1]
-                    reserved_bytes = self._reserved_bytes(feed, databases.feeds.feeds)
-                    kept_bytes = max(reserved_bytes, newest.size_at(len(newest) - 1))
+                    kept_bytes = max(RESERVED_BYTES_MIN, newest.size_at(len(newest) - 1))
                     size_bytes += max(0, stream.entries.memory_bytes - kept_bytes)
         return size_bytes
 
@@ -150,6 +149,11 @@ class FeedTrimming:
             send(trim, ended)
         else:
             send([LIST], listed)
+
+
+def all_reserved_bytes(limit_bytes: int) -> int:
+    """Return the part of a limit that the streams of all feeds together may keep."""
+    return limit_bytes // RESERVED_PARTS + limit_bytes // TEMPORARY_PARTS
 
 
 def stream_bytes(databases: Databases, feed: Feed) -> int:

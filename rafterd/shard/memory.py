@@ -29,6 +29,7 @@ from rafter_core.features import PACKED_LEVEL
 from rafter_kv.data.machine.growth import UNLIMITED
 from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
 from rafterd.counters import Counter
+from rafterd.kv_service.feed_trimming import all_reserved_bytes
 from rafterd.kv_service.kv_group import KvService
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
@@ -169,8 +170,12 @@ class ShardMemory:
         return max(0, total(Counter.MEMORY_USED_BYTES) - total(Counter.WAL_TAIL_BYTES))
 
     def _trimmable_bytes(self) -> int:
-        """Return what feeds are about to free. Trimming may stall, so only an overdraft counts."""
-        return min(self.shared.total(Counter.MEMORY_TRIMMABLE_BYTES), _overdraft(self._bytes_max))
+        """Return what feeds are about to free. Trimming may stall, so only an overdraft counts.
+
+        The reserved shares are deducted here, since other shards may not have seen a new limit yet.
+        """
+        bytes_max, size_bytes = self._bytes_max, self.shared.total(Counter.MEMORY_TRIMMABLE_BYTES)
+        return min(max(0, size_bytes - all_reserved_bytes(bytes_max)), _overdraft(bytes_max))
 
     def publish(self) -> None:
         """Publish the memory in use, and update `may_grow` of the groups. Call it every 100 ms."""

@@ -9,7 +9,7 @@ from tests.nemesis.feed_audit import FeedAudit
 from tests.nemesis.feed_mirror import FeedMirror
 from tests.sim.nodes import newest_map
 from tests.sim.plans import CLIENT_PORT
-from tests.sim.scripted import ask, let_pass, scripted
+from tests.sim.scripted import ask, let_pass, scripted, send
 from tests.support.scale import scaled
 
 
@@ -83,3 +83,23 @@ def test_a_feed_that_is_not_renewed_ends_with_its_stream():
             assert ask(cluster, 2, "RAFTER.FEED RENEW s", "XLEN s") == ["1", "1"]
         let_pass(cluster, 6)
         assert ask(cluster, 3, "RAFTER.FEED LIST", "EXISTS s") == ["[]", "0"]
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
+def test_a_much_lower_limit_trims_the_stream_and_neither_evicts_nor_refuses(policy, shards):
+    keys = [f"k{number}" for number in range(200)]
+    with scripted(nodes=1, shards=shards, groups=shards) as cluster:
+        setup = f"CONFIG SET maxmemory 1gb maxmemory-policy {policy}"
+        assert ask(cluster, 1, setup, "RAFTER.FEED CREATE s MATCH a VALUES") == ["OK", "OK"]
+        ask(cluster, 1, *[f"SET {key} {'v' * 2000}" for key in keys])
+        for _ in range(6):
+            ask(cluster, 1, *[f"SET a {'v' * 100_000}"] * 10)
+        let_pass(cluster, 1.5)
+        assert ask(cluster, 1, "XLEN s") == ["60"]
+        writes = send(cluster, 1, *["SET b 1"] * 50, gap_seconds=0.02)
+        assert ask(cluster, 1, "CONFIG SET maxmemory 4mb") == ["OK"]
+        assert writes() == ["OK"] * 50
+        length, count = ask(cluster, 1, "XLEN s", "EXISTS " + " ".join(keys))
+        assert int(length) < 40
+        assert int(count) == len(keys)
