@@ -51,13 +51,11 @@ from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.clock import Clock
 from rafterd.multiraft.routing.group_service import STATUS_OF_OUTCOME, GroupService, ProposedEntry
-from rafterd.multiraft.routing.requests import ReplyStatus, ReplyWriter, Request
+from rafterd.multiraft.routing.requests import LATE_SHARE, ReplyStatus, ReplyWriter, Request
 
 LINGER_SECONDS: Final = 0.002
 """How long a commit that nobody awaits may wait to share an entry, usually with the same
 client's next command."""
-_LATE_SHARE: Final = 16
-"""Behind long work, a write is given back when only this part of the timeout is left."""
 _URGENT: Final = frozenset((KILL, LEASE, RENEW))
 """The requests that do not wait for the check of a long write."""
 
@@ -292,7 +290,7 @@ class KvService(GroupService):
         Their routers then know before the deadline that nothing was executed.
         """
         has_level = self.machine.feature_level() >= PROGRESS_LEVEL
-        late_ms = self._clock.elapsed_ms() + self._timeout_ms // _LATE_SHARE
+        late_ms = self._clock.elapsed_ms() + self._timeout_ms // LATE_SHARE
         # A router fails the earlier batches of a session together with a late one.
         sessions = {request.batch.session for entry in self.in_flight for request in entry.writes}
         for request in [*self._barrier.waiting, *self._queue]:

@@ -34,6 +34,7 @@ from rafterd.multiraft.routing.batch_forming import (
 )
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.requests import (
+    LATE_SHARE,
     Reply,
     ReplyStatus,
     Request,
@@ -86,6 +87,11 @@ class KvRouter(Router):
                 return_idle(route, now_seconds)
             if has_owners and route.main is not None:
                 self._answer_bystanders(route, now_seconds)
+            if route.commands and _is_behind_long_work(route, now_seconds):
+                # If these were sent now, the leader could not give them back in time.
+                wait_seconds = self._request_timeout_seconds * (1 - 1 / LATE_SHARE)
+                if late_count := route.count_older(now_seconds - wait_seconds):
+                    self._fail_waiting(route, self._unanswered(route), late_count)
         if self.arriving.sizes:
             self.arriving.keep_only(self._tickets)
         super().tick()
@@ -365,6 +371,19 @@ class KvRouter(Router):
         else:
             super()._link_lost(route, target)
 
+    def _is_late(self, route: Route, now_seconds: float) -> bool:
+        """Fail reads alone behind long work: a timeout would leave later writes in doubt."""
+        if not super()._is_late(route, now_seconds):
+            return False
+        if not _is_behind_long_work(route, now_seconds):
+            return True
+        overdue = [each for each in route.outstanding if each.deadline_seconds <= now_seconds]
+        if len(overdue) == len(route.outstanding) or not all(each.is_read for each in overdue):
+            return True
+        for outbound in overdue:
+            self._fail(outbound, self._unanswered(route))
+        return False
+
     def _time_out(self, route: Route) -> None:
         inquiry = take_over(route, self._node, self.newest_ticket, self._now_seconds())
         for repeated in inquiry.outstanding:  # the next tick sends them
@@ -379,6 +398,11 @@ class KvRouter(Router):
         if self._now_seconds() < route.busy_seconds + _ENTRY_SECONDS:
             return NOT_STARTED
         return super()._unanswered(route)
+
+
+def _is_behind_long_work(route: Route, now_seconds: float) -> bool:
+    """Return whether the leader has just sent keepalives on a route that is not a lane."""
+    return route.main is not None and now_seconds < route.busy_seconds + _ENTRY_SECONDS
 
 
 def _may_crash_leaders(route: Route, target: tuple[int, int]) -> bool:

@@ -28,6 +28,9 @@ RESULTS_BYTES_PER_ITEM = 512 << 10
 _VALUE_BYTES: Final = 512
 """The overhead per array element, each of which becomes an object."""
 
+LATE_SHARE: Final = 16
+"""Behind long work, a write is given up when only this part of the timeout is left."""
+
 
 class ReplyStatus(IntEnum):
     """How a leader answered a request batch."""

@@ -122,6 +122,35 @@ def test_a_write_that_the_leader_gives_back_is_known_not_to_be_executed():
     assert only(bench.taken()).request.batch.session != request.batch.session
 
 
+def test_an_overdue_read_behind_long_work_leaves_a_later_write_its_own_deadline():
+    bench = router()
+    (read,) = submit_each(bench, "GET a")
+    earlier = only(bench.round()).request
+    work(bench, earlier, 1, 1)
+    (write,) = submit_each(bench, "INCR a")
+    request = only(bench.round()).request
+    for _ in range(round(10 * TIMEOUT_SECONDS) - 5):
+        bench.piece(earlier, 1, [], is_last=False)
+        assert work(bench, request, 1, 0.1) == []
+    assert answers([read, write]) == [NOT_STARTED, None]
+    bench.reply(request, ReplyStatus.LATE)
+    assert write.replies == [NOT_STARTED]
+
+
+def test_behind_long_work_no_write_is_sent_too_late_to_be_given_back():
+    bench = router()
+    reads = [bench.send("GET a") for _ in range(2)]
+    requests = [each.request for each in bench.taken()]
+    sent = []
+    for step in range(round(10 * TIMEOUT_SECONDS) + 3):
+        if step == 1:
+            (write,) = submit_each(bench, "INCR a")
+        bench.piece(requests[0], 1, [], is_last=False)
+        sent += work(bench, requests[1], 1, 0.1)
+    assert sent == []
+    assert answers([*reads, write]) == [NOT_STARTED] * 3
+
+
 def test_below_level_4_a_keepalive_does_not_say_whose_command_runs():
     bench = router(PROGRESS_LEVEL - 1)
     slots = submit_each(bench, "INCR a", "SORT long STORE b")
