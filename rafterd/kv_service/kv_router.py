@@ -377,8 +377,10 @@ class KvRouter(Router):
             return False
         if not _is_behind_long_work(route, now_seconds):
             return True
-        overdue = [each for each in route.outstanding if each.deadline_seconds <= now_seconds]
-        if len(overdue) == len(route.outstanding) or not all(each.is_read for each in overdue):
+        batches = [*route.outstanding]
+        overdue = [each for each in batches if each.deadline_seconds <= now_seconds]
+        are_first = len(overdue) < len(batches) and overdue == batches[: len(overdue)]
+        if not (are_first and all(each.is_read for each in overdue)):
             return True
         for outbound in overdue:
             self._fail(outbound, self._unanswered(route))

@@ -137,6 +137,15 @@ def test_an_overdue_read_behind_long_work_leaves_a_later_write_its_own_deadline(
     assert write.replies == [NOT_STARTED]
 
 
+def test_an_overdue_read_does_not_fail_ahead_of_an_earlier_batch():
+    bench = router()
+    slots = [bench.send("GET long"), bench.send("GET a")]
+    first = bench.taken()[0].request
+    work(bench, first, 1, TIMEOUT_SECONDS - 0.2)
+    work(bench, first, 0, 2)
+    assert answers(slots) == [NOT_STARTED, NOT_STARTED]
+
+
 def test_behind_long_work_no_write_is_sent_too_late_to_be_given_back():
     bench = router()
     reads = [bench.send("GET a") for _ in range(2)]

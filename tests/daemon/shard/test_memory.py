@@ -9,7 +9,6 @@ import pytest
 
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
-from rafterd.kv_service.feed_trimming import all_reserved_bytes
 from rafterd.kv_service.kv_group import KvService
 from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.engine.replica import Replica
@@ -188,8 +187,7 @@ def test_what_the_feeds_of_any_shard_will_free_causes_neither_eviction_nor_refus
     bench = Bench(100 * MIB)
     bench.memory.count(1, 110 * MIB)
     for trimmable_mib, growing, evicts in (15, [1, 2], False), (11, [1, 2], True), (10, [], True):
-        size_bytes = trimmable_mib * MIB + all_reserved_bytes(100 * MIB)
-        bench.shared.set_counter(1, Counter.MEMORY_TRIMMABLE_BYTES, size_bytes)
+        bench.shared.set_counter(1, Counter.MEMORY_TRIMMABLE_BYTES, trimmable_mib * MIB)
         assert (bench.growing(), bench.memory.ask_for_space([])) == (growing, evicts)
 
 
