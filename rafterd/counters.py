@@ -124,7 +124,9 @@ class Counter(engine.Counter):
     MEMORY_CLAIMED_BYTES = counter()
     """What groups have added or reserved since their data was last counted."""
     MEMORY_TRIMMABLE_BYTES = counter()
-    """What the streams of change feeds could give up, including their reserved shares."""
+    """What the streams of change feeds give up before keys are evicted or writes are refused."""
+    MEMORY_STREAMS_BYTES = counter()
+    """The same with their reserved shares, so that it does not depend on the limit."""
     MEMORY_SAFE_BYTES = counter()
     """The limit of the node that follows from its machine or cgroup; 0 if unknown."""
     MEMORY_SHARD_SAFE_BYTES = counter()

@@ -56,8 +56,8 @@ class FeedTrimming:
             if any(feed.is_home for feed in service.machine.databases.feeds.feeds)
         }
 
-    def trimmable_bytes(self) -> int:
-        """Return what trimming could free without reserved shares. It may be called mid-entry."""
+    def trimmable_bytes(self, limit_bytes: int) -> int:
+        """Return what the streams hold beyond their shares of a limit, even mid-entry."""
         size_bytes = 0
         for group in self._homes & self._services.keys():
             databases = self._services[group].machine.databases
@@ -65,7 +65,8 @@ class FeedTrimming:
                 stream = databases.find(feed.database).table.get_object(feed.stream)
                 if feed.is_home and isinstance(stream, Stream) and len(stream) > 1:
                     newest = stream.entries.chunks[-1]
-                    kept_bytes = max(RESERVED_BYTES_MIN, newest.size_at(len(newest) - 1))
+                    reserved_bytes = _reserved_bytes(feed, databases.feeds.feeds, limit_bytes)
+                    kept_bytes = max(reserved_bytes, newest.size_at(len(newest) - 1))
                     size_bytes += max(0, stream.entries.memory_bytes - kept_bytes)
         return size_bytes
 
@@ -100,7 +101,7 @@ class FeedTrimming:
         allowed_bytes = self._allowed.get(feed.token, UNLIMITED)
         if size_bytes <= min(own_bytes, allowed_bytes):
             return 0
-        reserved_bytes = self._reserved_bytes(feed, databases.feeds.feeds)
+        reserved_bytes = _reserved_bytes(feed, databases.feeds.feeds, self._limit_bytes)
         if size_bytes <= min(own_bytes, reserved_bytes):
             return 0
         stream = databases.find(feed.database).look_at(feed.stream, 0)
@@ -114,12 +115,6 @@ class FeedTrimming:
             return 0
         # An eighth more, or each log entry would be followed by an XTRIM.
         return _id_after(entries, entries_bytes - bytes_max + bytes_max // 8)
-
-    def _reserved_bytes(self, feed: Feed, feeds: list[Feed]) -> int:
-        is_temporary = feed.definition.ttl_seconds > 0
-        count = len([each for each in feeds if (each.definition.ttl_seconds > 0) == is_temporary])
-        parts = TEMPORARY_PARTS if is_temporary else RESERVED_PARTS
-        return max(RESERVED_BYTES_MIN, self._limit_bytes // (parts * count))
 
     def _trim(self, group: int, feed: Feed, first_id: int) -> None:
         lane = self._lanes.take()
@@ -149,6 +144,13 @@ class FeedTrimming:
             send(trim, ended)
         else:
             send([LIST], listed)
+
+
+def _reserved_bytes(feed: Feed, feeds: list[Feed], limit_bytes: int) -> int:
+    is_temporary = feed.definition.ttl_seconds > 0
+    count = len([each for each in feeds if (each.definition.ttl_seconds > 0) == is_temporary])
+    parts = TEMPORARY_PARTS if is_temporary else RESERVED_PARTS
+    return max(RESERVED_BYTES_MIN, limit_bytes // (parts * count))
 
 
 def all_reserved_bytes(limit_bytes: int) -> int:

@@ -156,9 +156,11 @@ class KvHost(GroupHost):
         self._backlogs.watch(group)
         self._feeds.poll(group)
 
-    def measure_feeds(self) -> None:
+    def measure_feeds(self, configured_bytes: int) -> None:
         """Publish what trimming can free. Call it before the memory is measured."""
-        self._counters[Counter.MEMORY_TRIMMABLE_BYTES] = self._trimming.trimmable_bytes()
+        limit_bytes = self._shared.maxmemory_bytes(configured_bytes)
+        self._counters[Counter.MEMORY_TRIMMABLE_BYTES] = self._trimming.trimmable_bytes(limit_bytes)
+        self._counters[Counter.MEMORY_STREAMS_BYTES] = self._trimming.trimmable_bytes(0)
 
     def trim_feeds(self, configured_bytes: int) -> None:
         """Fit the feeds into the memory just measured, given the node's configured `maxmemory`."""

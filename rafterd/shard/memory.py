@@ -172,10 +172,11 @@ class ShardMemory:
     def _trimmable_bytes(self) -> int:
         """Return what feeds are about to free. Trimming may stall, so only an overdraft counts.
 
-        The reserved shares are deducted here, since other shards may not have seen a new limit yet.
+        Other shards may not have seen a lower limit yet. Then `least_bytes` is the better figure.
         """
-        bytes_max, size_bytes = self._bytes_max, self.shared.total(Counter.MEMORY_TRIMMABLE_BYTES)
-        return min(max(0, size_bytes - all_reserved_bytes(bytes_max)), _overdraft(bytes_max))
+        bytes_max, total = self._bytes_max, self.shared.total
+        least_bytes = total(Counter.MEMORY_STREAMS_BYTES) - all_reserved_bytes(bytes_max)
+        return min(max(least_bytes, total(Counter.MEMORY_TRIMMABLE_BYTES)), _overdraft(bytes_max))
 
     def publish(self) -> None:
         """Publish the memory in use, and update `may_grow` of the groups. Call it every 100 ms."""

@@ -546,7 +546,7 @@ class ShardServices:
         self._listeners.poll()
         self._group_metrics.publish(self._loop.time())
         self._evictor.poll(self.front.settings, self._shared.feature_level, self._loop.time())
-        self.host.measure_feeds()
+        self.host.measure_feeds(self._config.node.maxmemory_bytes)
         self._memory.publish()
         self.host.trim_feeds(self._config.node.maxmemory_bytes)
         if self._evictor.is_on and self._memory.ask_for_space(self.engine.replicas.values()):

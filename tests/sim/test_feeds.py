@@ -1,6 +1,7 @@
 """Change feeds through crashes and slot migration."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -103,3 +104,20 @@ def test_a_much_lower_limit_trims_the_stream_and_neither_evicts_nor_refuses(poli
         length, count = ask(cluster, 1, "XLEN s", "EXISTS " + " ".join(keys))
         assert int(length) < 40
         assert int(count) == len(keys)
+
+
+def test_a_temporary_feed_keeps_only_its_own_share_before_keys_are_evicted():
+    keys = [f"k{number}" for number in range(70)]
+    with scripted(nodes=1) as cluster:
+        setup = "CONFIG SET maxmemory 7mb maxmemory-policy allkeys-lru"
+        assert ask(cluster, 1, setup, "RAFTER.FEED CREATE s MATCH a VALUES TTL 60") == ["OK", "OK"]
+        for at in range(0, 70, 10):
+            ask(cluster, 1, *[f"SET {key} {'v' * 50_000}" for key in keys[at : at + 10]])
+        ask(cluster, 1, *[f"SET a {'v' * 10_000}"] * 32)
+        let_pass(cluster, 1.5)
+        info, length = ask(cluster, 1, "INFO memory", "XLEN s")
+        assert length == "32"
+        used_bytes = int(re.search(r"used_memory:(\d+)", info)[1])
+        assert ask(cluster, 1, f"CONFIG SET maxmemory {used_bytes * 100 // 98}") == ["OK"]
+        let_pass(cluster, 1.5)
+        assert ask(cluster, 1, "EXISTS " + " ".join(keys)) == [str(len(keys))]

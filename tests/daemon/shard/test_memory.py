@@ -191,6 +191,14 @@ def test_what_the_feeds_of_any_shard_will_free_causes_neither_eviction_nor_refus
         assert (bench.growing(), bench.memory.ask_for_space([])) == (growing, evicts)
 
 
+def test_streams_count_before_their_shard_has_seen_a_lower_limit() -> None:
+    bench = Bench(128 * MIB)
+    bench.memory.count(1, 138 * MIB)
+    for streams_mib, growing in (20, [1, 2]), (19, []):  # 9 MiB are reserved
+        bench.shared.set_counter(1, Counter.MEMORY_STREAMS_BYTES, streams_mib * MIB)
+        assert bench.growing() == growing
+
+
 def test_feeds_that_are_not_trimmed_let_a_node_exceed_its_limit_by_an_eighth_at_most() -> None:
     bench = Bench(800 * MIB)
     bench.shared.set_counter(0, Counter.MEMORY_TRIMMABLE_BYTES, 700 * MIB)
