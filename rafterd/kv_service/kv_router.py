@@ -88,13 +88,18 @@ class KvRouter(Router):
             if has_owners and route.main is not None:
                 self._answer_bystanders(route, now_seconds)
             if route.commands and _is_behind_long_work(route, now_seconds):
-                # If these were sent now, the leader could not give them back in time.
-                wait_seconds = self._request_timeout_seconds * (1 - 1 / LATE_SHARE)
-                if late_count := route.count_older(now_seconds - wait_seconds):
-                    self._fail_waiting(route, self._unanswered(route), late_count)
+                self._refuse_late(route, now_seconds)
         if self.arriving.sizes:
             self.arriving.keep_only(self._tickets)
         super().tick()
+
+    def _refuse_late(self, route: Route, now_seconds: float) -> None:
+        """Fail the unsent commands that the leader could not give back in time. Owners may wait."""
+        wait_seconds = self._request_timeout_seconds * (1 - 1 / LATE_SHARE)
+        count = route.count_older(now_seconds - wait_seconds)
+        count = next((at for at in range(count) if self._owners.has(route.slots[at].source)), count)
+        if count:
+            self._fail_waiting(route, self._unanswered(route), count)
 
     def _answer_bystanders(self, route: Route, now_seconds: float) -> None:
         if (

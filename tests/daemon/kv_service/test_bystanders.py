@@ -160,6 +160,16 @@ def test_behind_long_work_no_write_is_sent_too_late_to_be_given_back():
     assert answers([*reads, write]) == [NOT_STARTED] * 3
 
 
+def test_a_long_command_that_starts_late_keeps_the_rest_of_its_pipeline():
+    bench = router()
+    bench.send("GET other", connection=FakeConnection())
+    slots = [bench.send("SORT long STORE a"), bench.send("INCR later")]
+    request = bench.taken()[1].request
+    work(bench, request, 1, TIMEOUT_SECONDS - 0.7)
+    work(bench, request, 0, 3)
+    assert answers(slots) == [None, None]
+
+
 def test_below_level_4_a_keepalive_does_not_say_whose_command_runs():
     bench = router(PROGRESS_LEVEL - 1)
     slots = submit_each(bench, "INCR a", "SORT long STORE b")
