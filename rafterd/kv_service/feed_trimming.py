@@ -56,6 +56,12 @@ class FeedTrimming:
             if any(feed.is_home for feed in service.machine.databases.feeds.feeds)
         }
 
+    def notice(self, group: int) -> None:
+        """Find a new stream in a group before its memory is measured."""
+        service = self._services.get(group)
+        if service and any(feed.is_home for feed in service.machine.databases.feeds.feeds):
+            self._homes.add(group)
+
     def trimmable_bytes(self, limit_bytes: int) -> int:
         """Return what the streams hold beyond their shares of a limit, even mid-entry."""
         size_bytes = 0

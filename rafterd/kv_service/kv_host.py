@@ -158,6 +158,8 @@ class KvHost(GroupHost):
 
     def measure_feeds(self, configured_bytes: int) -> None:
         """Publish what trimming can free. Call it before the memory is measured."""
+        for replica in self.engine.active:
+            self._trimming.notice(replica.group)
         limit_bytes = self._shared.maxmemory_bytes(configured_bytes)
         self._counters[Counter.MEMORY_TRIMMABLE_BYTES] = self._trimming.trimmable_bytes(limit_bytes)
         self._counters[Counter.MEMORY_STREAMS_BYTES] = self._trimming.trimmable_bytes(0)

@@ -121,3 +121,16 @@ def test_a_temporary_feed_keeps_only_its_own_share_before_keys_are_evicted():
         assert ask(cluster, 1, f"CONFIG SET maxmemory {used_bytes * 100 // 98}") == ["OK"]
         let_pass(cluster, 1.5)
         assert ask(cluster, 1, "EXISTS " + " ".join(keys)) == [str(len(keys))]
+
+
+@pytest.mark.parametrize("delay_seconds", [0, 0.35, 0.7])
+def test_followers_have_no_keys_evicted_for_the_stream_of_a_new_feed(delay_seconds):
+    keys = [f"k{number}" for number in range(40)]
+    with scripted() as cluster:
+        ask(cluster, 1, "CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru")
+        ask(cluster, 1, *[f"SET {key} {'v' * 20_000}" for key in keys])
+        let_pass(cluster, delay_seconds)
+        assert ask(cluster, 1, "RAFTER.FEED CREATE s MATCH a VALUES") == ["OK"]
+        ask(cluster, 1, "MULTI", *[f"SET a {'v' * 100_000}"] * 16, "EXEC")
+        let_pass(cluster, 2)
+        assert ask(cluster, 1, "EXISTS " + " ".join(keys)) == [str(len(keys))]
