@@ -242,7 +242,8 @@ class ConnectionMover:
         self._publish_counts()
         highest = self._mailboxes.highest_id
         highest[self._shard] = max(highest[self._shard], connection.client_id)
-        # Publish again once the connection has closed here, or two shards would count it.
+        # The next shard may count it at once. Publish again when it has closed here, or has stayed.
+        self._shared.counter_words(self._shard)[Counter.CLIENTS] = self._clients(self._shard) - 1
         self._loop.call_soon(self._loop.call_soon, self._publish_counts)
         return self._pass(self._targets.pop(), pack_state(connection), connection.file_number)
 
