@@ -49,15 +49,13 @@ class FeedTrimming:
         self._trimming: set[int] = set()
 
     def housekeep(self) -> None:
-        """Find the streams at followers and in sleeping groups. Call it once a second."""
-        self._homes = {
-            group
-            for group, service in self._services.items()
-            if any(feed.is_home for feed in service.machine.databases.feeds.feeds)
-        }
+        """Find the streams in sleeping groups, and forget deleted ones. Call it once a second."""
+        self._homes.clear()
+        for group in self._services:
+            self.notice(group)
 
     def notice(self, group: int) -> None:
-        """Find a new stream in a group before its memory is measured."""
+        """Record whether a group has the stream of a feed, before its memory is measured."""
         service = self._services.get(group)
         if service and any(feed.is_home for feed in service.machine.databases.feeds.feeds):
             self._homes.add(group)
@@ -96,10 +94,9 @@ class FeedTrimming:
             return
         databases = service.machine.databases
         for feed in databases.feeds.feeds:
-            if feed.is_home:
-                self._homes.add(group)
-                if feed.token not in self._trimming and (kept := self._first_kept(databases, feed)):
-                    self._trim(group, feed, kept)
+            may_trim = feed.is_home and feed.token not in self._trimming
+            if may_trim and (kept := self._first_kept(databases, feed)):
+                self._trim(group, feed, kept)
 
     def _first_kept(self, databases: Databases, feed: Feed) -> int:
         """Return the ID below which entries must go, or 0 for none."""
