@@ -242,10 +242,14 @@ class ConnectionMover:
         self._publish_counts()
         highest = self._mailboxes.highest_id
         highest[self._shard] = max(highest[self._shard], connection.client_id)
-        # The next shard may count it at once. Publish again when it has closed here, or has stayed.
+        # The next shard may count it at once.
         self._shared.counter_words(self._shard)[Counter.CLIENTS] = self._clients(self._shard) - 1
-        self._loop.call_soon(self._loop.call_soon, self._publish_counts)
-        return self._pass(self._targets.pop(), pack_state(connection), connection.file_number)
+        is_sent = self._pass(self._targets.pop(), pack_state(connection), connection.file_number)
+        if is_sent:
+            self._front.clients.remove(connection.client_id)
+        else:
+            self._publish_counts()
+        return is_sent
 
     def _pass(self, target: int, state: bytes, descriptor: int) -> bool:
         is_possible = self._serves(target) and self._space(target) > 0
