@@ -15,6 +15,10 @@ from rafter_kv.costs import keeping_result
 
 PAUSE_COST: Final = 8 * STEPS_PER_TURN
 """A fiber lets the event loop run after this much work: a few milliseconds."""
+PAUSE_SECONDS: Final = 0.01
+"""It also does after this long: costs are estimates, and omit requests answered in this shard."""
+_CLOCK_COST: Final = 64
+"""The work between two readings of the clock."""
 _IDLE_MAX: Final = 64
 
 Value = TypeVar("Value")
@@ -48,11 +52,13 @@ class Fiber:
 
     __slots__ = (
         "_body",
+        "_checked_cost",
         "_gate",
         "_greenlet",
         "_host",
         "_is_cancelled",
         "_is_waiting",
+        "_pause_seconds",
         "_slices",
         "cost",
         "cpu_seconds",
@@ -67,6 +73,8 @@ class Fiber:
         self._host: Fiber | None = None
         self.cost = 0
         """The work since the last suspension."""
+        self._checked_cost = 0
+        self._pause_seconds = 0.0
         self._is_waiting = False
         self._is_cancelled = False
         self.is_done = False
@@ -148,7 +156,7 @@ class Fiber:
             self._suspend()
 
     def _suspend(self) -> None:
-        self.cost = 0
+        self.cost = self._checked_cost = 0
         if not self._is_cancelled:
             if self._host is None:
                 self._greenlet.parent.switch()
@@ -162,8 +170,18 @@ class Fiber:
     def spend(self, cost: int) -> None:
         """Account for work, in the steps of `rafter_core.slices`, and pause when it adds up."""
         self.cost += cost
-        if self.cost >= PAUSE_COST:
+        if self.cost >= PAUSE_COST or self._is_late():
             self.pause()
+
+    def _is_late(self) -> bool:
+        """Return whether PAUSE_SECONDS have passed since the first reading after a suspension."""
+        if self.cost < self._checked_cost + _CLOCK_COST:
+            return False
+        now_seconds = self._slices.now_seconds()
+        if not self._checked_cost:
+            self._pause_seconds = now_seconds + PAUSE_SECONDS
+        self._checked_cost = self.cost
+        return now_seconds >= self._pause_seconds
 
     def tick(self) -> None:
         """Account for up to a millisecond of work in Lua."""

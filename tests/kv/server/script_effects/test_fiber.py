@@ -1,3 +1,5 @@
+from functools import partial
+
 import pytest
 
 from rafter_kv.server.script_effects.fiber import PAUSE_COST, Fiber
@@ -18,6 +20,30 @@ def test_a_fiber_pauses_when_its_work_adds_up() -> None:
     assert done == [0, 1]
     loop.run()
     assert (done, fiber.is_done) == ([0, 1, 2, 3, 4], True)
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_work_that_takes_longer_than_its_cost_says_pauses_by_the_clock(is_nested):
+    loop, turns = Loop(), []
+    loop.slices.now_seconds = lambda: 0.002 * len(turns)
+    fiber, turn = Fiber(loop.slices), 0
+
+    def work():
+        for _ in range(200):
+            turns.append(turn)
+            if is_nested:
+                inner = Fiber(loop.slices)
+                inner.run_within(fiber, partial(inner.spend, 10))
+            else:
+                fiber.spend(10)
+
+    assert fiber.begin(work)
+    rest = fiber.rest()
+    while not fiber.is_done:
+        turn += 1
+        next(rest, None)
+    assert all(0.005 < 0.002 * turns.count(each) < 0.05 for each in range(turn))
+    assert 0.002 * turns.count(turn) < 0.05
 
 
 def test_a_waiting_fiber_continues_only_after_it_is_woken() -> None:
