@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import NamedTuple
+from dataclasses import asdict
+from typing import Final, NamedTuple
 
 from rafter_core.log_event import LogEvent
 from rafterd.library.api.events import ReplicasDiffer
@@ -13,6 +14,9 @@ from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.repair.verdict import judge, partition
 
 logger = logging.getLogger(f"rafter.{__name__}")
+
+WAIT_SECONDS: Final = 5.0
+"""How long the report of a difference waits for the digests of other connected members."""
 
 
 class Comparison(NamedTuple):
@@ -28,6 +32,7 @@ class Integrity:
 
     def __init__(self, node: int, gossip: Gossip, tell: Callable[[ReplicasDiffer], None]) -> None:
         self.differences: dict[int, str] = {}
+        self._pending: dict[int, tuple[float, ReplicasDiffer]] = {}
         self._node = node
         self._gossip = gossip
         self._tell = tell
@@ -42,24 +47,40 @@ class Integrity:
         digests = {node: digest for node, (at, digest) in found.items() if at == index > 0}
         return Comparison(index, partition(digests), sorted({*replica.members} - digests.keys()))
 
-    def review(self, replica: Replica) -> None:
+    def review(self, replica: Replica, now_seconds: float) -> None:
         """Report a difference. It stands until a check finds all members equal."""
         group = replica.group
         reports = self._gossip.reports(group).values()
         if group not in self.differences and not any(each.digest[0] for each in reports):
             return
         index, equal, missing = self.compare(replica)
-        if len(equal) < 2:
-            if not missing:
-                self.differences.pop(group, None)
-            return
-        verdict = judge(
-            equal, (), members=replica.members, voters=replica.voters, leader=equal[0][0]
-        )
-        detail = verdict.detail
-        if verdict.node:
-            detail += f"; rebuild the replica on node {verdict.node}"
-        if self.differences.get(group) != detail:
-            self.differences[group] = detail
-            logger.error(LogEvent("replicas differ", group=group, index=index, detail=detail))
-            self._tell(ReplicasDiffer(group, index, detail))
+        if len(equal) > 1:
+            _, detail, faulty = judge(
+                equal, (), members=replica.members, voters=replica.voters, leader=equal[0][0]
+            )
+            if faulty:
+                detail += f"; rebuild the replica on node {faulty}"
+            deadline, _ = self._pending.get(group, (now_seconds + WAIT_SECONDS, None))
+            self._pending[group] = deadline, ReplicasDiffer(group, index, detail)
+        if group in self._pending and not any(map(self._gossip.is_up, missing)):
+            self._report(group)
+        if len(equal) < 2 and not missing:
+            self.differences.pop(group, None)
+
+    def poll(self, now_seconds: float) -> None:
+        """Report the differences that have waited for `WAIT_SECONDS`."""
+        for group, (deadline, _) in [*self._pending.items()]:
+            if now_seconds >= deadline:
+                self._report(group)
+
+    def forget(self, group: int) -> None:
+        """Drop the results of a deleted group, since its number may be reused."""
+        self.differences.pop(group, None)
+        self._pending.pop(group, None)
+
+    def _report(self, group: int) -> None:
+        _, event = self._pending.pop(group)
+        if self.differences.get(group) != event.detail:
+            self.differences[group] = event.detail
+            logger.error(LogEvent("replicas differ", **asdict(event)))
+            self._tell(event)

@@ -228,7 +228,9 @@ class Runtime:
             if replica := self.host.engine.replicas.get(group):
                 self._settler.add(group)
                 self._planner.review(replica)
-                self.integrity.review(replica)
+                self.integrity.review(replica, self.loop.time())
+            if (record := self.gossip.catalog.groups.get(group)) and record.is_deleted:
+                self.integrity.forget(group)
 
     def _end_wait(self, group: int) -> None:
         if news := self._news.pop(group, None):
@@ -376,6 +378,7 @@ class Runtime:
         self.gossip.poll()
         self._settler.poll()
         self._planner.poll()
+        self.integrity.poll(self.loop.time())
         if host.groups.is_replayed():
             host.engine.release_sleeping()
         host.engine.schedule()

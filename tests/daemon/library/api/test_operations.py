@@ -21,12 +21,54 @@ async def test_a_divergent_replica_is_reported_and_rebuilt(nodes):
     events = nodes[1].events()
     nodes[3].machine_of(1).machine.value = 99
     assert (await one.check()).equal == [[1, 2], [3]]
-    event = await anext(each async for each in events if isinstance(each, ReplicasDiffer))
+    event = await first_difference(events)
     assert "rebuild the replica on node 3" in event.detail == one.status().warning
     await nodes[3].rebuild_group(1)
     assert (await one.check()).equal == [[1, 2, 3]]
     assert await three.read("value", stale=True) == 1
     assert not one.status().warning
+
+
+async def first_difference(events):
+    async with asyncio.timeout(30):
+        return await anext(each async for each in events if isinstance(each, ReplicasDiffer))
+
+
+@with_nodes
+async def test_the_first_report_of_a_difference_names_the_wrong_replica(nodes):
+    one, _, _ = await nodes.three(Digested)
+    streams = [nodes[node].events() for node in (1, 2, 3)]
+    nodes[3].machine_of(1).machine.value = 99
+    await one.check()
+    for events in streams:
+        assert "rebuild the replica on node 3" in (await first_difference(events)).detail
+
+
+@with_nodes
+async def test_a_member_without_a_digest_does_not_hide_a_difference(nodes, monkeypatch):
+    monkeypatch.setattr("rafterd.library.api.integrity.WAIT_SECONDS", 0.1)
+    one, _, _ = await nodes.three(Digested)
+    events = nodes[1].events()
+    nodes[2].machine_of(1).machine.digest = lambda: 1 / 0
+    nodes[3].machine_of(1).machine.value = 99
+    check = asyncio.create_task(one.check())
+    assert "no answer from node 2" in (await first_difference(events)).detail
+    check.cancel()
+
+
+@with_nodes
+async def test_a_new_group_does_not_inherit_the_difference_of_a_deleted_one(nodes):
+    old = await nodes.three(Digested)
+    nodes[3].machine_of(1).machine.value = 99
+    await old[0].check()
+    await until(lambda: all(group.status().warning for group in old))
+    await nodes[1].delete_group(1)
+    for group in old:
+        with pytest.raises(GroupFailed, match="deleted"):
+            await group.propose(b"1")
+    for group in await asyncio.gather(*(nodes[n].create_group(1, Counter) for n in (1, 2, 3))):
+        await group.propose(b"1", timeout=30)
+        assert "differs" not in group.status().warning
 
 
 @with_nodes
