@@ -229,7 +229,7 @@ class Runtime:
                 self._settler.add(group)
                 self._planner.review(replica)
                 self.integrity.review(replica, self.loop.time())
-            if (record := self.gossip.catalog.groups.get(group)) and record.is_deleted:
+            if (record := self.gossip.catalog.groups.get(group)) and record.ending:
                 self.integrity.forget(group)
 
     def _end_wait(self, group: int) -> None:
