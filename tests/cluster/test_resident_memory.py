@@ -47,6 +47,7 @@ class Limited:
             self.sample()
 
     def check(self) -> None:
+        print(f"peak growth: {self.peak_bytes / MIB:.0f} MiB")  # noqa: T201 - for the manual
         assert self.peak_bytes <= LIMIT_BYTES * 4 / 3
         wait_for(lambda: self.sample() <= LIMIT_BYTES * 9 / 8, "freed memory is returned")
         assert self.client.set("one", "more")
@@ -97,3 +98,24 @@ def test_memory_follows_a_reshard(limited: Limited, size_bytes: int) -> None:
         state = wait_for(final_state, "the slots have moved", 180)
         assert (state[b"active_groups"], state[b"error"]) == (groups, b"")
         limited.check()
+
+
+@pytest.mark.long
+def test_memory_follows_a_catch_up_by_snapshot(tmp_path: Path) -> None:
+    extra = {"node": f"maxmemory = {LIMIT_BYTES}"}
+    with running_cluster(tmp_path, 3, shards=1, groups=1, extra=extra) as cluster:
+        leader = Limited(cluster[wait_for(lambda: cluster.leader_of(1), "a leader")])
+        follower = Limited(cluster[leader.node.node % 3 + 1])
+        with leader.client, follower.client:
+            leader.replace(0, 20_000)
+            follower.client.save()
+            follower.node.terminate()
+            for _ in range(3):
+                leader.client.incr("counter")
+                leader.client.save()
+            follower.node.start()
+            wait_for(lambda: "snapshot installed" in follower.node.log(), "it catches up", 60)
+            follower.node.wait_ready()
+            follower.peak_bytes = follower.growth("VmHWM")
+            follower.client.connection_pool.disconnect()
+            follower.check()
