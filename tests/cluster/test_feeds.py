@@ -226,6 +226,21 @@ def test_a_restore_does_not_overwrite_the_stream_of_a_running_feed(node, client,
     assert entries(client)[-1].split()[1] == "a"
 
 
+def test_a_restore_omits_the_stream_of_a_feed_with_a_ttl(node, client, tmp_path):
+    backup = str(tmp_path / "backup")
+    feed(client, "CREATE", "s", "TTL", 600)
+    client.set("a", 1)
+    entries(client)
+    cli(node, "backup", backup)
+    feed(client, "DROP", "s")
+    client.flushall()
+    cli(node, "restore", backup)
+    assert client.keys() == ["a"]
+    cli(node, "restore", "--continue", "--match", "s", backup)
+    assert entries(client) == ["set a 1"]
+    cli(node, "backup", "drill", backup)
+
+
 def test_maxbytes_keeps_the_newest_entries(client):
     feed(client, "CREATE", "s", "VALUES", "MAXBYTES", 100_000)
     for _ in range(40):

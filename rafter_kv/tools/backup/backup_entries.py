@@ -103,6 +103,12 @@ def snapshot_content(
             yield [(b"FUNCTION", b"LOAD", b"REPLACE", source) for source in fields[0][1::2]]
 
 
+def is_temporary(entry: Entry, feeds: FeedSet) -> bool:
+    """Return whether an entry is the stream of a feed with a TTL. Neither of them is restored."""
+    feed = feeds.find(entry.database, entry.key)
+    return bool(feed and feed.definition.ttl_seconds and isinstance(entry.value, StreamData))
+
+
 def _packed_entries(database: int, kind: int, fields: list[Any], ahead_ms: int) -> Iterator[Entry]:
     records: list[tuple[bytes, StoredValue, int]]
     if kind == FrameKind.PAGES:
@@ -179,13 +185,15 @@ class Fingerprint:
         self._sums = Counter[tuple[int, str]]()
         self._programs: set[tuple[bytes, ...]] = set()
         for image in images:
-            for found in snapshot_content(image.chunks, image.ahead_ms):
+            feeds = FeedSet()
+            for found in snapshot_content(image.chunks, image.ahead_ms, feeds):
                 if isinstance(found, list):
                     self._programs.update(found)
                     continue
                 self.keys_read += 1
                 lasts = found.expires_ms is None or found.expires_ms > at_ms
-                if lasts and (found.database, found.key) not in skipped:
+                is_skipped = (found.database, found.key) in skipped or is_temporary(found, feeds)
+                if lasts and not is_skipped:
                     self._add(found)
 
     @property

@@ -211,7 +211,7 @@ class Restoring:
     def run(self) -> None:
         """Send all that is in a backup. Raises BackupError and RafterError."""
         from rafter_kv.data.state.feed_set import FeedSet
-        from rafter_kv.tools.backup.backup_entries import snapshot_content
+        from rafter_kv.tools.backup.backup_entries import is_temporary, snapshot_content
         from rafter_kv.tools.backup.backup_feeds import FirstDeadlines, live_streams, restore_feeds
 
         keys, feeds, deadlines = 0, [], FirstDeadlines()
@@ -228,7 +228,8 @@ class Restoring:
                     if self._matches is not None and not self._matches(found.key):
                         continue
                     entry = deadlines.watched(found)
-                    if found.expires_ms is not None and found.expires_ms <= time.time() * 1000:
+                    is_due = found.expires_ms is not None and found.expires_ms <= time.time() * 1000
+                    if is_due or (self._matches is None and is_temporary(found, feeds[-1])):
                         self._expired += 1
                     elif (found.database, found.key) in streams:
                         self._kept += 1
