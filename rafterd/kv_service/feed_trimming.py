@@ -1,8 +1,7 @@
 """Trims the streams of change feeds to their MAXBYTES, and before they take the memory of keys.
 
-Each replica judges by the memory of its own node, and sends an ordinary XTRIM with MINID. It does
-no harm if several send one. A follower may be far behind, so it first asks whether the feed still
-exists: the key may hold another stream by now.
+Each replica judges by the memory of its own node. It does no harm if several send a TRIM, or if one
+arrives late: it names the feed's token and the first ID to keep.
 """
 
 from __future__ import annotations
@@ -10,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from rafter_kv.data.commands.feeds import LIST
+from rafter_core.features import FEED_BYTES_LEVEL
+from rafter_kv.data.commands.feeds import TRIM
 from rafter_kv.data.commands.stream_ids import id_text
 from rafter_kv.data.machine.growth import UNLIMITED
 from rafter_kv.data.machine.steps import TOGETHER
@@ -19,11 +19,7 @@ from rafter_kv.data.state.feed_set import Feed
 from rafter_kv.data.values.entry_table import EntryTable
 from rafter_kv.data.values.stream import Stream
 from rafter_kv.results import Result
-from rafter_kv.server.front_end.in_flight.transaction_lanes import (
-    StepResults,
-    TakeResults,
-    TransactionLanes,
-)
+from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lanes import NO_CLIENT
 
@@ -44,7 +40,7 @@ class FeedTrimming:
         self._services = services
         self._homes: set[int] = set()
         self._limit_bytes = 0
-        # By token: the size to which a stream may grow, and whether an XTRIM is in flight.
+        # By token: the size to which a stream may grow, and whether a TRIM is in flight.
         self._allowed: dict[int, int] = {}
         self._trimming: set[int] = set()
 
@@ -57,7 +53,9 @@ class FeedTrimming:
     def notice(self, group: int) -> None:
         """Record whether a group has the stream of a feed, before its memory is measured."""
         service = self._services.get(group)
-        if service and any(feed.is_home for feed in service.machine.databases.feeds.feeds):
+        if service is None or service.machine.feature_level() < FEED_BYTES_LEVEL:
+            return
+        if any(feed.is_home for feed in service.machine.databases.feeds.feeds):
             self._homes.add(group)
 
     def trimmable_bytes(self, limit_bytes: int) -> int:
@@ -116,7 +114,7 @@ class FeedTrimming:
         bytes_max = min(own_bytes, max(allowed_bytes, reserved_bytes))
         if entries_bytes <= bytes_max or len(entries) < 2:
             return 0
-        # An eighth more, or each log entry would be followed by an XTRIM.
+        # An eighth more, or each log entry would be followed by a TRIM.
         return _id_after(entries, entries_bytes - bytes_max + bytes_max // 8)
 
     def _trim(self, group: int, feed: Feed, first_id: int) -> None:
@@ -128,25 +126,10 @@ class FeedTrimming:
             self._lanes.give_back(lane)
             self._trimming.remove(feed.token)
 
-        def send(command: list[bytes], take: TakeResults) -> None:
-            results = StepResults(NO_CLIENT, group, 2, take)
-            self._lanes.submit(lane, group, [[TOGETHER], command], results)
-
-        def listed(_group: int, results: list[Result]) -> None:
-            rows, definition = results[-1], feed.definition.pack()
-            if isinstance(rows, list) and any(
-                isinstance(row, list) and row[0] == definition for row in rows
-            ):
-                send(trim, ended)
-            else:
-                ended(group, results)
-
         self._trimming.add(feed.token)
-        trim = with_database(feed.database, [b"XTRIM", feed.stream, b"MINID", id_text(first_id)])
-        if self._services[group].is_settled:
-            send(trim, ended)
-        else:
-            send([LIST], listed)
+        trim = [TRIM, feed.stream, b"%d" % feed.token, id_text(first_id)]
+        commands = [[TOGETHER], with_database(feed.database, trim)]
+        self._lanes.submit(lane, group, commands, StepResults(NO_CLIENT, group, 2, ended))
 
 
 def _reserved_bytes(feed: Feed, feeds: list[Feed], limit_bytes: int) -> int:

@@ -13,7 +13,7 @@ from typing import Final
 from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch, blob_of
 from rafter_core.slices import Slices
-from rafter_kv.data.commands.feeds import CREATE
+from rafter_kv.data.commands.feeds import CREATE, DROP, TRIM
 from rafter_kv.data.machine.admission import measured_positions
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
@@ -21,6 +21,7 @@ from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER, step_of
 from rafter_kv.data.machine.wall_times import with_group_times
 from rafter_kv.data.script_requests import EXECUTE, KILL, LOST, has_scripts
+from rafter_kv.data.state.databases import split_database
 from rafter_kv.data.state.string_limit import limit_at
 from rafter_kv.results import Arguments, LongCommand, Result, in_parts
 from rafter_kv.server.script_effects.adoption import Adoption
@@ -303,12 +304,13 @@ class ScriptService(ScriptHooks):
 
 
 def _may_follow(request: Request) -> bool:
-    """Return whether a batch can join an evaluation: overlays know no WATCH, steps or new feeds."""
+    """Return whether a batch can join an evaluation: overlays know no WATCH, steps or feeds."""
     commands = request.batch.commands
     if commands[0][0] == TOGETHER and (len(commands[0]) > 1 or step_of(commands)[0]):
         return False
-    is_new_feed = commands[0][0] == TOGETHER and commands[-1][0] == CREATE
-    return request.size_bytes <= ENTRY_BYTES_MAX and not is_new_feed
+    if commands[0][0] == TOGETHER and split_database(commands[-1])[1][0] in (CREATE, DROP, TRIM):
+        return False
+    return request.size_bytes <= ENTRY_BYTES_MAX
 
 
 def _evaluated(evaluator: Evaluator, batch: Batch, is_late: Callable[[], bool]) -> Batch:

@@ -55,7 +55,7 @@ def _limits(nodes: Iterable[int], rooms: Mapping[int, FreeSpace]) -> Iterator[_L
     for node in nodes:
         memory, disk = rooms.get(node, FreeSpace())
         if memory is not None:
-            advice = "raise node.maxmemory, add memory or delete keys"
+            advice = "raise node.maxmemory, add memory or delete keys, or trim the streams of feeds"
             yield _Limit(max(0, memory) // MEMORY_FACTOR, node, MEMORY_FACTOR, "memory", advice)
         if disk is not None:
             advice = "free space in node.data_dir or enlarge the disk"

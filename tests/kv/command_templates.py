@@ -80,7 +80,7 @@ GENERIC = """DUMP k; RAFTER.DUMP k; RESTORE k ms payload REPLACE; PERSIST k;
     RAFTER.MARK name; RESTORE-ASKING k 0 payload REPLACE"""
 FEEDS = """RAFTER.FEEDCREATE definition 1 0 0 table; RAFTER.FEEDRENEW feed; RAFTER.FEEDLIST;
     RAFTER.FEEDDELIVER feed 1 changes; RAFTER.FEEDCONFIRM feed 1; RAFTER.FEEDDROP feed;
-    RAFTER.WRITER k name"""
+    RAFTER.FEEDTRIM feed 1 at; RAFTER.WRITER k name"""
 DATABASES = 3
 
 _SOURCE = b"return redis.call('srandmember', KEYS[1], 2)"

@@ -6,9 +6,10 @@ from typing import Final
 
 import msgspec
 
-from rafter_core.features import FEEDS_LEVEL
+from rafter_core.features import FEED_BYTES_LEVEL, FEEDS_LEVEL
 from rafter_kv.data.command_spec import Routing, Trait
 from rafter_kv.data.commands.declare import NONE, data_commands
+from rafter_kv.data.commands.streams import xtrim
 from rafter_kv.data.state.feed_definition import unpack_definition
 from rafter_kv.data.state.feed_set import FEEDS_MAX, Change, Feed
 from rafter_kv.data.state.keyspace import KeySpace
@@ -21,6 +22,7 @@ LIST: Final = b"RAFTER.FEEDLIST"
 RENEW: Final = b"RAFTER.FEEDRENEW"
 DELIVER: Final = b"RAFTER.FEEDDELIVER"
 CONFIRM: Final = b"RAFTER.FEEDCONFIRM"
+TRIM: Final = b"RAFTER.FEEDTRIM"
 RESET: Final = b"RESET"
 """An option of CREATE, from feature level 4 on."""
 
@@ -108,6 +110,17 @@ def confirm(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
         while feed.outbox and feed.outbox[0][1] <= numbers.get(feed.outbox[0][0], 0):
             feed.pop()
     return 1
+
+
+@command(TRIM, 4, _FLAGS, summary="Trims the stream of a change feed.", level=FEED_BYTES_LEVEL)
+def trim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """TRIM stream token id: XTRIM with MINID, if the key is still the stream of that feed."""
+    feed = _find(keyspace, arguments)
+    if feed is None or not feed.is_home:
+        return 0
+    plain = [b"XTRIM", feed.stream, b"MINID", arguments[3]]
+    keyspace.note_command(plain, now_ms)  # for the target of a migration, which may lack the feed
+    return xtrim(keyspace, plain, now_ms)
 
 
 def _find(keyspace: KeySpace, arguments: Arguments) -> Feed | None:

@@ -1,19 +1,20 @@
-"""A replica that is behind trims only the stream of a feed that still exists."""
+"""Trimming by size, when it arrives late or meets a script."""
 
 import pytest
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.data.commands.feeds import CREATE, DROP
+from rafter_kv.data.commands.feeds import CREATE, DROP, TRIM
+from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.slot_table import initial_table
 from rafterd.kv_service.feed_trimming import FeedTrimming
-from tests.daemon.script_bench import COORDINATOR, ScriptBench
+from tests.daemon.script_bench import COORDINATOR, ScriptBench, script
 
 
-def with_a_large_stream():
-    bench, definition = ScriptBench(), FeedDefinition(0, b"s", maxbytes=1000).pack()
-    bench.send("create", [CREATE, definition, b"7", b"0", b"1", initial_table(1).pack()])
+def with_a_large_stream(token=b"7", **options):
+    bench, definition = ScriptBench(), FeedDefinition(0, b"s", maxbytes=1000, **options).pack()
+    bench.send("create", [CREATE, definition, token, b"0", b"1", initial_table(1).pack()])
     bench.send("fill", *["SET a 1"] * 100)
     bench.settle()
     return bench
@@ -36,10 +37,12 @@ class LanesTo(TransactionLanes):
         deliver([slot, slot], [0, 1], ["+OK", self.leader.settle()["step"]])
 
 
+@pytest.mark.parametrize("is_deposed", [False, True])
 @pytest.mark.parametrize("is_dropped", [False, True])
-def test_a_stale_replica_leaves_the_stream_of_a_dropped_feed_alone(is_dropped):
+def test_a_stale_replica_leaves_the_stream_of_a_dropped_feed_alone(is_dropped, is_deposed):
     leader, stale = with_a_large_stream(), with_a_large_stream()
-    stale.depose()
+    if is_deposed:
+        stale.depose()
     if is_dropped:
         leader.send("drop", [DROP, b"s"])
         leader.settle()
@@ -47,3 +50,34 @@ def test_a_stale_replica_leaves_the_stream_of_a_dropped_feed_alone(is_dropped):
     FeedTrimming(lanes, {1: stale.service}).poll(1)
     leader.send("length", "XLEN s", sequence=0)
     assert (leader.settle()["length"] == 100, lanes.taken) == (is_dropped, 0)
+
+
+def test_a_stale_replica_leaves_a_later_feed_with_the_same_options_alone():
+    leader, stale = with_a_large_stream(b"8"), with_a_large_stream()
+    FeedTrimming(LanesTo(leader), {1: stale.service}).poll(1)
+    leader.send("length", "XLEN s", sequence=0)
+    assert leader.settle()["length"] == 100
+
+
+@pytest.mark.parametrize("removal", [[TRIM, b"s", b"7", b"%d" % (1 << 60)], [DROP, b"s"]])
+def test_a_script_sees_what_a_feed_has_removed_just_before(removal):
+    bench = with_a_large_stream(ttl_seconds=60)
+    bench.send("first", script("return 1"))
+    bench.send("removal", [TOGETHER], removal, origin=COORDINATOR)
+    bench.send("length", script("return redis.call('XLEN', 's')"))
+    assert bench.settle()["length"] == 0
+    bench.check_follower()
+
+
+@pytest.mark.parametrize("level", [3, 4])
+def test_memory_is_reclaimed_only_once_all_nodes_know_the_command(level):
+    bench = with_a_large_stream(has_values=True)
+    bench.send("fill", *["SET a " + "v" * 50_000] * 4)
+    bench.settle()
+    bench.machine.feature_level = lambda: level
+    trimming = FeedTrimming(LanesTo(bench), {1: bench.service})
+    trimming.housekeep()
+    assert bool(trimming.trimmable_bytes(1)) == (level == 4)
+    trimming.follow_memory(1 << 20, 1)
+    bench.send("length", "XLEN s", sequence=0)
+    assert bench.settle()["length"] == (1 if level == 4 else 104)

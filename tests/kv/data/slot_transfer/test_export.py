@@ -5,6 +5,8 @@ import pytest
 from rafter_core.sessions.batch import pack_commands
 from rafter_kv.data.machine.effects import SEEDED, pack_effects
 from rafter_kv.data.state.databases import with_database
+from rafter_kv.data.state.feed_definition import FeedDefinition
+from rafter_kv.slot_table import initial_table
 from tests.kv.data.slot_transfer.kit import HALF, Move
 from tests.kv.random_commands import name_of, random_lists
 
@@ -116,3 +118,18 @@ def test_a_stream_arrives_with_its_producers_and_released_entries(is_followed: b
     assert move.target.run("XADD s IDMP p request * f v") == added
     claimed = move.target.run("XREADGROUP GROUP g d COUNT 2 CLAIM 9000 STREAMS s >")
     assert [entry[0] for entry in claimed[2]] == [b"2-1", b"3-1"]
+
+
+def test_the_stream_of_a_feed_is_trimmed_at_the_target_without_being_sent_again() -> None:
+    move = Move()
+    move.source.trailer = move.target.trailer = LEVEL_4
+    definition, table = FeedDefinition(0, b"s").pack(), initial_table(1).pack()
+    move.source.run([b"RAFTER.FEEDCREATE", definition, b"7", b"0", b"1", table])
+    move.source.run(*[f"XADD s {at}-1 f {'v' * 100}" for at in range(300)])
+    move.begin()
+    move.round()
+    move.sent_bytes = 0
+    assert move.source.run("RAFTER.FEEDTRIM s 7 100") == 100
+    move.finish()
+    assert move.target.run("XLEN s") == 200
+    assert move.sent_bytes < 1000
