@@ -11,6 +11,7 @@ import pytest
 import redis
 
 from tests.cluster.kit import Cluster, Node, running_cluster
+from tests.cluster.resident import catch_up_by_snapshot
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 
@@ -110,12 +111,5 @@ def test_a_replica_does_not_hold_two_states_while_it_catches_up(tmp_path: Path) 
         with connect(leader.client_port, seconds=30.0) as client:
             for number in range(800):
                 client.set(str(number), bytes(MIB // 8))
-            with connect(node.client_port, seconds=30.0) as other:
-                other.save()
-            node.terminate()
-            for _ in range(3):
-                client.incr("counter")
-                client.save()
-        node.start()
-        wait_for(lambda: "snapshot installed" in node.log(), "it catches up", 60)
+        catch_up_by_snapshot(node, leader)
         assert shard_bytes(node, "VmHWM") - empty_bytes < 133 * MIB

@@ -1,7 +1,6 @@
 """A node grows by at most 4/3 of maxmemory when its data moves or changes its shape."""
 
 import os
-import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -9,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.kit import Node, running_cluster
+from tests.cluster.resident import catch_up_by_snapshot, resident_bytes
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 
@@ -28,8 +28,7 @@ class Limited:
         self.peak_bytes = 0
 
     def growth(self, field: str) -> int:
-        text = "".join(Path(f"/proc/{pid}/status").read_text() for pid in self.node.shard_pids())
-        return 1024 * sum(map(int, re.findall(rf"{field}:\s+(\d+)", text))) - self._empty_bytes
+        return resident_bytes(self.node, field) - self._empty_bytes
 
     def sample(self) -> int:
         now_bytes = self.growth("VmRSS")
@@ -47,7 +46,8 @@ class Limited:
             self.sample()
 
     def check(self) -> None:
-        print(f"peak growth: {self.peak_bytes / MIB:.0f} MiB")  # noqa: T201 - for the manual
+        # docs/reference/performance.md takes its figures for peak memory from this output.
+        print(f"peak growth: {self.peak_bytes / MIB:.0f} MiB")  # noqa: T201 - a measurement
         assert self.peak_bytes <= LIMIT_BYTES * 4 / 3
         wait_for(lambda: self.sample() <= LIMIT_BYTES * 9 / 8, "freed memory is returned")
         assert self.client.set("one", "more")
@@ -108,13 +108,7 @@ def test_memory_follows_a_catch_up_by_snapshot(tmp_path: Path) -> None:
         follower = Limited(cluster[leader.node.node % 3 + 1])
         with leader.client, follower.client:
             leader.replace(0, 20_000)
-            follower.client.save()
-            follower.node.terminate()
-            for _ in range(3):
-                leader.client.incr("counter")
-                leader.client.save()
-            follower.node.start()
-            wait_for(lambda: "snapshot installed" in follower.node.log(), "it catches up", 60)
+            catch_up_by_snapshot(follower.node, leader.node)
             follower.node.wait_ready()
             follower.peak_bytes = follower.growth("VmHWM")
             follower.client.connection_pool.disconnect()
