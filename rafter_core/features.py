@@ -1,14 +1,15 @@
 """The feature level that each feature needs.
 
 The cluster map has the level in force. It rises once all nodes support the next one, so no node
-receives what it cannot apply. Levels 0 to 3 are released: their log entries, snapshots and messages
-must not change. Commands declare their level in `CommandSpec`.
+receives what it cannot apply. Commands declare their level in `CommandSpec`.
 """
 
 from typing import Final
 
-FEATURE_LEVEL: Final = 4
+FEATURE_LEVEL: Final = 5
 """The highest level that this version supports."""
+RELEASED_LEVEL: Final = 4
+"""The level of the last release. Up to it, commands, entries, snapshots and messages are frozen."""
 
 COLLECTIONS_LEVEL: Final = 1  # snapshots with types other than strings, and with databases
 LAYOUT_LEVEL: Final = 1  # membership changes
@@ -57,3 +58,5 @@ STAMPS_LEVEL: Final = 4  # requests of library nodes name the identity of their 
 DENSE_ARRAYS_LEVEL: Final = 4  # packed collections may hold their numbers in binary
 ESCAPED_TYPES_LEVEL: Final = 4  # pages may have type codes from 7 on, after an escape
 LARGE_REQUESTS_LEVEL: Final = 4  # values above 16 MiB, and transactions above 65,536 commands
+
+REPLAY_RULES_LEVEL: Final = 5  # a write that a slot migration repeats names its level

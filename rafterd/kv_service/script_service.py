@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from typing import Final
 
-from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
+from rafter_core.features import EFFECTS_LEVEL, ENTRY_RULES_LEVEL
 from rafter_core.sessions.batch import Batch, blob_of
 from rafter_core.slices import Slices
 from rafter_kv.data.commands.feeds import CREATE, DROP, TRIM
@@ -86,6 +86,7 @@ class ScriptService(ScriptHooks):
         base = AppliedState(self._machine.databases)
         overlay = Overlay(base, now_ms, self._new_number(), fiber)
         overlay.lazy_free = self._slices.lazy_free
+        overlay.follow_level(self.feature_level())
         overlay.string_bytes_max = limit_at(self.feature_level(), self._machine.value_bytes_max)
         table = self._machine.migration.table
         return Evaluator(
@@ -192,15 +193,16 @@ class ScriptService(ScriptHooks):
         """Have an overlay prepare for adoption, unless that is known to fail."""
         databases, overlay = self._machine.databases, evaluator.overlay
         is_observed = bool(databases.feeds.feeds) or databases.migration.moving is not None
-        if not (is_observed or evaluator.ahead_ms or self.feature_level() < FEATURE_LEVEL):
+        if not (is_observed or evaluator.ahead_ms or self.feature_level() < ENTRY_RULES_LEVEL):
             overlay.adoption = Adoption()
-        return EvaluatedEntry(databases, overlay.now_ms, overlay.string_bytes_max)
+        return EvaluatedEntry(databases, overlay.now_ms, overlay.level, overlay.string_bytes_max)
 
     def _run_read_only(self, database: int, command: Arguments, now_ms: int) -> Result:
         """Run a script as a read, at its place between the entries."""
         fiber, machine = Fiber(self._slices), self._machine
         libraries = machine.databases.scripts.libraries
-        state: object = (now_ms, self._service.time.ahead_ms, machine.migration.table, libraries)
+        ahead_ms, level = self._service.time.ahead_ms, self.feature_level()
+        state: object = (now_ms, ahead_ms, level, machine.migration.table, libraries)
         evaluator, self._reader = self._reader, None
         if evaluator is None or state != self._reader_state:
             evaluator = self._evaluator(now_ms, fiber, self._may_read)

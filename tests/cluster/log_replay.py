@@ -3,12 +3,13 @@
 import os
 import pickle
 import sys
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from rafter_core.state_machine import Update
 from rafter_kv.results import LongResult, finish
 
-if TYPE_CHECKING or __name__ != "__main__":
+if TYPE_CHECKING or find_spec("rafter_kv.data"):
     from rafter_kv.data.machine.machine import KeyValueMachine
     from rafter_kv.data.state.digest import StateDigest
 else:  # the layout up to 0.3.0

@@ -17,6 +17,7 @@ OLD_PACKAGES = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv"
 RELEASES = {
     2: "412615cdb4a45ab5442959fb543d0c548552ea88",
     3: "b84c94de57ed9eca68a04cf99545ff3d53d3ec30",
+    4: "576feabed5781c1c20a47d08b2dc37958f2a5d2f",
 }
 LEVEL_1_COMMIT = "ffa101df99a5dacbb3e68891607336600dae2ff9"
 

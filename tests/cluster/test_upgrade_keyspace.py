@@ -1,4 +1,4 @@
-"""This version agrees with the releases of feature levels 2 and 3."""
+"""This version agrees with the releases of feature levels from 2 on."""
 
 import os
 import pickle
@@ -10,8 +10,8 @@ from random import Random
 
 import pytest
 
-from rafter_core.features import FEEDS_LEVEL
-from rafter_core.sessions.batch import Batch, pack_payload
+from rafter_core.features import ENTRY_RULES_LEVEL, FEEDS_LEVEL
+from rafter_core.sessions.batch import Batch, pack_payload, with_trailer
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.state.feed_definition import FeedDefinition
@@ -72,6 +72,8 @@ def test_both_versions_replay_a_log_alike_and_load_each_others_snapshots(
         pack_payload(NOW_MS + index, [Batch(1, 1, index, index, [[TOGETHER], *commands])])
         for index, commands in enumerate(written, 1)
     ]
+    if level >= ENTRY_RULES_LEVEL:
+        log = [with_trailer(payload, [1 << 61, [], level]) for payload in log]
     replies, state, snapshot = log_replay.replay(log, level)
     output = subprocess.check_output(
         [sys.executable, log_replay.__file__],

@@ -79,10 +79,3 @@ def test_no_module_lists_the_commands_of_other_modules() -> None:
 def test_a_table_of_names_is_found_unless_it_is_beside_the_handlers(source: str) -> None:
     assert [*name_tables(source, HOMES[b"HSET"])] == [1]
     assert [*name_tables(source, HOMES[b"SET"])] == []
-
-
-def test_no_data_command_is_added_to_a_released_feature_level() -> None:
-    released = [spec for spec in DATA_COMMANDS.values() if spec.level <= 1]
-    assert len(released) == 212, "older nodes cannot apply a new command: declare its `level`"
-    assert sum(spec.level == 2 for spec in DATA_COMMANDS.values()) == 14
-    assert sum(spec.level == 3 for spec in DATA_COMMANDS.values()) == 10

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from rafter_core.features import FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import Incremental
@@ -40,10 +39,13 @@ class WrittenKey:
 class EvaluatedEntry:
     """The outcome of `batches` at the time `now_ms`, if they are the next entry of `databases`."""
 
-    def __init__(self, databases: Databases, now_ms: int, string_bytes_max: int) -> None:
+    def __init__(
+        self, databases: Databases, now_ms: int, level: int, string_bytes_max: int
+    ) -> None:
         self._databases = databases
         self._index = databases.first.entry
         self._now_ms = now_ms
+        self._level = level
         self._string_bytes_max = string_bytes_max
         self.batches: list[Batch] = []
         self.results: list[list[Result] | None] = []
@@ -66,7 +68,7 @@ class EvaluatedEntry:
         return (
             batches == self.batches
             and now_ms == self._now_ms
-            and databases.level == FEATURE_LEVEL
+            and databases.level == self._level
             and databases.string_bytes_max == self._string_bytes_max
             and databases.first.events is None
             and databases.migration.moving is None

@@ -6,8 +6,9 @@
     Set a key to a small collection.
 [PART, type, part], several, and then [BUILT, database, key, deadline]
     Set a key to a large value.
-[REPLAY, database, key, time, seed, command]
-    Repeat a write to a large value. The key has no deadline afterwards.
+[REPLAY, database, key, time, seed, command, level]
+    Repeat a write to a large value. The key has no deadline afterwards. The level is that of the
+    source's entry; it is absent below feature level 5.
 [DEADLINE, database, key, deadline]
     Give such a key its deadline.
 [SCRIPT, source] and [LIBRARIES, {name: source}]
@@ -26,7 +27,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
-from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL, LARGE_REQUESTS_LEVEL
+from rafter_core.features import ENTRY_RULES_LEVEL, LARGE_REQUESTS_LEVEL
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.commands.table import DATA_COMMANDS, OPERATIONS
 from rafter_kv.data.state.scripts import script_name
@@ -78,10 +79,10 @@ def import_chunk(databases: Databases, chunk: bytes) -> Work:
             # The source has accepted it, even if this leader has a lower limit, or has yet to
             # learn the level.
             level, string_bytes_max = databases.level, databases.string_bytes_max
-            databases.level = FEATURE_LEVEL if _is_newer(record[5], level) else level
-            if level >= LARGE_REQUESTS_LEVEL:
+            databases.level = _source_level(record, level)
+            if level >= LARGE_REQUESTS_LEVEL or databases.level > LARGE_REQUESTS_LEVEL:
                 databases.string_bytes_max = STRING_BYTES_MAX
-            yield from _replay(databases.open(record[1]), *record[2:])
+            yield from _replay(databases.open(record[1]), *record[2:6])
             databases.level, databases.string_bytes_max = level, string_bytes_max
         elif kind == RECORDS:
             cost += databases.open(record[1]).import_hidden(record[2], record[3])
@@ -100,9 +101,12 @@ def import_chunk(databases: Databases, chunk: bytes) -> Work:
             cost = 0
 
 
-def _is_newer(command: Arguments, level: int) -> bool:
-    needed = DATA_COMMANDS[command[0]].needed_level(command)
-    return needed >= ENTRY_RULES_LEVEL and needed > level
+def _source_level(record: list[Any], level: int) -> int:
+    """Return the level whose rules apply to a REPLAY, in an entry of `level`."""
+    if len(record) > 6:
+        return int(record[6])
+    command: Arguments = record[5]
+    return min(max(level, DATA_COMMANDS[command[0]].needed_level(command)), ENTRY_RULES_LEVEL)
 
 
 def _import_key(databases: Databases, kind: int, record: list[Any]) -> None:

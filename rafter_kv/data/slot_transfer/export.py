@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from rafter_core.features import REPLAY_RULES_LEVEL
 from rafter_kv.data.command_spec import Routing, Trait
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.slot_transfer import chunks
@@ -166,7 +167,10 @@ class Export(KeyObserver):
         assert isinstance(value, Collection), "otherwise it was replaced"
         write = narrowed(DATA_COMMANDS[command[0]], command, key, value, is_changed)
         if write:
-            record = _encode((chunks.REPLAY, database, key, self._now_ms, self._seed, write))
+            fields: list[object] = [chunks.REPLAY, database, key, self._now_ms, self._seed, write]
+            if self._databases.level >= REPLAY_RULES_LEVEL:
+                fields.append(self._databases.level)
+            record = _encode(fields)
             followed.records.append(record)
             followed.size_bytes += len(record) + _RECORD_BYTES
         return write is not None and followed.size_bytes <= max(value.size_bytes, CHUNK_BYTES // 8)

@@ -17,6 +17,7 @@ import msgpack
 import msgspec
 from mypy_extensions import mypyc_attr
 
+from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.algorithms.patterns import parse_pattern
 from rafter_kv.data.command_spec import CommandSpec, Trait
@@ -202,6 +203,8 @@ class Overlay:
         """Whether `changes` is wanted; set it before the first command."""
         self.events: EventSink | None = None
         """Receives the keyspace events of the writes; set it before the first command."""
+        self.level = FEATURE_LEVEL
+        """The feature level whose rules commands follow; see `follow_level`."""
         self.string_bytes_max = STRING_BYTES_DEFAULT
         """See `rafter_kv.data.state.string_limit`; set it before the first command."""
         self.adoption: Adoption | None = None
@@ -433,12 +436,17 @@ class Overlay:
         databases.close()
         self.grown_bytes = 0
 
+    def follow_level(self, level: int) -> None:
+        """Execute commands as a cluster of this level applies them. Call it before the first."""
+        self.level = max(level, ENTRY_RULES_LEVEL)
+
     def _layer(self, database: int) -> _Layer:
         layer = self._layers.get(database)
         if layer is None:
             databases = self._databases
             if databases is None:
                 databases = self._databases = Databases(KeySpace(ScratchTable()))
+                databases.level = self.level
                 databases.string_bytes_max = self.string_bytes_max
                 databases.first.on_miss = self._shadow_missed
                 databases.first.begin_entry(self.random.below(1 << 32))

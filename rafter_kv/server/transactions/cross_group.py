@@ -275,6 +275,7 @@ class Dispatcher:
         while True:
             self._copy(wanted, copied)
             overlay = Overlay(copied, self._participants.now_ms, 0, self._fiber)
+            overlay.follow_level(self._participants.front_end.feature_level)
             events: dict[tuple[int, bytes], list[bytes]] = {}
             overlay.notes_changes = True
             overlay.events = EventSink(partial(_take_event, events), overlay.now_ms)

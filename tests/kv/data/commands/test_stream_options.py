@@ -133,7 +133,7 @@ def test_older_log_entries_refuse_the_options_again() -> None:
     assert group("XPENDING s g")[3] == [[b"", b"2"], [b"a", b"1"]]
 
 
-@pytest.mark.parametrize("level", [3, FEATURE_LEVEL])
+@pytest.mark.parametrize("level", [3, 4, FEATURE_LEVEL])
 def test_the_state_survives_a_snapshot(level: int) -> None:
     group, other = Group(USED), Group()
     group.machine.feature_level = lambda: level

@@ -3,8 +3,9 @@ import random
 import pytest
 
 from rafter_core.sessions.batch import pack_commands
+from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.machine.effects import SEEDED, pack_effects
-from rafter_kv.data.state.databases import with_database
+from rafter_kv.data.state.databases import entry_level, with_database
 from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.slot_table import initial_table
 from tests.kv.data.slot_transfer.kit import HALF, Move
@@ -118,6 +119,24 @@ def test_a_stream_arrives_with_its_producers_and_released_entries(is_followed: b
     assert move.target.run("XADD s IDMP p request * f v") == added
     claimed = move.target.run("XREADGROUP GROUP g d COUNT 2 CLAIM 9000 STREAMS s >")
     assert [entry[0] for entry in claimed[2]] == [b"2-1", b"3-1"]
+
+
+@pytest.mark.parametrize(("source", "target"), [(4, 0), (4, 4), (4, 5), (5, 4), (5, 5)])
+def test_a_write_is_repeated_at_the_level_of_the_source(source, target, monkeypatch) -> None:
+    move, levels, xadd = Move(), set(), OPERATIONS[b"XADD"]
+    move.source.trailer, move.target.trailer = [1 << 61, [], source], [1 << 61, [], target]
+    move.source.run(*[f"XADD s {1 + at}-1 f v" for at in range(300)])
+    move.begin()
+    move.round()
+    move.source.run("XADD s IDMP p request * f v")
+
+    def observed(keyspace, *rest):
+        levels.add(entry_level(keyspace))
+        return xadd(keyspace, *rest)
+
+    monkeypatch.setitem(OPERATIONS, b"XADD", observed)
+    move.finish()
+    assert levels == {source}
 
 
 def test_the_stream_of_a_feed_is_trimmed_at_the_target_without_being_sent_again() -> None:

@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from rafter_core.features import RELEASED_LEVEL
 from rafter_kv.data.machine.machine import KeyValueMachine
 
 
-@pytest.mark.parametrize("level", [2, 3])
+@pytest.mark.parametrize("level", range(2, RELEASED_LEVEL + 1))
 def test_a_stored_snapshot_loads_whole(level: int) -> None:
     machine, path = KeyValueMachine(), Path(__file__).with_name(f"snapshot-level-{level}.xz")
     machine.recover_from_snapshot([lzma.decompress(path.read_bytes())])

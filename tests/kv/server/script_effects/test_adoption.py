@@ -44,6 +44,7 @@ class Replicas:
     def __init__(self, *lines: bytes) -> None:
         self.leader, self.follower = State(*lines), State(*lines)
         self.now_ms = NOW_MS
+        self.level = self.entry_level = FEATURE_LEVEL
         self.was_adopted = False
         self._index = 0
 
@@ -53,14 +54,17 @@ class Replicas:
         machine, index = self.leader.machine, self._index
         evaluator = evaluator_above(machine.databases, self.now_ms)
         overlay = evaluator.overlay
+        overlay.follow_level(self.level)
         overlay.adoption = Adoption()
-        entry = EvaluatedEntry(machine.databases, self.now_ms, STRING_BYTES_DEFAULT)
+        entry = EvaluatedEntry(machine.databases, self.now_ms, overlay.level, STRING_BYTES_DEFAULT)
         logged = run_in(overlay.fiber, lambda: evaluator.rewrite(commands, writes))
         batch = Batch(1, 1, index, index, logged, writes)
         entry.batches, entry.results = [batch], [evaluator.results]
         machine.evaluated = entry if overlay.hand_over(entry) else None
         overlay.close()
-        payload = with_trailer(pack_payload(self.now_ms, [batch]), [self.now_ms, [], FEATURE_LEVEL])
+        payload = with_trailer(
+            pack_payload(self.now_ms, [batch]), [self.now_ms, [], self.entry_level]
+        )
         outcomes: Any = machine.update([Update(index, payload, [batch])])
         self.follower.machine.update([Update(index, payload, None)])
         self.was_adopted = self._kept(self.leader) is evaluator.results
@@ -94,6 +98,14 @@ def test_random_entries_leave_leader_and_follower_equal() -> None:
             if chance.random() < 0.3:
                 replicas.leader.machine.rest(0)
     assert adopted > total / 2
+
+
+@pytest.mark.parametrize(("evaluated", "applied"), [(3, 0), (4, 4), (4, 5), (5, 5)])
+def test_an_entry_is_adopted_only_at_the_level_of_its_evaluation(evaluated, applied) -> None:
+    replicas = Replicas()
+    replicas.level, replicas.entry_level = evaluated, applied
+    replicas.commit(scripts("INCR counter"))
+    assert replicas.was_adopted == (evaluated == applied)
 
 
 @pytest.mark.parametrize("kind", CHANGES)
