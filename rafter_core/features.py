@@ -60,3 +60,4 @@ ESCAPED_TYPES_LEVEL: Final = 4  # pages may have type codes from 7 on, after an 
 LARGE_REQUESTS_LEVEL: Final = 4  # values above 16 MiB, and transactions above 65,536 commands
 
 REPLAY_RULES_LEVEL: Final = 5  # a write that a slot migration repeats names its level
+REPLY_LIMIT_LEVEL: Final = 5  # a request may bound its replies, and the leader defers reads

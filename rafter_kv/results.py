@@ -113,7 +113,10 @@ class PagedArray(LongResult):
     stands for time spent. No page divides a pair. A nested array is a page of its own.
     """
 
-    __slots__ = ("_bytes", "_free_bytes", "_lazy", "_nested", "_pages", "_source", "count", "mark")
+    __slots__ = (
+        "_bytes", "_free_bytes", "_lazy", "_nested", "_pages", "_source", "count", "lazy_bytes",
+        "mark",
+    )  # fmt: skip
 
     def __init__(
         self, mark: str = "", pages: Iterator[list[Any]] | None = None, source: object = None
@@ -121,6 +124,8 @@ class PagedArray(LongResult):
         self.mark = mark
         self.count = 0
         """The number of stored values."""
+        self.lazy_bytes = 0
+        """An estimate of the memory that the pages of a lazy array will take."""
         self._lazy = pages
         self._source = source
         self._pages: list[list[Any]] = []
@@ -135,6 +140,11 @@ class PagedArray(LongResult):
 
     def size_bytes(self) -> int:
         return self._bytes + sum([each.size_bytes() for each in self._nested])
+
+    def memory_bytes(self, element_bytes: int) -> int:
+        """Estimate its memory once it is stored, with some bytes for each stored value."""
+        nested_bytes = sum([each.memory_bytes(element_bytes) for each in self._nested])
+        return self._bytes + self.lazy_bytes + element_bytes * self.count + nested_bytes
 
     def add_page(self, page: list[Any]) -> None:
         """Append a page without copying it."""

@@ -62,7 +62,7 @@ class Counter(engine.Counter):
     )
     CLIENT_TLS_REFUSED_TOTAL = counter("Client connections that failed with a TLS error.")
     REPLIES_DROPPED_TOTAL = counter(
-        "Large replies that found no client memory. The read was repeated or refused."
+        "Reads that were deferred because of large replies, and then evaluated again."
     )
     COMMANDS_PER_SECOND = counter(info="Stats.instantaneous_ops_per_sec")
     CLIENT_BYTES_RECEIVED_PER_SECOND = counter()
@@ -144,8 +144,14 @@ class Counter(engine.Counter):
         info="Memory.mem_not_counted_for_evict",
     )
     CLIENT_BUDGET_BYTES = counter(
-        "Limit on the sum of rafter_client_memory_bytes over all shards.",
+        "The node's client budget: the limit on backlogs, and on standing state.",
         "client_memory_limit_bytes",
+    )
+    CLIENT_BACKLOG_BYTES = counter(
+        "The part of rafter_client_memory_bytes for requests, transactions, replies and messages."
+    )
+    CLIENT_STANDING_BYTES = counter(
+        "The part of rafter_client_memory_bytes for subscriptions, watched keys and prefixes."
     )
     TRACKING_BYTES = counter(
         "The part of rafter_client_memory_bytes for tracked keys.", info="Memory.mem_tracking_table"

@@ -51,19 +51,25 @@ def encode(value: object, protocol: int) -> bytes:
 
 
 def encode_into(
-    parts: list[bytes], results: list[Any], first: int, protocol: int, budget_bytes: int
+    parts: list[bytes],
+    results: list[Any],
+    first: int,
+    protocol: int,
+    budget_bytes: int,
+    end: int = -1,
 ) -> tuple[int, int]:
-    """Append the replies of `results[first:]` until the budget, which is positive, is spent.
+    """Append the replies from `first` up to `end` until the budget, which is positive, is spent.
 
     Returns how many results are done by then, and the budget left. A result that is only begun is
     replaced by its `Encoder`, and the next call resumes there.
     """
+    end = len(results) if end < 0 else end
     if results and type(results[-1]) is str and results.count(OK) == len(results):
         # Nothing but writes: a common pipeline.
-        parts.append(_LINES[OK] * (len(results) - first))
-        return len(results), budget_bytes
+        parts.append(_LINES[OK] * (end - first))
+        return end, budget_bytes
     null = b"$-1\r\n" if protocol == 2 else b"_\r\n"
-    for at in range(first, len(results)):
+    for at in range(first, end):
         value: object = results[at]
         if type(value) is str:
             parts.append(_LINES.get(value) or _line(value))
@@ -82,7 +88,7 @@ def encode_into(
                 return at, 0
         if budget_bytes <= 0:
             return at + 1, budget_bytes
-    return len(results), budget_bytes
+    return end, budget_bytes
 
 
 class Encoder(LongResult):
@@ -244,7 +250,7 @@ def held_bytes(replies: list[Any], element_bytes: int = 0) -> int:
             total += held_bytes(sample, element_bytes) * len(reply) // len(sample)
             total += element_bytes * len(reply)
         elif isinstance(reply, PagedArray):
-            total += reply.size_bytes() + element_bytes * reply.count
+            total += reply.memory_bytes(element_bytes)
         elif isinstance(reply, LongResult):
             total += reply.size_bytes()
     return total

@@ -123,8 +123,9 @@ class NodeSection(HostNode, frozen=True):
     maxmemory_clients: Annotated[
         int | str, _CLIENT_MEMORY, Redis("maxmemory-clients", parse=_parse_client_memory)
     ] = 0
-    """Memory limit for all clients of the node. A percentage refers to the memory limit. With 0,
-    they may use what the data leaves, and at least an eighth of the limit or 16 MiB."""
+    """Budget for the requests and unread replies of all clients of the node. A percentage refers to
+    the memory limit. With 0, it is what the data leaves, and at least an eighth of the limit or
+    16 MiB."""
     maxmemory_policy: Annotated[_Policy, Redis("maxmemory-policy")] = "noeviction"
     """Eviction policy. With `noeviction`, writes that need memory fail with `OOM` at the limit."""
     maxmemory_samples: Annotated[int, Meta(ge=1, le=64), Redis("maxmemory-samples")] = 5
@@ -211,8 +212,8 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     """Limit on unread replies per connection. Results queued after them may take four times it."""
     subscriber_bytes_max: _Buffer = 32 << 20
     """Disconnect a subscriber whose backlog reaches this size, or a quarter of it for a minute."""
-    subscriptions_max: Count = 65_536
-    """Limit on channels and patterns per connection."""
+    subscriptions_max: Annotated[int, Meta(ge=0, le=1 << 40)] = 0
+    """Limit on channels and patterns per connection. With 0, only their memory is limited."""
     tracked_keys_max: Annotated[int, Meta(ge=0, le=1 << 40), Redis("tracking-table-max-keys")] = (
         1_000_000
     )

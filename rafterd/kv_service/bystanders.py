@@ -6,7 +6,6 @@ answered at the original deadline: their clients would otherwise resend, and a w
 twice. The batch stays in flight, so their later commands still follow it.
 """
 
-from itertools import accumulate
 from typing import Any, Final
 
 from rafter_core.sessions.completion import Completion, deliver
@@ -14,6 +13,7 @@ from rafter_kv.data.machine.steps import NOT_STARTED
 from rafter_kv.results import PagedArray
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.slot_table import MOVED
+from rafterd.kv_service.deferred_reads import is_deferred
 from rafterd.kv_service.router_errors import UNKNOWN_OUTCOME
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 
@@ -75,6 +75,7 @@ class Owners:
         results: list[Any] = []
         written = outbound.batch.write_positions
         writes = None if written is None else set(written)
+        repeated: set[object] = set()  # their results are void from a deferred read on
         for at, slot in enumerate(outbound.slots):
             if isinstance(slot, _Answered) or self.has(slot.source):
                 if outbound.is_unit:
@@ -83,36 +84,20 @@ class Owners:
             if isinstance(slot, Replies) and not slot.needs_outcome():
                 slots.append(slot)
                 positions.append(outbound.positions[at])
-                results.append(_result_so_far(outbound, at, slot, writes is None or at in writes))
+                if at < len(outbound.results) and is_deferred(outbound.results[at]):
+                    repeated.add(slot.source)
+                is_write = writes is None or at in writes
+                is_void = slot.source in repeated
+                results.append(
+                    NOT_STARTED if is_void else _result_so_far(outbound, at, slot, is_write)
+                )
                 outbound.slots[at], outbound.positions[at] = _Answered(slot.connection, 1), 0
         deliver(slots, positions, results)
         return sum([result is UNKNOWN_OUTCOME for result in results])
 
     def restart_waits(self, route: Route, now_seconds: float) -> None:
         """Move the unsent commands of owners to the end of the queue, as if they arrived now."""
-        is_other = [not self.has(slot.source) for slot in route.slots]
-        if all(is_other):
-            return
-        if not any(is_other):
-            route.restart_wait(now_seconds)
-            return
-        others_before = [0, *accumulate(map(int, is_other))]
-        order = [at for at, is_kept in enumerate(is_other) if is_kept]
-        order += [at for at, is_kept in enumerate(is_other) if not is_kept]
-        sizes = dict(route.units)
-        route.units = [(to, sizes[at]) for to, at in enumerate(order) if at in sizes]
-        if order[0]:
-            route.packed, route.packed_count = [], 0
-        route.commands = [route.commands[at] for at in order]
-        route.slots = [route.slots[at] for at in order]
-        route.positions = [route.positions[at] for at in order]
-        route.writes = [route.writes[at] for at in order]
-        route.recalled_count = others_before[min(route.recalled_count, len(order))]
-        arrivals = {others_before[count]: seconds for count, seconds in route.arrivals}
-        arrivals[others_before[-1]] = now_seconds
-        if 0 in arrivals:
-            route.waiting_since_seconds = arrivals.pop(0)
-        route.arrivals = [*arrivals.items()]
+        route.move_to_front([not self.has(slot.source) for slot in route.slots], now_seconds)
 
 
 def _result_so_far(outbound: OutboundBatch, at: int, slot: Replies, is_write: bool) -> object:

@@ -27,8 +27,8 @@ STAY_SECONDS: Final = 0.25
 _FAILED: Final = -1
 
 
-class _Commands:
-    """Commands that move to another route, in the format of its queue."""
+class MovedCommands:
+    """Commands on their way into the queue of a route, in its format."""
 
     def __init__(self, since_seconds: float) -> None:
         self.since_seconds = since_seconds
@@ -38,21 +38,25 @@ class _Commands:
         self.writes: list[bool] = []
         self.units: list[tuple[int, int]] = []
 
-    def divide(self, numbers: dict[object, int], by_detour: "dict[int, _Commands]") -> None:
+    def divide(self, numbers: dict[object, int], by_detour: "dict[int, MovedCommands]") -> None:
         """Partition commands by their connection's detour, which defaults to 0."""
         sizes = dict(self.units)
         for at, slot in enumerate(self.slots):
             number = numbers.get(slot.source, 0)
             part = by_detour.get(number)
             if part is None:
-                part = by_detour[number] = _Commands(self.since_seconds)
+                part = by_detour[number] = MovedCommands(self.since_seconds)
             part.since_seconds = min(part.since_seconds, self.since_seconds)
             if at in sizes:
                 part.units.append((len(part.commands), sizes[at]))
-            part.commands.append(self.commands[at])
-            part.slots.append(slot)
-            part.positions.append(self.positions[at])
-            part.writes.append(self.writes[at])
+            part.add(self.commands[at], slot, self.positions[at], self.writes[at])
+
+    def add(self, command: list[bytes], slot: Completion, position: int, is_write: bool) -> None:
+        """Append a command."""
+        self.commands.append(command)
+        self.slots.append(slot)
+        self.positions.append(position)
+        self.writes.append(is_write)
 
     def put_first(self, route: Route) -> None:
         """Prepend the commands to a route's queue."""
@@ -105,7 +109,7 @@ class Detours:
         assert main is not None, "only the routes of connections are recalled"
         route.doubt_seconds = 0.0  # the recall has removed what had timed out
         numbers: dict[object, int] = {}
-        recalled: dict[int, _Commands] = {}
+        recalled: dict[int, MovedCommands] = {}
         if _is_divisible(route, 0):
             for outbound in route.outstanding:
                 if self._is_late(outbound, now_seconds):
@@ -118,7 +122,7 @@ class Detours:
             route.outstanding.clear()
         elif not self._move_session(main, route, numbers):
             return
-        unsent: dict[int, _Commands] = {}
+        unsent: dict[int, MovedCommands] = {}
         _take_unsent(route).divide(numbers, unsent)
         _release(main, route, set())
         for connection, number in numbers.items():
@@ -161,8 +165,8 @@ class Detours:
     def _is_late(self, outbound: OutboundBatch, now_seconds: float) -> bool:
         return outbound.deadline_seconds - now_seconds < reserve_seconds(self._timeout_seconds)
 
-    def _commands_of(self, outbound: OutboundBatch) -> _Commands:
-        taken = _Commands(outbound.deadline_seconds - self._timeout_seconds)
+    def _commands_of(self, outbound: OutboundBatch) -> MovedCommands:
+        taken = MovedCommands(outbound.deadline_seconds - self._timeout_seconds)
         count, written = len(outbound.slots), outbound.batch.write_positions
         taken.commands = cast("list[list[bytes]]", outbound.batch.commands)
         taken.slots, taken.positions = outbound.slots, outbound.positions
@@ -219,8 +223,8 @@ def _choose(outbound: OutboundBatch, locks: list[int], numbers: dict[object, int
             numbers.setdefault(outbound.slots[position].source, number)
 
 
-def _take_unsent(route: Route) -> _Commands:
-    taken = _Commands(route.waiting_since_seconds)
+def _take_unsent(route: Route) -> MovedCommands:
+    taken = MovedCommands(route.waiting_since_seconds)
     taken.units = route.units
     taken.commands, taken.slots, taken.positions, taken.writes = route.take(len(route.commands))
     return taken

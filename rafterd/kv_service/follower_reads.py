@@ -11,8 +11,10 @@ from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.plain_reads import count_plain_words, is_plain, try_reads
 from rafter_kv.data.machine.steps import keys_of
 from rafter_kv.data.state.transactions import Hold
+from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.results import Arguments
 from rafter_transport.payload import PayloadError
+from rafterd.kv_service.deferred_reads import BATCH_REPLY_BYTES
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lock_admission import keys_of_hold
 from rafterd.kv_service.read_index import IndexRequests
@@ -49,6 +51,7 @@ class _LocalRead:
         self.term = reply.term
         self.until_seconds = until_seconds
         self.results: list[Any] = []
+        self.size_bytes = 0
 
     def commit(self, replica: Replica) -> None:
         replica.node.learn_commit(self.index, self.term)
@@ -160,7 +163,8 @@ class FollowerReads:
         # No expiration is final until the key is removed: a transaction that only the leader knows
         # may still renew it, with a timestamp before that of the log.
         results = try_reads(machine, commands, read.now_ms, 0)
-        if not results:
+        read.size_bytes += memory_bytes(results)
+        if not results or read.size_bytes > BATCH_REPLY_BYTES:
             machine.take_counts()
             return PAUSE_SECONDS
         service.count_keys()

@@ -537,6 +537,7 @@ class KvService(GroupService):
         self.count_keys()
         results = self._barrier.try_read(request)
         if results:
+            long_answers.limit_results(request, results, 0)
             self.answer(request, ReplyStatus.DONE, results)
         return bool(results)
 
@@ -546,6 +547,8 @@ class KvService(GroupService):
 
     def answer_writes(self, requests: list[Request], outcomes: list[Any]) -> None:
         """Answer the requests of an entry that was just applied; long results page by page."""
+        for at, request in enumerate(requests):
+            long_answers.limit_results(request, outcomes[at].results, 0)
         has_many = any(len(each.batch.commands) > BATCH_COMMANDS_MAX for each in requests)
         if not (long_answers.take_long_results(self.machine) or has_many):
             super().answer_writes(requests, outcomes)

@@ -12,11 +12,12 @@ from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver, deliver_all
 from rafter_kv.data.machine.steps import FINISH, NOT_STARTED, TOO_LATE, TRANSACTION, step_of
 from rafter_kv.data.script_requests import RECALL, has_scripts
-from rafter_kv.server.front_end.in_flight.reply_slot import Replies
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
 from rafterd.kv_service.bystanders import Owners
+from rafterd.kv_service.deferred_reads import DeferredReads, would_overtake
 from rafterd.kv_service.detours import (
     ASIDE,
     STAY_SECONDS,
@@ -27,8 +28,7 @@ from rafterd.kv_service.detours import (
 )
 from rafterd.kv_service.follower_reads import FollowerReads
 from rafterd.kv_service.inquiry import take_over
-from rafterd.kv_service.long_answers import is_page, take_page, whole_results
-from rafterd.kv_service.reply_memory import ArrivingReplies
+from rafterd.kv_service.long_answers import take_page, whole_results
 from rafterd.multiraft.routing.batch_forming import (
     NO_WRITES,
 )
@@ -63,12 +63,8 @@ class KvRouter(Router):
         self.refused: list[OutboundBatch] = []
         self.is_draining = False
         self.follower_reads: FollowerReads | None = None
-        self.arriving = ArrivingReplies()
-
-    def has_room_for_replies(self) -> bool:
-        memory = self.arriving.memory
-        memory.leaving_bytes = self.leaving_bytes()
-        return memory.has_room()
+        self.deferred = DeferredReads(self._buggify)
+        self._draining_groups: set[int] = set()
 
     def set_members(self, group: int, members: tuple[int, ...]) -> None:
         """Update the members in all routes of a group."""
@@ -89,8 +85,12 @@ class KvRouter(Router):
                 self._answer_bystanders(route, now_seconds)
             if route.commands and _is_behind_long_work(route, now_seconds):
                 self._refuse_late(route, now_seconds)
-        if self.arriving.sizes:
-            self.arriving.keep_only(self._tickets)
+            if self.deferred.waiting and any(is_abandoned := self.deferred.abandoned_in(route)):
+                self._fail_waiting(
+                    route, NOT_STARTED, route.move_to_front(is_abandoned, now_seconds)
+                )
+        if self.deferred.waiting:
+            self.deferred.keep_only(self._busy)
         super().tick()
 
     def _refuse_late(self, route: Route, now_seconds: float) -> None:
@@ -124,6 +124,7 @@ class KvRouter(Router):
         """Move the routes of groups to the current epoch and return True, if all are idle."""
         routes = [route for group in groups for route in self._routes[group].with_detours()]
         self.is_draining = any(route.outstanding or route.commands for route in routes)
+        self._draining_groups = {*groups} if self.is_draining else set()
         if not self.is_draining:
             for route in routes:
                 route.epoch = self.epoch
@@ -243,20 +244,30 @@ class KvRouter(Router):
                 self.refused.append(outbound)
                 self.is_draining = True
 
-    def _form(self, route: Route) -> None:
-        super()._form(route)
+    def _ready_count(self, route: Route) -> int:
+        count = len(route.commands)
+        if self.deferred.waiting:
+            # While a route is drained, all connections wait for its commands.
+            is_urgent = route.group in self._draining_groups
+            count = self.deferred.arrange(route, self._now_seconds(), is_urgent)
+        return 0 if route.outstanding and would_overtake(route) else count
+
+    def _form(self, route: Route, count_max: int) -> None:
+        super()._form(route, count_max)
         outbound, reads = route.outstanding[-1], self.follower_reads
-        has_reads = outbound.batch.write_positions is not None
-        if reads is None or not has_reads or self.feature_level < FOLLOWER_READS_LEVEL:
+        if outbound.batch.write_positions is None or route.main is None:
             return
-        local = reads.choose(outbound, self.newest_ticket + 1)
-        if local is None:
-            return
-        local.is_local = True
-        if local is not outbound:
-            self.newest_ticket = local.ticket
-            self._tickets[local.ticket] = local
-            route.outstanding.append(local)
+        may_overlap = bool(route.units) or self._batches_outstanding_max > 1
+        if reads is not None and self.feature_level >= FOLLOWER_READS_LEVEL:
+            local = reads.choose(outbound, self.newest_ticket + 1)
+            if local is not None:
+                local.is_local = True
+            if local is not None and local is not outbound:
+                self.newest_ticket = local.ticket
+                self._tickets[local.ticket] = local
+                route.outstanding.append(local)
+                self.deferred.set_limit(local, len(self._tickets), may_overlap)
+        self.deferred.set_limit(outbound, len(self._tickets), may_overlap)
 
     def _request_in_place(self, outbound: OutboundBatch) -> Batch:
         assert self.follower_reads is not None, "it has chosen the batch"
@@ -264,10 +275,6 @@ class KvRouter(Router):
 
     def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
         if not (outbound.is_local and reply.attempt == 1 and reply.results):
-            may_be_large = reply.start > 0 or not reply.is_last or self.arriving.memory.is_full
-            if may_be_large and not is_page(reply):
-                is_local = outbound.target == (self._node, self._shard)
-                self.arriving.take_results(outbound, reply.results, reply.start, is_local)
             super()._take_results(outbound, reply)
         elif self.follower_reads is not None:
             self.follower_reads.take_index(outbound, reply)
@@ -277,8 +284,6 @@ class KvRouter(Router):
         route = outbound.route
         if results:
             self._counters[Counter.FOLLOWER_READS_TOTAL] += len(results)
-            if self.arriving.memory.is_full:
-                self.arriving.take_results(outbound, results, 0, True)
             self._finish(outbound, results)
         else:
             outbound.target, outbound.first_attempt = None, outbound.attempt + 1
@@ -341,27 +346,32 @@ class KvRouter(Router):
             outbound.route.needs_recall = True
 
     def _take_page(self, outbound: OutboundBatch, reply: Reply) -> bool:
-        if not take_page(outbound, reply):
-            return False
-        self.arriving.take_page(outbound, reply)
-        return True
+        return take_page(outbound, reply)
 
     def _joined_results(self, outbound: OutboundBatch) -> list[Any]:
         return whole_results(outbound)
 
     def _deliver(self, outbound: OutboundBatch, results: list[Any]) -> None:
-        if self.arriving.sizes:
-            self.arriving.release(outbound.ticket)
+        slots, positions = outbound.slots, outbound.positions  # all 0 if answered otherwise
+        again = None
+        if outbound.limit is not None:
+            again = self.deferred.requeue(outbound, results, self._now_seconds())
+        if again:
+            self._counters[Counter.REPLIES_DROPPED_TOTAL] += len(again)
+            outbound.moved = [at for at in outbound.moved if at not in again]
         if outbound.route.detour:
             return_idle(outbound.route, self._now_seconds())
-        positions = outbound.positions  # all 0 if their slot has been answered otherwise
-        if outbound.is_unit and not outbound.moved and positions[-1] > positions[0]:
-            deliver_all(outbound.slots[0], positions[0], results)
-        elif not outbound.moved:
-            deliver(outbound.slots, positions, results)
+        if again or outbound.moved:
+            for at in sorted({*range(len(results))} - {*outbound.moved, *(again or ())}):
+                deliver((slots[at],), (positions[at],), (results[at],))
+        elif outbound.is_unit and positions[-1] > positions[0]:
+            deliver_all(slots[0], positions[0], results)
         else:
-            for at in sorted({*range(len(results))} - {*outbound.moved}):
-                deliver((outbound.slots[at],), (positions[at],), (results[at],))
+            deliver(slots, positions, results)
+        if again or outbound.granted_bytes:
+            for slot in dict.fromkeys(slots):
+                if slot.waiting and isinstance(slot, ReplySlot):
+                    slot.connection.slot_advanced(slot)
         if self.is_draining:
             self.scheduler.schedule()
 

@@ -4,11 +4,9 @@ from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.results import PAGE, LongCommand, LongResult, PagedArray
-from rafter_kv.server.front_end.client_memory import NO_ROOM
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
-from rafterd.kv_service.reply_memory import DROPPED_BYTES_MIN, may_drop
+from rafterd.kv_service.deferred_reads import within_limit
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.group_service import GroupService
 from rafterd.multiraft.routing.outbound import OutboundBatch
@@ -37,6 +35,7 @@ def read(service: GroupService, machine: KeyValueMachine, requests: list[Request
             return
         results = machine.look_up_some(commands, request.admitted_ms)
         count = len(results)
+        limit_results(request, results, 0)
         has_long_results = take_long_results(machine)
         if has_long_results or count < len(commands):
             if has_long_results:
@@ -72,9 +71,7 @@ def _read_rest(
     while begin < len(commands):
         end, steps = slice_end(commands, begin) if is_long else (len(commands), 0)
         results = machine.look_up_some(commands[begin:end], request.admitted_ms)
-        has_room = service.has_room_for_replies()
-        if begin and not has_room:
-            _drop_large_lists(request, results, begin)
+        limit_results(request, results, begin)
         begin += len(results)
         unsent += results
         slices += 1
@@ -82,7 +79,7 @@ def _read_rest(
         if take_long_results(machine):
             yield from answer_in_pages(service, machine, request, unsent, start, is_last)
             unsent = []
-        elif is_last or not has_room or slices % SLICES_PER_PAGE == 0:
+        elif is_last or slices % SLICES_PER_PAGE == 0:
             service.answer(request, ReplyStatus.DONE, unsent, start, is_last)
             unsent = []
         yield steps or len(results)
@@ -90,11 +87,12 @@ def _read_rest(
         machine.lazy_free(commands)
 
 
-def _drop_large_lists(request: Request, results: list[Any], start: int) -> None:
-    for at, result in enumerate(results):
-        is_large = type(result) is list and memory_bytes([result]) >= DROPPED_BYTES_MIN
-        if is_large and may_drop(request.batch, start + at):
-            results[at] = NO_ROOM
+def limit_results(request: Request, results: list[Any], start: int) -> None:
+    """Defer the reads beyond a request's limit. `answer_in_pages` does so for long results."""
+    if request.limit is not None:
+        for at, result in enumerate(results):
+            if not isinstance(result, LongResult):
+                results[at] = within_limit(request, result, start + at)
 
 
 def answer_in_pages(
@@ -106,10 +104,7 @@ def answer_in_pages(
     is_last: bool = True,
     status: ReplyStatus = ReplyStatus.DONE,
 ) -> Work:
-    """Like `answer`, but send many results and long arrays in pages.
-
-    An array may become NO_ROOM: see `reply_memory`.
-    """
+    """Like `answer`, but send many results and long arrays in pages."""
     done = 0
     for at, found in enumerate(results):
         if at - done == BATCH_COMMANDS_MAX:
@@ -124,14 +119,13 @@ def answer_in_pages(
         result: Any = found
         if isinstance(found, LongCommand):
             result = yield from service.with_keepalives(found.executed(), [request], start + at)
-        if not isinstance(result, PagedArray):
-            service.answer(request, status, [result], start + at, is_last=False)
-            continue
-        if not service.has_room_for_replies() and may_drop(request.batch, start + at):
-            service.answer(request, status, [NO_ROOM], start + at, is_last=False)
-            result.abandon()
-            machine.lazy_free_source(result)
-            yield STEPS_PER_SLICE
+        limited = within_limit(request, result, start + at)
+        if limited is not result or not isinstance(result, PagedArray):
+            service.answer(request, status, [limited], start + at, is_last=False)
+            if isinstance(result, PagedArray):
+                result.abandon()
+                machine.lazy_free_source(result)
+                yield STEPS_PER_SLICE
             continue
         page = [PAGE, result.mark, 0, []]
         service.answer(request, status, [page], start + at, is_last=False)

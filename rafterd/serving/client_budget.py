@@ -1,7 +1,8 @@
 """Sets the memory budget of a node's clients, and shares its usage between the shards.
 
 Clients may use what the data leaves below the memory limit, and a reserve beyond it. So they never
-cause an eviction or the refusal of a write. Tracked keys may take half of the budget.
+cause an eviction or the refusal of a write. Tracked keys and other standing state have quotas of
+their own, and leave that reserve to the backlogs.
 """
 
 from collections.abc import Mapping
@@ -17,6 +18,8 @@ from rafterd.multiraft.shared import SharedState
 
 RESERVE_BYTES_MIN: Final = 16 << 20
 """On a full node, clients may use an eighth of the limit, or this."""
+STANDING_BYTES_MIN: Final = 64 << 20
+"""The default quota holds at least 130,000 subscriptions."""
 CONFIGURED_BYTES_MIN: Final = 128 << 10
 
 
@@ -34,8 +37,7 @@ class ClientBudget:
     ) -> None:
         self._shared = shared
         self._counters = shared.counter_words(shard)
-        self._memory = router.arriving.memory = memory
-        self._router = router
+        self._memory = router.deferred.memory = memory
         self._tracked_keys = tracked_keys
         self._messages = messages
         self._maxmemory_bytes = self._configured_bytes = self._percent = self._keys_max = 0
@@ -52,79 +54,84 @@ class ClientBudget:
 
     def poll(self, now_seconds: float) -> None:
         """Follow the size of the data, and enforce the budget. Call it ten times a second."""
-        memory, total = self._memory, self._shared.total
-        self._count()
-        is_short = False
-        if memory.used_bytes():
-            self._set_limits()
-            is_short = total(Counter.MEMORY_GROWTH_BYTES) > self._node_bytes() * 9 // 8
-        memory.poll(now_seconds, self._shared.shards, is_short)
-        self._counters[Counter.CLIENTS_EVICTED_TOTAL] = memory.evicted_total
-        self._counters[Counter.REPLIES_DROPPED_TOTAL] = memory.dropped_total
-        self._counters[Counter.CLIENT_BUDGET_BYTES] = self._set_memory_limit()
+        self._exchange()
+        self._set_limits()
+        self._memory.poll(now_seconds, self._shared.shards)
+        self._exchange()
+        self._counters[Counter.CLIENTS_EVICTED_TOTAL] = self._memory.evicted_total
 
     def publish(self) -> None:
         """Write the current usage to the counters."""
-        self._count()
         self._memory.measure_all()
-        self._memory.has_room()
+        self._exchange()
 
     def free_bytes(self) -> int:
         """Return what the data and the clients leave below the node's and the shard's limit."""
-        counters = self._counters
-        used_bytes = self._shared.total(Counter.MEMORY_USED_BYTES) + self._memory.used_bytes()
-        shard_bytes = counters[Counter.MEMORY_SHARD_SAFE_BYTES] or UNLIMITED
-        own_bytes = counters[Counter.MEMORY_USED_BYTES] + self._memory.own_bytes
+        used_bytes, own_bytes = self._used_bytes()
+        shard_bytes = self._counters[Counter.MEMORY_SHARD_SAFE_BYTES] or UNLIMITED
         return min(self._node_bytes() - used_bytes, shard_bytes - own_bytes)
 
     def _spare_bytes(self) -> int:
         """See `ClientMemory`. A cache is always at `maxmemory`, and must still delete its keys."""
-        counters, memory = self._counters, self._memory
-        used_bytes = self._shared.total(Counter.MEMORY_USED_BYTES) + memory.used_bytes()
-        own_bytes = counters[Counter.MEMORY_USED_BYTES] + memory.own_bytes
+        counters, (used_bytes, own_bytes) = self._counters, self._used_bytes()
         return min(
             _room(counters[Counter.MEMORY_SAFE_BYTES] or UNLIMITED, used_bytes),
             _room(counters[Counter.MEMORY_SHARD_SAFE_BYTES] or UNLIMITED, own_bytes),
         )
 
-    def _count(self) -> None:
+    def _used_bytes(self) -> tuple[int, int]:
+        """Return the memory of data and clients, in the node and in this shard."""
+        self._exchange()
+        parts = Counter.MEMORY_USED_BYTES, Counter.MEMORY_CLIENTS_BYTES
+        return sum(map(self._shared.total, parts)), sum([self._counters[each] for each in parts])
+
+    def _exchange(self) -> None:
         memory, tracked, counters = self._memory, self._tracked_keys, self._counters
-        memory.leaving_bytes = self._router.leaving_bytes()
-        memory.table_bytes = tracked.size_bytes + self._messages.backlog.size_bytes
+        own_bytes = memory.backlog_bytes + memory.standing_bytes + tracked.size_bytes
+        counters[Counter.MEMORY_CLIENTS_BYTES] = own_bytes + self._messages.backlog.size_bytes
+        counters[Counter.CLIENT_BACKLOG_BYTES] = memory.backlog_bytes
+        counters[Counter.CLIENT_STANDING_BYTES] = memory.standing_bytes
         counters[Counter.TRACKING_BYTES] = tracked.size_bytes
         counters[Counter.TRACKED_KEYS] = tracked.key_count
         counters[Counter.TRACKED_ITEMS] = tracked.item_count
+        memory.other_backlog_bytes = self._others(Counter.CLIENT_BACKLOG_BYTES)
+        memory.other_standing_bytes = self._others(Counter.CLIENT_STANDING_BYTES)
 
-    def _exchange(self, own_bytes: int) -> int:
-        self._counters[Counter.MEMORY_CLIENTS_BYTES] = own_bytes
-        return self._shared.total(Counter.MEMORY_CLIENTS_BYTES) - own_bytes
+    def _others(self, counter: CounterId) -> int:
+        return self._shared.total(counter) - self._counters[counter]
 
     def _node_bytes(self) -> int:
         return self._maxmemory_bytes or self._counters[Counter.MEMORY_SAFE_BYTES] or UNLIMITED
 
-    def _set_memory_limit(self) -> int:
-        memory, counters, node_bytes = self._memory, self._counters, self._node_bytes()
-        configured_bytes = self._configured_bytes or node_bytes * self._percent // 100
-        memory.is_configured = configured_bytes > 0
-        if configured_bytes:
-            memory.limit_bytes = max(configured_bytes, CONFIGURED_BYTES_MIN)
-            return memory.limit_bytes
-        limit_bytes = _room(node_bytes, self._shared.total(Counter.MEMORY_USED_BYTES))
+    def _default_bytes(self, *kinds: CounterId) -> int:
+        """Return what some kinds of memory leave of the node's and the shard's limit."""
+        counters = self._counters
+        limit_bytes = _room(self._node_bytes(), sum(map(self._shared.total, kinds)))
         if shard_bytes := counters[Counter.MEMORY_SHARD_SAFE_BYTES]:
-            own_bytes = _room(shard_bytes, counters[Counter.MEMORY_USED_BYTES])
-            limit_bytes = min(limit_bytes, own_bytes + memory.exchange(memory.own_bytes))
-        memory.limit_bytes = limit_bytes
+            own_bytes = _room(shard_bytes, sum([counters[each] for each in kinds]))
+            limit_bytes = min(limit_bytes, own_bytes + self._memory.other_backlog_bytes)
         return limit_bytes
 
     def _set_limits(self) -> None:
-        tracked = self._tracked_keys
+        memory, tracked = self._memory, self._tracked_keys
+        budget_bytes = self._configured_bytes or self._node_bytes() * self._percent // 100
+        memory.is_configured = budget_bytes > 0
+        if memory.is_configured:
+            budget_bytes = max(budget_bytes, CONFIGURED_BYTES_MIN)
+            memory.limit_bytes = memory.standing_bytes_max = budget_bytes
+        else:
+            budget_bytes = self._default_bytes(Counter.MEMORY_USED_BYTES)
+            memory.standing_bytes_max = max(budget_bytes, STANDING_BYTES_MIN)
+            memory.limit_bytes = self._default_bytes(
+                Counter.MEMORY_USED_BYTES, Counter.CLIENT_STANDING_BYTES, Counter.TRACKING_BYTES
+            )
+        self._counters[Counter.CLIENT_BUDGET_BYTES] = budget_bytes
         tracked.keys_max = self._share(self._keys_max, Counter.TRACKED_KEYS)
-        tracked.bytes_max = self._share(self._set_memory_limit() // 2, Counter.TRACKING_BYTES)
+        tracked.bytes_max = self._share(budget_bytes // 2, Counter.TRACKING_BYTES)
 
     def _share(self, limit: int, counter: CounterId) -> int:
         """Return what the other shards leave of a limit, but at least an equal part."""
-        others = self._shared.total(counter) - self._counters[counter]
-        return max(limit - others, limit // self._shared.shards)
+        return max(limit - self._others(counter), limit // self._shared.shards)
 
 
 def _room(limit_bytes: int, used_bytes: int) -> int:

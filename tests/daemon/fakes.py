@@ -18,9 +18,8 @@ from rafter_core.slices import Slices, Work
 from rafter_kv.data.commands.scan_walks import ScanWalks
 from rafter_kv.data.machine.keyed_machine import KeyedMachine
 from rafter_kv.data.state.transactions import Hold
-from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.front_end import ClientRegistry
-from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.server.front_end.message_hub import MessageHub
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
@@ -35,14 +34,11 @@ ShardAddress = tuple[int, int]
 """(node, shard)."""
 
 
-class FakeConnection(RespConnection):
-    """A client as the router sees it: it makes slots and gets them back complete.
-
-    It has no front end and no transport: of its class it has no more than the type.
-    """
+class FakeConnection(CommandSource):
+    """A client as the router sees it: it makes slots and gets them back complete."""
 
     def __init__(self, on_completed: Callable[[ReplySlot], None] | None = None) -> None:
-        self.protocol = 2
+        super().__init__(False)
         self.completed: list[ReplySlot] = []
         self._on_completed = on_completed
 

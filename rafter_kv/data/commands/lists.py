@@ -269,7 +269,7 @@ def lrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if not end:
         return []
     if is_long(elements, end - begin):
-        return long_reply(elements, "", elements.between(begin, end))
+        return long_reply(elements, "", end - begin, elements.between(begin, end))
     return elements.range(begin, end)
 
 

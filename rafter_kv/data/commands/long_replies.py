@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+from typing import Any, Final
 
 from rafter_core.long_bytes import STRING_CHUNK_BYTES, Assembly
 from rafter_kv.costs import BYTES_PER_STEP, INLINE_BUDGET, Incremental
@@ -11,6 +11,9 @@ from rafter_kv.data.state.keyspace import Text
 from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.results import LongCommand, PagedArray, Result, needs_pages, paginate
+
+_MEMBER_BYTES: Final = 48
+"""What a member takes in a reply beyond its stored size."""
 
 
 def is_long(value: Collection, count: int) -> bool:
@@ -21,13 +24,15 @@ def is_long(value: Collection, count: int) -> bool:
 def reply_of(value: Collection, mark: str, count: int, values: Iterable[Any]) -> Result:
     """Return `count` values of a collection, as a plain list or as a lazy array."""
     if is_long(value, count):
-        return long_reply(value, mark, values)
+        return long_reply(value, mark, count, values)
     return [mark, *values] if mark else [*values]
 
 
-def long_reply(value: Collection, mark: str, values: Iterable[Any]) -> PagedArray:
-    """Return a lazy array of values of a collection."""
-    return reply_in_parts(mark, paginate(values), [value], value)
+def long_reply(value: Collection, mark: str, count: int, values: Iterable[Any]) -> PagedArray:
+    """Return a lazy array of about `count` values of a collection."""
+    array = reply_in_parts(mark, paginate(values), [value], value)
+    array.lazy_bytes = array.lazy_bytes * min(count, len(value)) // max(1, len(value))
+    return array
 
 
 def reply_in_parts(
@@ -40,7 +45,9 @@ def reply_in_parts(
     present = [value for value in sources if value is not None]
     for value in present:
         value.readers += 1
-    return PagedArray(mark, _reading(present, pages), source)
+    array = PagedArray(mark, _reading(present, pages), source)
+    array.lazy_bytes = sum([value.size_bytes + _MEMBER_BYTES * len(value) for value in present])
+    return array
 
 
 def _reading(values: list[Collection], pages: Iterator[list[Any]]) -> Iterator[list[Any]]:

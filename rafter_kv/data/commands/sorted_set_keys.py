@@ -83,8 +83,10 @@ def range_reply(
     if is_long(members, (stop - start) * (2 if has_scores else 1)):
         lazy = members.between(start, stop, is_reverse)
         if has_scores:
-            return long_reply(members, PAIRS, chain.from_iterable(map(itemgetter(1, 0), lazy)))
-        return long_reply(members, "", map(itemgetter(1), lazy))
+            return long_reply(
+                members, PAIRS, stop - start, chain.from_iterable(map(itemgetter(1, 0), lazy))
+            )
+        return long_reply(members, "", stop - start, map(itemgetter(1), lazy))
     entries: list[Entry] = members.order().between(start, stop)
     reply: list[Result] = [PAIRS] if has_scores else []
     for score, member in entries[::-1] if is_reverse else entries:

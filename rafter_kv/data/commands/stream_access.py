@@ -97,7 +97,7 @@ def range_reply(
             return entry_replies(entries.between_backwards(first, last, found))
         return entry_replies(entries.between(first, last, found))
     every = _all_between(entries, first, last, is_backwards)
-    return long_reply(stream, "", islice(every, count) if count else every)
+    return long_reply(stream, "", count or len(stream), islice(every, count) if count else every)
 
 
 def pages(

@@ -39,7 +39,11 @@ def client_line(client: ClientConnection, now: float, command: bytes | None) -> 
         (b"obl", 0),
         (b"oll", client.unanswered_commands),
         (b"omem", client.write_buffer_bytes),
-        (b"tot-mem", max(client.counted_bytes, client.retained_bytes + client.write_buffer_bytes)),
+        (
+            b"tot-mem",
+            client.standing_bytes
+            + max(client.counted_bytes, client.retained_bytes + client.write_buffer_bytes),
+        ),
         (b"events", b"r"),
         (b"cmd", printable),
         (b"user", client.user.name),

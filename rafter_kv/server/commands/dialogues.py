@@ -11,6 +11,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.resp.reply_encoding import error_text
 from rafter_kv.results import CommandError, is_error
 from rafter_kv.server.front_end.acl.user import INTERNAL
+from rafter_kv.server.front_end.connection_state import HoldReason
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
 
 if TYPE_CHECKING:
@@ -46,6 +47,7 @@ def run_as_task(connection: ClientConnection, work: Callable[[], Awaitable[Resul
     It starts when earlier commands are answered, and later ones wait. Not for use within MULTI.
     """
     slot, position = connection.own_slot(), connection.current_position
+    hold = connection.hold(HoldReason.COMMAND)
 
     async def run() -> None:
         result: Result = "-ERR the command was aborted; see the node's log"
@@ -59,9 +61,8 @@ def run_as_task(connection: ClientConnection, work: Callable[[], Awaitable[Resul
             result = error.line
         finally:
             deliver((slot,), (position,), (result,))
-            connection.release()
+            hold.end()
 
-    connection.hold()
     task = asyncio.get_running_loop().create_task(run())
     _tasks.add(task)
     task.add_done_callback(_tasks.discard)

@@ -9,7 +9,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.results import LongCommand, Result
 from rafter_kv.server.front_end.acl.user_list import ClusterSettings, Finish
-from rafter_kv.server.front_end.connection_state import Stage
+from rafter_kv.server.front_end.connection_state import HoldReason, Stage
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 def incremental(
     handler: Callable[[ClientConnection, list[bytes]], Incremental[Result]],
 ) -> Handler:
-    """Turn a generator function into a handler. It may return PENDING, but must not hold.
+    """Turn a generator function into a handler. It may return PENDING.
 
     For commands whose work grows with their arguments, of which there may be a million.
     If it does not finish at once, the client's next commands wait, except those of its MULTI.
@@ -37,7 +37,8 @@ def incremental(
 
 def _continue(connection: ClientConnection, rest: LongCommand) -> Result:
     slot, position = connection.own_slot(), connection.current_position
-    holds = not connection.state.is_held
+    is_outside_multi = not connection.state.is_held
+    hold = connection.hold(HoldReason.COMMAND)
 
     def run() -> Work:
         work = rest.executed()
@@ -53,15 +54,12 @@ def _continue(connection: ClientConnection, rest: LongCommand) -> Result:
             yield cost
         else:
             result = None
-        if holds:
+        if is_outside_multi:
             slot.protocol = connection.protocol
         if result is not PENDING:
             deliver((slot,), (position,), (result,))
-        if holds:
-            connection.release()
+        hold.end()
 
-    if holds:
-        connection.hold()
     connection.front_end.slices.begin_soon(run())
     return PENDING
 
@@ -85,16 +83,13 @@ def replicated_settings(connection: ClientConnection) -> ClusterSettings | None:
 
 
 def reply_later(connection: ClientConnection, begin: Callable[[Finish], None]) -> Result:
-    """Begin a change. Outside a transaction, the client's next commands wait for it."""
+    """Begin a change. The client's next commands wait for it, except those of its MULTI."""
     slot, position = connection.own_slot(), connection.current_position
-    holds = not connection.state.is_held
-    if holds:
-        connection.hold()
+    hold = connection.hold(HoldReason.COMMAND)
 
     def finish(reply: Result) -> None:
         deliver((slot,), (position,), (reply,))
-        if holds:
-            connection.release()
+        hold.end()
 
     begin(finish)
     return PENDING

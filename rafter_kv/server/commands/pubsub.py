@@ -19,8 +19,8 @@ from rafter_kv.resp.reply_encoding import encode_push
 from rafter_kv.results import finish, unfit_subcommand
 from rafter_kv.server.commands.local_command import server_commands
 from rafter_kv.server.commands.permissions import recheck
-from rafter_kv.server.front_end.client_memory import NO_ROOM
-from rafter_kv.server.front_end.connection_state import Stage
+from rafter_kv.server.front_end.client_memory import OVER_QUOTA
+from rafter_kv.server.front_end.connection_state import HoldReason, Stage
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Gather, SilentSlot
 from rafter_kv.server.front_end.message_hub import (
     CHANNEL,
@@ -116,6 +116,7 @@ def _by_page(
         return (None if check is None else finish(check)) or run(names, slot, position)
     starts = [*range(0, len(names), _NAMES_PER_PAGE)]
     gather = Gather(slot, position, len(starts), combine, False)
+    hold = connection.hold(HoldReason.COMMAND)
 
     def run_pages() -> Work:
         error = None if check is None else (yield from check)
@@ -128,9 +129,8 @@ def _by_page(
             if result is not PENDING:
                 deliver((gather,), (at,), (result,))
             yield _NAMES_PER_PAGE
-        connection.release()
+        hold.end()
 
-    connection.hold()
     connection.front_end.slices.begin_soon(run_pages())
     return PENDING
 
@@ -175,10 +175,10 @@ def _refuse(connection: ClientConnection, kind: int, names: list[bytes]) -> Incr
         name_bytes += sum(map(len, page))
         yield len(page)
     size_bytes = subscription_bytes(kind, len(names), name_bytes)
-    if connection.front_end.clients.memory.refuses(connection, size_bytes):
-        return NO_ROOM
+    if connection.front_end.clients.memory.is_over_quota(connection, size_bytes):
+        return OVER_QUOTA
     total = 0 if own is None else own.total
-    if total + len(names) <= limits.subscriptions_max:
+    if not 0 < limits.subscriptions_max < total + len(names):
         return None
     added: set[bytes] = set()
     for page in pages_of(names):

@@ -17,7 +17,7 @@ from rafter_kv.server.commands.local_command import NO_SCRIPT, quoted, server_co
 from rafter_kv.server.commands.long_handlers import reply_later
 from rafter_kv.server.front_end.caching.client_tracking import OPT_IN, OPT_OUT, ClientTracking
 from rafter_kv.server.front_end.caching.redirect import LocalRedirect, Redirect
-from rafter_kv.server.front_end.client_memory import NO_ROOM
+from rafter_kv.server.front_end.client_memory import OVER_QUOTA
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -76,8 +76,8 @@ def _apply(connection: ClientConnection, request: _Request | str) -> str | Calla
         return OK
     before_bytes = 0 if connection.tracking is None else connection.tracking.prefix_bytes
     added_bytes = options.prefix_bytes
-    if added_bytes and front_end.clients.memory.refuses(connection, added_bytes):
-        return NO_ROOM
+    if added_bytes and front_end.clients.memory.is_over_quota(connection, added_bytes):
+        return OVER_QUOTA
     options.prefix_bytes += before_bytes
     if target_id is not None and target_id in connections and connections[target_id].pin():
         options.redirect, target_id = LocalRedirect(target_id, connections), None

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import ClientConnection
 
-_STALL_SECONDS: Final = 2.0
-"""How long both ends may wait for each other. A busy client's event loop may stop for less time; a
-client that blocks often gives up after 5 s."""
-_CHECKS: Final = 4
-"""How often to check within that time."""
+_STALL_SECONDS: Final = 10.0
+"""How long both ends may wait for each other once no more input can be buffered."""
+_FIRST_CHECK_SECONDS: Final = 0.05
+_CHECK_SECONDS: Final = 0.5
+"""A full write buffer is checked at intervals that grow from the first to this."""
 _TCP_INFO: Final = struct.Struct("=24xI92xQ16xI")
 """From `struct tcp_info`: unacknowledged segments, acknowledged bytes and unsent bytes."""
 
@@ -71,11 +71,11 @@ class ClientWatch:
             self._check_after(self._idle_seconds, self._check_use)
 
     def watch_for_stall(self) -> None:
-        """Refuse requests if the client does not read and the server does not either."""
+        """Have input buffered if the client does not read and the server does not either."""
         self._is_in_use = False
         self._has_received()
         self._taken_seconds = self._stalled_seconds = monotonic()
-        self._check_after(_STALL_SECONDS / _CHECKS, self._check_stall)
+        self._check_after(_FIRST_CHECK_SECONDS, self._check_stall)
 
     def watch_for_end(self) -> None:
         """Abort the connection when the client receives nothing more."""
@@ -106,20 +106,28 @@ class ClientWatch:
             self.transport.close()
 
     def _check_stall(self) -> None:
-        now = monotonic()
-        has_received = self._has_received()
-        if has_received:
-            self._taken_seconds = now
-        elif self._idle_seconds and now - self._taken_seconds > self._idle_seconds:
+        connection, now = self._connection, monotonic()
+        if self._has_received():
+            self._taken_seconds = self._stalled_seconds = now
+            connection.buffer_input(False)
+        elif self._is_overdue(now - self._taken_seconds):
             self.transport.abort()
             return
-        is_waiting_for_us = self._connection.is_reading_paused and self._has_unread_input()
-        if has_received or not is_waiting_for_us:
+        elif not (connection.is_reading_paused and self._has_unread_input()):
             self._stalled_seconds = now
-        elif now - self._stalled_seconds >= _STALL_SECONDS:
+        elif now - self._stalled_seconds < _STALL_SECONDS:
+            connection.buffer_input(True)
+        else:
             self._stalled_seconds = now
-            self._connection.refuse_requests()
-        self._check_after(_STALL_SECONDS / _CHECKS, self._check_stall)
+            connection.close_if_stuck()
+        seconds = min(max(now - self._taken_seconds, 2 * _FIRST_CHECK_SECONDS), _CHECK_SECONDS)
+        self._check_after(seconds, self._check_stall)
+
+    def _is_overdue(self, seconds: float) -> bool:
+        """Return whether to give up on a client that has received nothing for so long."""
+        if self._connection.is_killed:
+            return seconds > self._linger_seconds
+        return 0 < self._idle_seconds < seconds and not self._connection.is_subscribed
 
     def _check_end(self) -> None:
         if self._has_received():

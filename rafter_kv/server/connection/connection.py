@@ -29,7 +29,6 @@ from rafter_kv.server.connection.queueing import queue_commands
 from rafter_kv.server.connection.refusals import (
     refuse_large_requests,
     refuse_long_keys,
-    refuse_unread,
 )
 from rafter_kv.server.connection.reply_queue import COMMAND_BYTES, ReplyQueue, free_replies
 from rafter_kv.server.connection.routes import (
@@ -39,8 +38,15 @@ from rafter_kv.server.connection.routes import (
 )
 from rafter_kv.server.connection.shown_commands import show_commands, show_waiting
 from rafter_kv.server.dispatch.relayed_groups import OtherDatabase
-from rafter_kv.server.front_end.client_memory import LARGE_BYTES, NO_ROOM
-from rafter_kv.server.front_end.connection_state import Activity, Client, Event, Login, Stage
+from rafter_kv.server.front_end.client_memory import OVER_QUOTA, WINDOW_BYTES
+from rafter_kv.server.front_end.connection_state import (
+    Client,
+    ConnectionHold,
+    Event,
+    HoldReason,
+    Login,
+    Stage,
+)
 from rafter_kv.server.front_end.front_end import SLOW_SECONDS_MAX, ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
 from rafter_kv.server.transactions.watching import watch_keys
@@ -71,9 +77,11 @@ class RespConnection(ClientConnection):
     """
 
     __slots__ = (
+        "_block_hold",
         "_block_timer",
         "_clients",
         "_dispatcher",
+        "_expected_bytes",
         "_flow",
         "_held_error",
         "_is_flush_scheduled",
@@ -84,6 +92,7 @@ class RespConnection(ClientConnection):
         "_parser",
         "_replies",
         "_send_away",
+        "_traffic_bytes",
         "_unmeasured_bytes",
         "_watched_bytes",
         "restore",
@@ -101,15 +110,18 @@ class RespConnection(ClientConnection):
         self._replies = ReplyQueue(front_end)
         self._flow = FlowControl(self.state, self._replies, limits)
         self._dispatcher = CommandDispatcher(
-            self._replies, self._clients.statistics, front_end.messages.turns
+            self._replies, self._flow, self._clients.statistics, front_end.messages.turns
         )
         self._unmeasured_bytes = self._watched_bytes = 0
+        self._traffic_bytes = 0  # parsed or written
+        self._expected_bytes = 0  # of deferred reads, until their replies are in a slot
         self._loop: asyncio.AbstractEventLoop | None = None
         self._key_bytes_max = limits.key_bytes_max
         self.is_checked = front_end.feature_level < FEATURE_LEVEL
         self._held_error: str | None = None  # a protocol error after the held commands
         self._is_resuming = False  # held input is being dispatched further up the stack
         self._is_flush_scheduled = self._is_push_scheduled = False
+        self._block_hold: ConnectionHold | None = None
         self._block_timer: asyncio.TimerHandle | None = None
         self._send_away: Callable[[ClientConnection], bool] | None = None
         self.restore: Callable[[RespConnection], None] | None = None
@@ -134,56 +146,79 @@ class RespConnection(ClientConnection):
     # Memory -----------------------------------------------------------------------------------
 
     @property
-    def waits_for_server(self) -> bool:
-        slots = self._replies.slots
-        is_executing = bool(slots) and slots[0].waiting > 0 and self.blocked is None
-        return is_executing or self._flow.lacks_memory
+    def moved_bytes(self) -> int:
+        flow = self._flow
+        return self._traffic_bytes + len(flow.unparsed) - flow.buffered_bytes
 
-    def memory_bytes(self) -> int:
-        flow, dispatcher = self._flow, self._dispatcher
+    @property
+    def waits_for_server(self) -> bool:
+        flow = self._flow
+        if flow.is_blocked:
+            return flow.is_buffering and flow.lacks_memory
+        return flow.lacks_memory or (self._has_work() and self.blocked is None)
+
+    def _has_work(self) -> bool:
+        return len(self._replies.slots) > 0 or self._flow.has_backlog
+
+    def measure_memory(self) -> tuple[int, int, int]:
+        flow, replies, dispatcher = self._flow, self._replies, self._dispatcher
         if not self.watched:
             self._watched_bytes = 0
         return (
             self._parser.retained_bytes
             + len(flow.unparsed)
             + dispatcher.held_bytes
-            + COMMAND_BYTES * len(dispatcher.held)
-            + self._replies.memory_bytes(self.has_large_replies)
-            + flow.unsent_bytes
-            + self._watched_bytes
+            + COMMAND_BYTES * (len(dispatcher.held) + replies.commands)
             + (0 if self.queued is None else self.queued.size_bytes)
+            + replies.request_bytes
+            + self._expected_bytes
+            + replies.reply_bytes
+            + flow.buffered_bytes,
+            0 if replies.pushes is None else replies.pushes.count(),
+            self._watched_bytes
             + (0 if self.subscriptions is None else self.subscriptions.size_bytes)
-            + (0 if self.tracking is None else self.tracking.prefix_bytes)
+            + (0 if self.tracking is None else self.tracking.prefix_bytes),
         )
 
-    def restrain(self, is_on: bool) -> None:
-        flow = self._flow
-        flow.restrain(is_on)
-        if flow.lacks_memory and (not is_on or self._clients.memory.may_read_on(self)):
-            flow.lacks_memory = False
+    def regulate(self) -> None:
+        """See `MemoryHolder`. Only a client that must send more to shrink may overdraw."""
+        flow, memory, lacked = self._flow, self._clients.memory, self._flow.lacks_memory
+        is_large = self.counted_bytes > WINDOW_BYTES
+        is_short = is_large and memory.free_bytes <= 0
+        flow.restrain(is_short, self.subscriptions is not None)
+        must_send = flow.is_buffering or not (flow.is_blocked or self._has_work())
+        flow.lacks_memory = not memory.admits(self, 0) if is_large and must_send else is_short
+        if flow.lacks_memory:
+            flow.pause()
+        elif lacked:
             flow.resume_if_free(part=1)
+        if self._dispatcher.can_use_window:
+            self._event_loop().call_soon(self._dispatcher.use_window)
+
+    def may_receive(self, size_bytes: int) -> bool:
+        return not (self.is_gone or self._flow.is_behind) and self._clients.memory.admits(
+            self, size_bytes
+        )
+
+    def expect(self, size_bytes: int) -> None:
+        self._expected_bytes += size_bytes
+        self._note_change(size_bytes)
 
     def cut_off(self, reason: str) -> None:
         self.quit()
-        self._replies.pushes = None
-        self._replies.drop(self.front_end.slices)
+        self._replies.drop()
         self.front_end.report(self, reason)
         self._flow.abort()
 
-    def _measure(self) -> None:
-        self._unmeasured_bytes = 0
-        if self._flow.transport is not None:
+    def _note_change(self, size_bytes: int) -> None:
+        """Measure the memory now, or on the next poll if it has changed only a little."""
+        self._unmeasured_bytes += size_bytes
+        is_due = self._unmeasured_bytes > _UNMEASURED_BYTES_MAX + (self.counted_bytes >> 3)
+        if is_due and not self._is_resuming and self._flow.transport is not None:
+            self._unmeasured_bytes = 0
             self._clients.memory.measure(self)
-
-    def _measure_input(self) -> None:
-        """Measure the memory, and let a large request wait if there is none."""
-        flow, memory = self._flow, self._clients.memory
-        self.progress_seconds = memory.now_seconds
-        self._measure()
-        is_large = flow.is_restrained and self._parser.retained_bytes >= LARGE_BYTES
-        if is_large and not memory.may_read_on(self):
-            flow.lacks_memory = True
-            flow.pause()
+        elif is_due or self.counted_bytes or self.standing_bytes:
+            self._clients.memory.watch(self)
 
     # Events of the loop -----------------------------------------------------------------------
 
@@ -235,7 +270,7 @@ class RespConnection(ClientConnection):
             return
         state.process(Event.CLOSE)
         self._dispatcher.close()
-        self._replies.drop(self.front_end.slices)
+        self._replies.drop()
         self._clients.remove(self.client_id)
         if self.subscriptions is not None:
             self.front_end.messages.forget(self)
@@ -264,8 +299,6 @@ class RespConnection(ClientConnection):
             if max(len(data), parser.resumed_bytes if is_resumed else 0) > self._key_bytes_max:
                 refuse_long_keys(commands, self._key_bytes_max)
             refuse_large_requests(commands, request_bytes, self.front_end)
-            if flow.unread is not None and flow.unread.is_refusing:
-                refuse_unread(self, commands, flow.unread.write_buffer_bytes_max)
             if self.queued is not None:
                 queue_commands(self, commands, 0)
             if self.is_checked:
@@ -282,18 +315,15 @@ class RespConnection(ClientConnection):
                 self._answer_and_close(error)
         if state.is_stranger:
             self._restrain_before_login()
-        self._unmeasured_bytes += len(data) + COMMAND_BYTES * len(commands)
-        if self._unmeasured_bytes > _UNMEASURED_BYTES_MAX + (self.counted_bytes >> 3):
-            self._measure_input()
-        elif self.counted_bytes:
-            clients.memory.watch(self)
+        self._traffic_bytes += len(data)
+        self._note_change(len(data) + COMMAND_BYTES * len(commands))
         flow.pause_if_full()
 
     def eof_received(self) -> bool:
         """Keep a half-closed connection until its requests are answered."""
         state = self.state
         state.process(Event.END_OF_INPUT)
-        if state.activity is Activity.BLOCKED:
+        if self.blocked is not None:
             # Do not wait for `connection_lost`: elements popped until then would be lost.
             self._abandon_blocked()
             return False
@@ -316,35 +346,24 @@ class RespConnection(ClientConnection):
 
     # Input that waits -------------------------------------------------------------------------
 
-    def hold(self) -> None:
-        self.state.process(Event.HOLD)
+    def hold(self, reason: HoldReason) -> ConnectionHold:
         if self.state.is_stranger:
             self._flow.pause()  # others mostly send nothing before the reply: see `_keep_input`
+        return ConnectionHold(self.state, reason, self._resume)
 
     def pause_commands(self) -> None:
         slot = self.own_slot()
         if slot is self._replies.slots[-1] and len(slot.replies) > self.current_position + 1:
-            self.hold()
-            self.call_later(0.0, self.release)
+            self.call_later(0.0, self.hold(HoldReason.TURN).end)
 
     def when_first(self, action: Callable[[], None]) -> None:
-        if not self._replies.slots:
-            action()  # the connection is lost, so nobody waits for replies
-            return
-        self._dispatcher.turn = action
-        self._dispatcher.take_turn()
+        slots = self._replies.slots  # a lost connection has none
+        self._dispatcher.when_answered(action, slots[-1] if slots else None)
 
-    def release(self) -> None:
+    def _resume(self) -> None:
+        """Dispatch the input that has waited for the holds."""
         state, dispatcher = self.state, self._dispatcher
-        self._end_blocking()
-        state.process(Event.RELEASE)
-        if self.few_keys_in is not None and any(x[0].upper() != b"KEYS" for x in dispatcher.held):
-            self.few_keys_in = None  # another command may add any number of keys
-        if dispatcher.postponed is not None:
-            state.process(Event.BARRIER)
-            dispatcher.advance(self)
-            return
-        if state.stage is Stage.CLOSED or self._is_resuming:
+        if state.stage is Stage.CLOSED or state.stage is Stage.HALF_CLOSED or self._is_resuming:
             return
         commands, dispatcher.held = dispatcher.held, []
         if commands:
@@ -352,7 +371,6 @@ class RespConnection(ClientConnection):
             held_bytes, dispatcher.held_bytes = dispatcher.held_bytes, 0
             dispatcher.dispatch_checked(self, commands, held_bytes)
             self._is_resuming = False
-        self.few_keys_in = None  # unparsed input has not been checked
         if not state.is_held and self._held_error is not None:
             self._answer_and_close(self._held_error)
         elif self._flow.unparsed and not state.is_held:
@@ -365,8 +383,8 @@ class RespConnection(ClientConnection):
         flow = self._flow
         is_begun = flow.has_backlog
         flow.unparsed += data
-        self._clients.memory.watch(self)
-        if self.state.activity is not Activity.BLOCKED or len(flow.unparsed) > _CHUNK_BYTES:
+        self._note_change(len(data))
+        if not flow.may_buffer and (self.blocked is None or len(flow.unparsed) > _CHUNK_BYTES):
             flow.pause()
         if not is_begun:
             self.front_end.slices.begin(self._parse_chunks())
@@ -383,6 +401,7 @@ class RespConnection(ClientConnection):
             self._is_resuming = False
             del data[: len(chunk)]  # a bytearray only moves its start, until half of it is gone
             flow.unparsed = data
+            self._note_change(0)
             if state.login is Login.DELAYED and data:
                 self.close_after_replies()  # as for commands in the same chunk
             # Each command and each argument has a line. A chunk within a long value is only kept.
@@ -396,6 +415,8 @@ class RespConnection(ClientConnection):
 
     def _read_on(self) -> None:
         """Resume reading, or close if the client has closed its half and nothing is left."""
+        if self._flow.lacks_memory:
+            self.regulate()  # it may have nothing left to do
         if self.state.client is Client.SENDING or self._flow.has_backlog:
             self._flow.resume_if_free(part=1)
         else:
@@ -406,8 +427,7 @@ class RespConnection(ClientConnection):
     def block(self, waiter: KeyWaiter, timeout_seconds: float | None) -> None:
         state = self.state
         show_waiting(self, self._replies.slots[-1])
-        state.process(Event.BLOCK)
-        self.blocked = waiter
+        self.blocked, self._block_hold = waiter, self.hold(HoldReason.BLOCKING_COMMAND)
         if state.client is not Client.SENDING or not state.is_open:
             # The connection began to close while the command was held back.
             self.call_later(0.0, self.close_after_replies)
@@ -415,6 +435,12 @@ class RespConnection(ClientConnection):
         if len(self._flow.unparsed) <= _CHUNK_BYTES:
             self._flow.resume()  # to see the client go, also after commands that were held
         self.when_first(partial(self._begin_blocking, waiter, timeout_seconds))
+
+    def end_block(self) -> None:
+        hold = self._block_hold
+        assert hold is not None, "a blocking command ends once"
+        self._end_blocking()
+        hold.end()
 
     def may_chain(self) -> bool:
         return self.tracking is None and not self._clients.pause.is_on
@@ -434,16 +460,17 @@ class RespConnection(ClientConnection):
         waiter.begin()
 
     def _end_blocking(self) -> None:
-        self.blocked = self._dispatcher.turn = None
+        self.blocked = self._block_hold = None
+        self._dispatcher.cancel_action()
         if self._block_timer is not None:
             self._block_timer.cancel()
             self._block_timer = None
 
     def _abandon_blocked(self) -> None:
+        """Give up a blocking command. Its hold stays, so the commands behind it never run."""
         waiter = self.blocked
         if waiter is not None:
             self.quit()
-            self.state.process(Event.UNBLOCK)
             self._end_blocking()
             waiter.abandon()
 
@@ -459,41 +486,40 @@ class RespConnection(ClientConnection):
     def slot_completed(self, slot: ReplySlot) -> None:
         if self._dispatcher.reopens(self, slot):
             return
-        replies = self._replies
-        replies.request_bytes -= slot.request_bytes
-        if replies.slots and replies.slots[0] is slot:
+        replies, self._expected_bytes = self._replies, 0
+        replies.count_completed(slot)
+        if replies.slots and replies.slots[0] is slot and not self._flow.is_blocked:
             self._schedule_flush()
         else:
             show_commands(self, slot, monotonic())
             if self.state.stage is Stage.CLOSED:
                 free_replies(slot, self.front_end.slices)
-        if self._flow.unread is not None:
-            show_commands(self, slot, monotonic())
-            self._flow.count_unread(slot)
-            self._clients.memory.watch(self)
-        if self.has_large_replies:
-            self.has_large_replies = replies.is_waiting()
-            self._measure()
-        self._dispatcher.advance(self)
+        self._note_change(slot.request_bytes + slot.held_bytes)
+        self._dispatcher.advance(slot)
+
+    def slot_advanced(self, slot: ReplySlot) -> None:
+        if slot in self._replies.slots:  # and not the slot of a MULTI
+            self._expected_bytes = 0
+            self._replies.count_incomplete(slot)
+            self._note_change(slot.held_bytes)
+            self._schedule_flush()
 
     def flush_replies(self) -> None:
         self._is_flush_scheduled = False
         flow, slots, pushes = self._flow, self._replies.slots, self._replies.pushes
         transport = flow.transport
-        if transport is None or flow.unread is not None or not (slots or pushes is not None):
+        if transport is None or flow.is_blocked or not (slots or pushes is not None):
             return
         data = self._replies.encode(self)
         if data:
             transport.write(data)
-            self._unmeasured_bytes += len(data)
-        if self._unmeasured_bytes > _UNMEASURED_BYTES_MAX + (self.counted_bytes >> 3):
-            self._measure()
-        elif self.counted_bytes:
-            self._clients.memory.watch(self)
+            self._traffic_bytes += len(data)
+        self._note_change(len(data))
+        self._dispatcher.use_window()
         if self.state.stage is Stage.DRAINING and not slots:
             flow.close()
             return
-        if (slots and not slots[0].waiting) or (pushes is not None and pushes.is_ready):
+        if self._replies.is_ready or (pushes is not None and pushes.is_ready):
             # Before the next write, the transport may call `pause_writing`.
             self._event_loop().call_soon(self._schedule_flush)
         if self._send_away is not None:
@@ -510,7 +536,7 @@ class RespConnection(ClientConnection):
         if self.state.is_open:
             self._replies.push_queue().add(data)
             self.check_pushes()
-            if self._flow.unread is not None:
+            if self._flow.is_blocked:
                 self._clients.memory.watch(self)
             elif not self._is_push_scheduled:
                 self._is_push_scheduled = True
@@ -541,11 +567,15 @@ class RespConnection(ClientConnection):
             self._replies.pushes.is_watched = False
             self.check_pushes()
 
-    def refuse_requests(self) -> None:
-        """See `ClientConnection`. If too many refusals wait as well, the connection is aborted."""
-        if not self._flow.begin_refusing():
-            self.front_end.report(self, "it sends requests and reads no replies")
-            self._flow.abort()
+    def buffer_input(self, is_on: bool) -> None:
+        if is_on != self._flow.is_buffering:
+            self._flow.is_buffering = is_on
+            self._clients.memory.measure(self)
+            self._flow.resume_if_free()
+
+    def close_if_stuck(self) -> None:
+        if not (self._flow.may_buffer or self._flow.lacks_memory):
+            self.cut_off("it sends requests and reads no replies")
 
     # Requests of commands ---------------------------------------------------------------------
 
@@ -561,9 +591,9 @@ class RespConnection(ClientConnection):
 
     def watch_keys(self, keys: list[bytes]) -> Result:
         before, size_bytes = len(self.watched), _WATCHED_KEY_BYTES * len(keys) + sum(map(len, keys))
-        if self._clients.memory.refuses(self, size_bytes):
+        if self._clients.memory.is_over_quota(self, size_bytes):
             self.watched[0, b""] = b"0"  # no leader gives this token, so EXEC fails
-            return NO_ROOM
+            return OVER_QUOTA
         result = watch_keys(self, keys)
         added_bytes = size_bytes * (len(self.watched) - before) // len(keys)
         self._watched_bytes = added_bytes + (self._watched_bytes if before else 0)
@@ -655,7 +685,7 @@ class RespConnection(ClientConnection):
 
     def _may_leave(self) -> bool:
         state, flow = self.state, self._flow
-        if flow.transport is None or flow.transport.is_closing() or flow.unread is not None:
+        if flow.transport is None or flow.transport.is_closing() or flow.is_blocked:
             return False
         if not state.is_open or state.client is not Client.SENDING or flow.has_backlog:
             return False

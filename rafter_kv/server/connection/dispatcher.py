@@ -13,8 +13,6 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.data.command_spec import CommandSpec
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.machine.effects import MESSAGES
-from rafter_kv.data.machine.plain_reads import PLAIN_READS
-from rafter_kv.data.state.databases import split_database
 from rafter_kv.results import Result, wrong_arity
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.connection.command_order import (
@@ -24,6 +22,7 @@ from rafter_kv.server.connection.command_order import (
     is_ordered,
 )
 from rafter_kv.server.connection.execution import run_handler, submit_held
+from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.connection.queueing import queue_commands
 from rafter_kv.server.connection.refusals import (
     answer_unroutable,
@@ -32,7 +31,7 @@ from rafter_kv.server.connection.refusals import (
     take_paused,
     valid_route,
 )
-from rafter_kv.server.connection.reply_queue import ReplyQueue, free_replies
+from rafter_kv.server.connection.reply_queue import ReplyQueue
 from rafter_kv.server.connection.routes import ROUTES, Route, counted_name, find_route
 from rafter_kv.server.connection.sampled_commands import note_keys, sample_command
 from rafter_kv.server.connection.shown_commands import shows_scripts
@@ -44,9 +43,8 @@ from rafter_kv.server.connection.tracked_commands import (
     valid_spec,
 )
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_run
-from rafter_kv.server.front_end.client_memory import NO_ROOM
-from rafter_kv.server.front_end.connection_state import Activity, Event, Stage
-from rafter_kv.server.front_end.front_end import ClientConnection
+from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
+from rafter_kv.server.front_end.front_end import ALL_COMMANDS, ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction import Step
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
@@ -57,28 +55,31 @@ _LEVEL_POLL_SECONDS: Final = 0.02
 _LEVEL_POLLS_MAX: Final = 250
 """A client waits for a higher feature level for five seconds in all."""
 
-FAILURES_MAX: Final = 30
-_REPEATABLE: Final = PLAIN_READS | {b"PING", b"ECHO"}
-
 
 class CommandDispatcher:
     """Its methods take the connection, since a reference to that would be a cycle."""
 
     __slots__ = (
+        "_flow",
         "_messages",
+        "_next_action",
+        "_own_slot",
         "_replies",
         "_statistics",
         "_turns",
+        "_window_hold",
         "get_route",
         "held",
         "held_bytes",
         "level_polls",
         "order",
-        "postponed",
-        "turn",
     )
 
-    def __init__(self, replies: ReplyQueue, statistics: ClientStatistics, turns: Turns) -> None:
+    def __init__(
+        self, replies: ReplyQueue, flow: FlowControl, statistics: ClientStatistics, turns: Turns
+    ) -> None:
+        self._flow = flow
+        self._window_hold: ConnectionHold | None = None
         self._turns = turns
         self._replies = replies
         self._statistics = statistics
@@ -87,13 +88,12 @@ class CommandDispatcher:
         """The commands that wait while the connection is held."""
         self.held_bytes = 0
         """Their size, unless an earlier slot has counted it."""
-        self.postponed: PostponedReads | None = None
         self.level_polls = 0
         self.order: CommandOrder | None = None
         """Set while commands may go to several groups."""
         self._messages: DeferredMessages | None = None
-        self.turn: Callable[[], None] | None = None
-        """Called when the commands before the current one are answered."""
+        self._next_action: Callable[[], None] | None = None
+        self._own_slot: ReplySlot | None = None
 
     @property
     def has_waiting(self) -> bool:
@@ -102,7 +102,8 @@ class CommandDispatcher:
 
     def close(self) -> None:
         """Forget what waits, which refers to the connection."""
-        self.order = self._messages = self.turn = self.postponed = None
+        self.order = self._messages = self._window_hold = None
+        self.cancel_action()
 
     def dispatch_checked(
         self, connection: ClientConnection, commands: list[list[bytes]], request_bytes: int
@@ -128,14 +129,14 @@ class CommandDispatcher:
         self.held += waiting + paused + after_login
         if connection.state.is_held:
             return
-        connection.hold()
         if waiting:
             self.level_polls += 1
-            connection.call_later(_LEVEL_POLL_SECONDS, partial(_end_wait, connection))
+            hold = connection.hold(HoldReason.FEATURE_LEVEL)
+            connection.call_later(_LEVEL_POLL_SECONDS, hold.end)
         elif paused:
-            pause.wait(partial(_end_wait, connection))
+            pause.wait(connection.hold(HoldReason.CLIENT_PAUSE).end)
         else:
-            connection.call_later(0.0, connection.release)
+            connection.call_later(0.0, connection.hold(HoldReason.TURN).end)
 
     def dispatch(
         self, connection: ClientConnection, commands: list[list[bytes]], request_bytes: int
@@ -149,16 +150,18 @@ class CommandDispatcher:
         only_group = self._choose_order(connection)
         while True:
             if self._turns.is_over():
-                connection.hold()
                 self.held, self.held_bytes = commands, request_bytes
-                self._turns.wait(partial(_end_wait, connection))
+                self._turns.wait(connection.hold(HoldReason.TURN).end)
+                return
+            if not self._flow.may_dispatch:
+                self.held, self.held_bytes = commands, request_bytes
+                self._window_hold = connection.hold(HoldReason.WINDOW)
                 return
             order = self.order
             is_alone = self._is_barrier(connection, commands[0])
             if is_alone and replies.is_waiting():
-                state.process(Event.BARRIER)
-                connection.hold()
                 self.held, self.held_bytes = commands, request_bytes
+                self.when_answered(connection.hold(HoldReason.EARLIER_COMMANDS).end, None)
                 return
             if is_alone and order is not None:
                 order.fence()
@@ -190,10 +193,6 @@ class CommandDispatcher:
         """Take a complete slot; return whether it waits again, for its deferred messages."""
         order, messages = self.order, self._messages
         slots = self._replies.slots
-        if slot.kept_count >= 0:
-            discard_taken(connection, self._replies, slot)
-        if connection.has_large_replies:
-            self._postpone(connection, slot)
         if connection.tracking is not None and slots and slots[-1] is slot:
             end_blocked_read(connection)
         if order is not None:
@@ -206,8 +205,8 @@ class CommandDispatcher:
         messages.send()
         return True
 
-    def advance(self, connection: ClientConnection) -> None:
-        """Start the commands and messages that waited for the completed slots."""
+    def advance(self, slot: ReplySlot) -> None:
+        """Start the commands and messages that waited for a slot, which is complete."""
         order, messages = self.order, self._messages
         if messages is not None:
             messages.send()
@@ -215,60 +214,39 @@ class CommandDispatcher:
                 self._messages = None
         if order is not None:
             order.advance()
-        if self.turn is not None:
-            self.take_turn()
-        elif connection.state.activity is Activity.AT_BARRIER and not self._replies.is_waiting():
-            if self.postponed is None:
-                connection.release()
-            else:
-                self._end_step(connection, self.postponed)
+        if self._next_action is not None:
+            self._act_if_answered()
+        if self._window_hold is not None:
+            if has_outage(slot.replies):  # or each window would wait for a timeout of its own
+                self._replies.window = ALL_COMMANDS
+            self.use_window()
 
-    def _postpone(self, connection: ClientConnection, slot: ReplySlot) -> None:
-        """Hold the reads of a slot whose replies have found no room, and all after them."""
-        postponed = self.postponed
-        if postponed is not None and postponed.is_final:
-            return
-        commands = take_back(connection, self._replies, slot)
-        if not commands:
-            return
-        if postponed is None:
-            now_seconds = connection.front_end.clients.memory.now_seconds
-            postponed = self.postponed = PostponedReads(now_seconds)
-        postponed.count += len(commands)
-        postponed.has_failed = True
-        self.held = commands + self.held
-        connection.state.process(Event.BARRIER)
+    @property
+    def can_use_window(self) -> bool:
+        """Whether commands wait for the window, and that has room."""
+        return self._window_hold is not None and self._flow.may_dispatch
 
-    def _end_step(self, connection: ClientConnection, postponed: PostponedReads) -> None:
-        memory = connection.front_end.clients.memory
-        if not postponed.count:
-            self.postponed = None
-            connection.release()
-        elif postponed.end_step(memory.now_seconds) and memory.may_pass():
-            self._repeat(connection, False)
-        else:
-            memory.wait(partial(self._repeat, connection), postponed.since_seconds)
+    def use_window(self) -> None:
+        """Dispatch the commands that wait for the window, if that has room."""
+        hold = self._window_hold
+        if hold is not None and self._flow.may_dispatch:
+            self._window_hold = None
+            hold.end()
 
-    def _repeat(self, connection: ClientConnection, is_futile: bool) -> None:
-        """Dispatch the next of the postponed reads. The connection stays at its barrier."""
-        postponed, state = self.postponed, connection.state
-        if postponed is None or not state.is_open:
-            return
-        count = postponed.begin_step(is_futile)
-        commands, rest, rest_bytes = self.held[:count], self.held[count:], self.held_bytes
-        self.held = []
-        state.process(Event.RELEASE)
-        self.dispatch_checked(connection, commands, 0)
-        postponed.count += len(self.held)
-        self.held, self.held_bytes = self.held + rest, rest_bytes
-        state.process(Event.BARRIER)
-        self.advance(connection)
+    def when_answered(self, action: Callable[[], None], besides: ReplySlot | None) -> None:
+        """Call `action` once all slots but one are complete. The connection must be held."""
+        assert self._next_action is None, "a held connection dispatches nothing else"
+        self._next_action, self._own_slot = action, besides
+        self._act_if_answered()
 
-    def take_turn(self) -> None:
-        """Call `turn` if only the last slot lacks replies."""
-        action = self.turn
-        if action is not None and not self._replies.is_waiting(self._replies.slots[-1]):
-            self.turn = None
+    def cancel_action(self) -> None:
+        """Undo `when_answered`."""
+        self._next_action = self._own_slot = None
+
+    def _act_if_answered(self) -> None:
+        action = self._next_action
+        if action is not None and not self._replies.is_waiting(self._own_slot):
+            self.cancel_action()
             action()
 
     def _choose_order(self, connection: ClientConnection) -> int:
@@ -294,13 +272,15 @@ class CommandDispatcher:
         only_group: int,
     ) -> tuple[int, int]:
         """Dispatch the commands that fit a slot; return how many, and how many are answered."""
-        groups, commands = connection.groups, slot.requests
+        groups, commands, replies = connection.groups, slot.requests, self._replies
         submit, group_by_slot = groups.submit, groups.group_by_slot
         get_route, sampler = self.get_route, self._statistics.command_sampler
         position, answered = -1, 0
         for command in commands:
             position += 1
             route = get_route(command[0]) or (find_route(command[0]) if command[0] else None)
+            if route is not None and route[6] and not replies.enter_window(slot, position):
+                return position, answered
             if connection.tracking is not None and not track(connection, route, command):
                 return position or submit_scripts(connection, slot, 0), answered
             if route is None or not route[1] <= len(command) <= route[2]:
@@ -308,7 +288,7 @@ class CommandDispatcher:
                     return position, answered
                 answered += 1
                 continue
-            name, _, _, key_position, is_write, spec = route
+            name, _, _, key_position, is_write, spec, _ = route
             command[0] = name
             if key_position and (len(command) <= ARGUMENTS_PER_PART_MAX or spec.division is None):
                 sample_command(sampler, connection, command, commands)
@@ -409,14 +389,10 @@ def _scatter(
 
 def _wait_for_backlog(connection: ClientConnection) -> None:
     """Hold a publisher whose message waits, so that its pipeline does not delay all others."""
-    go_on = partial(connection.call_later, 0.0, partial(_end_wait, connection))
-    if connection.front_end.messages.after_backlog(go_on):
-        connection.hold()
-
-
-def _end_wait(connection: ClientConnection) -> None:
-    if connection.state.stage is not Stage.HALF_CLOSED:
-        connection.release()
+    hub = connection.front_end.messages
+    if hub.backlog.works:
+        hold = connection.hold(HoldReason.MESSAGES)
+        hub.after_backlog(partial(connection.call_later, 0.0, hold.end))
 
 
 def _end_http(connection: ClientConnection, slot: ReplySlot) -> None:
@@ -496,90 +472,6 @@ class DeferredMessages:
         self._is_sending = False
         if due:
             self.send()  # replies may have let further commands run
-
-
-class PostponedReads:
-    """The first `count` held commands: reads whose replies found no room; see `client_memory`.
-
-    They are repeated in steps that double from one command, so that few replies are built in vain.
-
-    A plain read may be executed later, provided that all commands after it are too. So this works
-    unless the client has sent another kind of command behind it. Then it gets the refusal.
-    """
-
-    __slots__ = ("count", "failures", "has_failed", "is_final", "since_seconds", "step")
-
-    def __init__(self, now_seconds: float) -> None:
-        self.count = 0
-        self.step = 1
-        self.since_seconds = now_seconds
-        self.failures = 0
-        self.has_failed = False
-        """Whether a reply of the current step was dropped."""
-        self.is_final = False
-        """Whether refusals go to the client."""
-
-    def end_step(self, now_seconds: float) -> bool:
-        """Choose the size of the next step; return whether the last one has succeeded."""
-        has_failed, self.has_failed = self.has_failed, False
-        if has_failed:
-            self.step, self.failures = 1, self.failures + 1
-        else:
-            self.step, self.failures, self.since_seconds = 2 * self.step, 0, now_seconds
-        return not has_failed
-
-    def begin_step(self, is_futile: bool) -> int:
-        """Return how many commands to repeat now."""
-        self.is_final = self.is_final or is_futile or self.failures >= FAILURES_MAX
-        count = self.count if self.is_final else min(self.step, self.count)
-        self.count -= count
-        return count
-
-
-def take_back(
-    connection: ClientConnection, replies: ReplyQueue, slot: ReplySlot
-) -> list[list[bytes]]:
-    """Return the commands from a complete slot's first refusal on, if all can be repeated.
-
-    Their replies are discarded. The slots stay in the queue, since pushes may wait for them.
-    """
-    state, tracking = connection.state, connection.tracking
-    if not state.is_open or state.activity is Activity.BLOCKED or NO_ROOM not in slot.replies:
-        return []
-    if (tracking is not None and tracking.mode) or slot not in replies.slots:
-        return []  # CLIENT CACHING has applied to the first attempt only
-    first = slot.replies.index(NO_ROOM)
-    slots = [*replies.slots][replies.slots.index(slot) :]
-    commands: list[list[bytes]] = []
-    for each in slots:
-        end = len(each.replies) if each.kept_count < 0 else each.kept_count
-        if end and (type(each) is not ReplySlot or each.is_shortened or len(each.requests) < end):
-            return []
-        for request in each.requests[first if each is slot else 0 : end]:
-            command = [*split_database(request)[1]]
-            if command[0] not in _REPEATABLE:
-                return []
-            commands.append(command)
-    for each in slots:
-        each.kept_count = first if each is slot else 0
-        if not each.waiting:
-            discard_taken(connection, replies, each)
-    return commands
-
-
-def discard_taken(connection: ClientConnection, replies: ReplyQueue, slot: ReplySlot) -> None:
-    """Remove the replies to the commands that were taken back from a slot, once it is complete."""
-    count = slot.kept_count
-    kept = slot.replies[:count]
-    del slot.replies[:count]
-    replies.commands -= len(slot.replies)
-    free_replies(slot, connection.front_end.slices)
-    slot.replies[:] = kept
-    slot.held_bytes = -1
-    if not count:
-        slot.command, slot.commands = b"", None
-    elif slot.commands is not None:
-        del slot.commands[count:]
 
 
 def submit_scripts(connection: ClientConnection, slot: ReplySlot, first: int) -> int:

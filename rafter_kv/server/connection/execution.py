@@ -28,7 +28,7 @@ from rafter_kv.server.connection.shown_commands import show_commands, shows_scri
 from rafter_kv.server.connection.slot_rules import is_small
 from rafter_kv.server.connection.tracked_commands import marks_writes, track_transaction
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX
-from rafter_kv.server.front_end.connection_state import Stage
+from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason, Stage
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
@@ -67,32 +67,30 @@ def run_handler(
 
 def submit_held(connection: ClientConnection, steps: list[Step], is_tracked: bool = False) -> None:
     """Execute commands after the earlier ones are answered, and hold the connection meanwhile."""
-    transaction = Transaction(connection, steps, partial(_release, connection))
+    hold = connection.hold(HoldReason.COMMAND)
+    transaction = Transaction(connection, steps, partial(_end_hold, hold))
     transaction.user = connection.user.packed_rules
     slot = steps[0].slot
     if is_tracked:
         track_transaction(connection, transaction)
     if shows_scripts(connection) and isinstance(slot, ReplySlot):
         watch_scripts(connection, transaction, slot)
-    connection.hold()
     connection.when_first(partial(connection.front_end.coordinator.submit, transaction))
 
 
-def _release(connection: ClientConnection, _outcome: Outcome) -> None:
-    connection.release()
+def _end_hold(hold: ConnectionHold, _outcome: Outcome) -> None:
+    hold.end()
 
 
 def execute_alone(
     connection: ClientConnection, command: list[bytes], slot: ReplySlot, position: int
 ) -> None:
-    """See `CommandSource.execute_alone`. The connection may be held already."""
+    """See `CommandSource.execute_alone`."""
     if connection.can_execute_alone():
         command[0] = _spec_of(command).name
         submit_held(connection, [Step(connection.database, command, slot, position)])
-        return
-    deliver((slot,), (position,), (CROSS_SLOT,))
-    if connection.state.is_held:
-        connection.release()
+    else:
+        deliver((slot,), (position,), (CROSS_SLOT,))
 
 
 def execute_queued(connection: ClientConnection, order: CommandOrder | None) -> Result:
@@ -114,7 +112,7 @@ def execute_queued(connection: ClientConnection, order: CommandOrder | None) -> 
     transaction = Transaction(connection, [], execution.end)
     transaction.watched, transaction.is_atomic = watched, True
     if len(commands) > STEPS_AT_ONCE_MAX:
-        connection.hold()
+        execution.hold = connection.hold(HoldReason.COMMAND)
         front_end.slices.begin_soon(execution.submit_in_slices(transaction, revoked))
         return PENDING
     execution.sort_commands(transaction.steps, revoked, 0, len(commands))
@@ -139,7 +137,6 @@ class _Execution(ReplySlot):
 
     __slots__ = (
         "_client",
-        "_holds",
         "_is_flat",
         "_is_interactive",
         "_large",
@@ -149,6 +146,7 @@ class _Execution(ReplySlot):
         "_protocols",
         "_selected",
         "_slot",
+        "hold",
     )
 
     def __init__(self, connection: ClientConnection, commands: list[list[bytes]]) -> None:
@@ -160,7 +158,7 @@ class _Execution(ReplySlot):
         self._is_flat = True  # whether no reply is an array
         self._protocols: list[int] = []  # of the replies, if HELLO has changed it
         self._messages: dict[int, list[list[bytes]]] | None = None
-        self._holds = False
+        self.hold: ConnectionHold | None = None
         self._selected, self._is_interactive = connection.database, -1  # see `sort_commands`
         self.waiting += 1  # until the transaction has ended
         self.requests = commands
@@ -212,17 +210,16 @@ class _Execution(ReplySlot):
         connection, front_end = self._client, self._client.front_end
         has_reports = self._prepare(transaction)
         is_plain = plan(transaction, front_end.table, front_end.feature_level).is_plain
-        self._holds = has_reports or bool(self._own) or not is_plain
-        if self._holds:
-            connection.hold()
-        if not self._holds or (is_plain and transaction.steps):
+        if has_reports or self._own or not is_plain:
+            self.hold = connection.hold(HoldReason.COMMAND)
+        if self.hold is None or (is_plain and transaction.steps):
             front_end.coordinator.submit(transaction)
         else:
             connection.when_first(partial(front_end.coordinator.submit, transaction))
 
     def submit_in_slices(self, transaction: Transaction, revoked: dict[int, str] | None) -> Work:
         """Sort many commands and start their transaction. The connection is held."""
-        self._holds, count = True, len(self.requests)
+        count = len(self.requests)
         for begin in range(0, count, STEPS_PER_PAGE):
             end = min(begin + STEPS_PER_PAGE, count)
             self.sort_commands(transaction.steps, revoked, begin, end)
@@ -266,10 +263,10 @@ class _Execution(ReplySlot):
                     return
                 self._answer_own(position)
             self._count_end()
-        if self._holds and is_in_handler:
-            connection.call_later(0.0, connection.release)
-        elif self._holds:
-            connection.release()
+        if self.hold is not None and is_in_handler:
+            connection.call_later(0.0, self.hold.end)
+        elif self.hold is not None:
+            self.hold.end()
 
     def _end_in_slices(self, own: list[int], messages: dict[int, list[list[bytes]]]) -> Work:
         """Run the connection's own commands, with the messages of each script in between."""
@@ -283,7 +280,8 @@ class _Execution(ReplySlot):
                 hub.tell(channel, message, CHANNEL_KINDS[name])
                 yield 1
         self._count_end()
-        self._client.release()
+        if self.hold is not None:
+            self.hold.end()
 
     def _count_end(self) -> None:
         self.waiting -= 1

@@ -1,17 +1,15 @@
-"""Back pressure: when a connection reads requests, and how its socket is closed."""
+"""Back pressure: when a connection reads and executes requests, and how its socket is closed."""
 
 from __future__ import annotations
 
 import asyncio
 from typing import Final
 
-from rafter_kv.resp.reply_encoding import held_bytes
 from rafter_kv.server.connection.client_watch import ClientWatch
 from rafter_kv.server.connection.reply_queue import ReplyQueue
-from rafter_kv.server.front_end.client_memory import LARGE_BYTES
+from rafter_kv.server.front_end.client_memory import SMALL_BYTES, WINDOW_BYTES
 from rafter_kv.server.front_end.connection_state import Client, ConnectionState, Event, Login, Stage
 from rafter_kv.server.front_end.front_end import ClientLimits
-from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 
 _FACTOR: Final = 4
 """Waiting replies may hold this many times the bytes of the write buffer."""
@@ -20,41 +18,33 @@ _FACTOR: Final = 4
 class FlowControl:
     """Pauses, resumes and closes the transport of a connection.
 
-    Requests are read as long as unanswered requests and unread replies stay within their limits.
-    Most clients read replies only after they have sent all requests, so reading must not stop for
-    good while a client does not read.
+    Commands are dispatched while the window of the `ReplyQueue` has room, and the client keeps up
+    with its replies. Requests are read while they can be dispatched. But many clients read only
+    after they have sent a whole pipeline: while both ends wait, input is buffered instead.
     """
 
     __slots__ = (
-        "_bytes_max",
-        "_commands_max",
-        "_limits",
-        "_replies",
-        "_state",
-        "is_paused",
-        "is_restrained",
-        "lacks_memory",
-        "transport",
-        "unparsed",
-        "unread",
-        "watch",
-    )
+        "_is_restrained", "_limits", "_replies", "_state", "_write_buffer_bytes_max", "is_blocked",
+        "is_buffering", "is_paused", "lacks_memory", "transport", "unparsed", "watch",
+    )  # fmt: skip
 
     def __init__(self, state: ConnectionState, replies: ReplyQueue, limits: ClientLimits) -> None:
         self._state = state
         self._replies = replies
         self._limits = limits
-        self._commands_max = limits.unanswered_commands_max
-        self._bytes_max = limits.unanswered_bytes_max
+        self._write_buffer_bytes_max = limits.write_buffer_bytes_max
+        self._is_restrained = False
         self.transport: asyncio.Transport | None = None
         self.watch: ClientWatch | None = None
         self.unparsed = bytearray()
-        self.unread: UnreadReplies | None = None
-        """Set while the write buffer is full."""
         self.is_paused = False
-        self.is_restrained = False
+        """Whether the socket is not read."""
+        self.is_blocked = False
+        """Whether the write buffer is full."""
+        self.is_buffering = False
+        """Whether the client waits to send more, although the write buffer is full."""
         self.lacks_memory = False
-        """Whether the rest of a large request has to wait."""
+        """Whether further input has to wait for the client budget."""
 
     @property
     def has_backlog(self) -> bool:
@@ -62,34 +52,64 @@ class FlowControl:
         return self._state.is_held or len(self.unparsed) > 0
 
     @property
+    def buffered_bytes(self) -> int:
+        """Bytes in the write buffer."""
+        return 0 if self.transport is None else self.transport.get_write_buffer_size()
+
+    @property
     def unsent_bytes(self) -> int:
         """Bytes of replies and pushes that the client has not taken yet."""
-        if self.transport is None:
-            return 0
         pushes = self._replies.pushes
-        waiting_bytes = 0 if pushes is None else pushes.waiting_bytes
-        return self.transport.get_write_buffer_size() + waiting_bytes
+        return self.buffered_bytes + (0 if pushes is None else pushes.waiting_bytes)
 
-    def restrain(self, is_on: bool) -> None:
-        """Lower the limits of requests and of the write buffer to a minimum, or restore them."""
-        transport, limits = self.transport, self._limits
-        if is_on == self.is_restrained or transport is None or transport.is_closing():
+    @property
+    def is_behind(self) -> bool:
+        """Whether the client has to read before it gets more replies."""
+        replies = self._replies
+        if self._is_restrained:
+            is_much = replies.reply_bytes + self.buffered_bytes > WINDOW_BYTES
+        else:
+            is_much = replies.reply_bytes > _FACTOR * self._limits.write_buffer_bytes_max
+        return is_much and (self.is_blocked or replies.is_ready)
+
+    @property
+    def may_dispatch(self) -> bool:
+        """Whether further commands may be executed."""
+        if self._replies.awaited >= self._replies.window or self.is_behind:
+            return False
+        return not (self.is_buffering and self._is_full(1))
+
+    @property
+    def may_buffer(self) -> bool:
+        """Whether input is read although it has to wait."""
+        has_space = len(self.unparsed) < self._limits.query_buffer_bytes_max
+        return self.is_buffering and has_space and not self.lacks_memory
+
+    def restrain(self, is_on: bool, shares_messages: bool) -> None:
+        """Limit the unread replies to the window, or restore the normal limits.
+
+        Messages are shared only until they are written, so subscribers get a small buffer too.
+        """
+        transport, high = self.transport, self._limits.write_buffer_bytes_max
+        self._is_restrained = is_on
+        if is_on or shares_messages:
+            high = min(high, SMALL_BYTES)
+        if high == self._write_buffer_bytes_max or transport is None or transport.is_closing():
             return
-        if self._state.is_stranger or self._state.client is Client.GONE:
-            return
-        self.is_restrained = is_on
-        self._bytes_max, high = limits.unanswered_bytes_max, limits.write_buffer_bytes_max
-        if is_on:
-            self._bytes_max, high = min(self._bytes_max, LARGE_BYTES), min(high, LARGE_BYTES)
-        if self.unread is not None:
-            self.unread.is_restrained = is_on
-        transport.set_write_buffer_limits(high=high)
-        self.resume_if_free()
+        if not (self._state.is_stranger or self._state.client is Client.GONE):
+            self._write_buffer_bytes_max = high
+            transport.set_write_buffer_limits(high=high)
+
+    def _is_full(self, part: int) -> bool:
+        replies, limits = self._replies, self._limits
+        return (
+            replies.commands * part > limits.unanswered_commands_max
+            or replies.request_bytes * part > limits.unanswered_bytes_max
+        )
 
     def pause_if_full(self) -> None:
         """Stop reading if too many requests are unanswered."""
-        replies = self._replies
-        if replies.commands > self._commands_max or replies.request_bytes > self._bytes_max:
+        if self._is_full(1) and not self.may_buffer:
             self.pause()
 
     def pause(self) -> None:
@@ -100,14 +120,9 @@ class FlowControl:
 
     def resume_if_free(self, part: int = 2) -> None:
         """Resume reading if the unanswered requests are below the limits divided by `part`."""
-        if (
-            self.is_paused
-            and self._state.login is not Login.DELAYED
-            and not (self.has_backlog or self.lacks_memory)
-            and self._replies.commands <= self._commands_max // part
-            and self._replies.request_bytes <= self._bytes_max // part
-            and not (self.unread is not None and self.unread.is_full)
-        ):
+        if not self.is_paused or self._state.login is Login.DELAYED:
+            return
+        if self.may_buffer or not (self.has_backlog or self.lacks_memory or self._is_full(part)):
             self.resume()
 
     def resume(self) -> None:
@@ -119,48 +134,16 @@ class FlowControl:
 
     def writing_paused(self) -> None:
         """Let replies wait: the write buffer is full."""
-        self.unread = UnreadReplies(self._limits.write_buffer_bytes_max)
-        self.unread.is_restrained = self.is_restrained
-        for slot in self._replies.slots:
-            if not slot.waiting:
-                self.count_unread(slot)
+        self.is_blocked = True
         if self.watch is not None and self._state.stage is not Stage.HALF_CLOSED:
             self.watch.watch_for_stall()
 
     def writing_resumed(self) -> None:
         """Undo `writing_paused`."""
-        self.unread = None
-        self._commands_max = self._limits.unanswered_commands_max
+        self.is_blocked = self.is_buffering = False
         if self.watch is not None and self._state.stage is not Stage.HALF_CLOSED:
             self.watch.watch_for_idleness()
         self.resume_if_free()
-
-    def count_unread(self, slot: ReplySlot) -> None:
-        """Count the replies of a complete slot that cannot be sent now."""
-        assert self.unread is not None
-        self.unread.add(slot)
-        if self.unread.is_full:
-            self.pause()
-        else:
-            self.resume_if_free()
-
-    def begin_refusing(self) -> bool:
-        """Read requests only to refuse them, so that the client gets to read its replies.
-
-        Returns False if that was tried already.
-        """
-        unread = self.unread
-        assert unread is not None
-        if self.has_backlog:
-            return True  # commands that were read before come first
-        if unread.is_refusing:
-            return False
-        # Otherwise reading resumes when the requests are executed, whether the client reads or not.
-        if unread.is_full or self._replies.commands > self._commands_max // 2:
-            unread.is_refusing = True
-            self._commands_max += self._replies.commands
-            self.resume()
-        return True
 
     def close(self) -> None:
         """End the connection so that the client gets to read the last replies.
@@ -170,7 +153,7 @@ class FlowControl:
         discarded until the client closes, or makes no progress for a while.
         """
         transport, watch = self.transport, self.watch
-        self._replies.pushes = None
+        self._replies.drop_pushes()
         if transport is None or transport.is_closing() or self._state.stage is Stage.HALF_CLOSED:
             return
         if watch is None or not transport.can_write_eof():
@@ -194,40 +177,3 @@ class FlowControl:
         if self.watch is not None:
             self.watch.end()
         self.transport = self.watch = None
-
-
-class UnreadReplies:
-    """The replies that wait behind the full write buffer of one connection.
-
-    Most clients read replies only after they have sent all requests. If the server stopped reading,
-    both ends would wait for each other. So it executes the requests and keeps the replies, up to a
-    limit.
-    """
-
-    __slots__ = (
-        "_bytes_max",
-        "_waiting_bytes",
-        "is_refusing",
-        "is_restrained",
-        "write_buffer_bytes_max",
-    )
-
-    def __init__(self, write_buffer_bytes_max: int) -> None:
-        self.write_buffer_bytes_max = write_buffer_bytes_max
-        self.is_refusing = False
-        """Whether the limit is reached and further requests are refused."""
-        self.is_restrained = False
-        """Whether the node has no memory for further replies."""
-        self._bytes_max = _FACTOR * write_buffer_bytes_max
-        self._waiting_bytes = 0
-
-    @property
-    def is_full(self) -> bool:
-        """Whether further requests should only be refused."""
-        return (
-            self.is_restrained or self._waiting_bytes > self._bytes_max
-        ) and not self.is_refusing
-
-    def add(self, slot: ReplySlot) -> None:
-        """Count the replies of a complete slot that were not sent."""
-        self._waiting_bytes += held_bytes(slot.replies[slot.replies_sent :])

@@ -12,7 +12,6 @@ from rafter_kv.server.commands.local_command import find_subcommand
 from rafter_kv.server.commands.table import commands_with
 from rafter_kv.server.connection.refusals import level_refusal, refuse_forbidden
 from rafter_kv.server.connection.routes import ROUTES, find_route
-from rafter_kv.server.front_end.client_memory import LARGE_BYTES, NO_ROOM
 
 if TYPE_CHECKING:
     from rafter_kv.data.command_spec import CommandSpec
@@ -39,14 +38,13 @@ def queue_commands(connection: ClientConnection, commands: list[list[bytes]], fi
     front_end = connection.front_end
     knows_all = front_end.feature_level >= FEATURE_LEVEL
     get_route = ROUTES.get
-    is_full = queued.size_bytes >= LARGE_BYTES and front_end.clients.memory.refuses(connection)
     for position in range(first, len(commands)):
         command = commands[position]
         route = get_route(command[0]) or find_route(command[0])
         if route is None:
             queued.refuse()
             continue
-        name, least, most, key_position, _, spec = route
+        name, least, most, key_position, _, spec, _ = route
         if not least <= len(command) <= most:
             queued.refuse()
             if name == b"EXEC":
@@ -66,7 +64,7 @@ def queue_commands(connection: ClientConnection, commands: list[list[bytes]], fi
         error = None if key_position and knows_all else _check(front_end, spec, command)
         if error is None and not queued.is_refused:
             command[0] = name
-            error = NO_ROOM if is_full else queued.add(command)
+            error = queued.add(command)
         if error is None:
             commands[position] = _QUEUED
         else:

@@ -79,19 +79,6 @@ def refuse_large_requests(
             )
 
 
-def refuse_unread(connection: ClientConnection, commands: list[list[bytes]], limit: int) -> None:
-    """Refuse all commands but MULTI and those that end a transaction: the client does not read."""
-    if connection.queued is not None:
-        connection.queued.refuse()
-    refusal = RefusedCommand(
-        f"-ERR not executed: more than {limit} bytes of replies wait until the client reads them"
-    )
-    for position, command in enumerate(commands):
-        route = valid_route(command)
-        if route is not None and route[0] not in _TRANSACTION_MARKS:
-            commands[position] = refusal
-
-
 def refuse_above_level(
     commands: list[list[bytes]], front_end: FrontEnd, may_wait: bool
 ) -> list[list[bytes]]:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections import deque
+from itertools import islice
 from time import monotonic
 from typing import Final
 
-from rafter_core.slices import Slices
+from rafter_core.slices import STEPS_PER_SLICE, Slices, Work
 from rafter_kv.resp.reply_encoding import CHUNK_BYTES, ERRORS, encode_into, memory_bytes
 from rafter_kv.results import LongResult
 from rafter_kv.server.connection.shown_commands import show_commands
+from rafter_kv.server.front_end.client_memory import WINDOW_BYTES, ClientMemory
 from rafter_kv.server.front_end.connection_state import Event
 from rafter_kv.server.front_end.front_end import (
     SLOW_PART,
@@ -18,10 +20,14 @@ from rafter_kv.server.front_end.front_end import (
     FrontEnd,
     silent_slot,
 )
-from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot, SilentSlot
 
 COMMAND_BYTES: Final = 256
 """The memory of a parsed command and its place in a slot, besides its bytes."""
+
+WINDOW_COMMANDS_FIRST: Final = 32
+WINDOW_COMMANDS_MAX: Final = 256
+"""A window lets this many commands with replies of unknown size be executed at a time."""
 
 _BYTES_PER_WRITE: Final = 1024 * 1024
 
@@ -29,10 +35,14 @@ _BYTES_PER_WRITE: Final = 1024 * 1024
 class ReplyQueue:
     """The commands of one read share a slot. A slot leaves when it and all before are complete."""
 
-    __slots__ = ("_push_bytes_max", "_statistics", "commands", "pushes", "request_bytes", "slots")
+    __slots__ = (
+        "_memory", "_push_bytes_max", "_slices", "_statistics", "awaited", "commands", "pushes",
+        "reply_bytes", "request_bytes", "slots", "window",
+    )  # fmt: skip
 
     def __init__(self, front_end: FrontEnd) -> None:
         self._statistics = front_end.clients.statistics
+        self._memory, self._slices = front_end.clients.memory, front_end.slices
         self._push_bytes_max = front_end.limits.subscriber_bytes_max
         self.slots: deque[ReplySlot] = deque()
         self.pushes: PushQueue | None = None
@@ -40,29 +50,63 @@ class ReplyQueue:
         """Those whose replies are not encoded yet."""
         self.request_bytes = 0
         """The size of the requests that are being executed."""
+        self.reply_bytes = 0
+        """The sum of `held_bytes` of the slots."""
+        self.awaited = 0
+        """The sum of `window_count` of the incomplete slots."""
+        self.window = WINDOW_COMMANDS_FIRST
+        """The limit of `awaited`: about as many replies like the last as fit `WINDOW_BYTES`."""
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether a reply can be sent."""
+        slots = self.slots
+        return len(slots) > 0 and (
+            not slots[0].waiting or slots[0].ready_count > slots[0].replies_sent
+        )
 
     def push_queue(self) -> PushQueue:
         """Return `pushes`, which is created when it is first needed."""
         pushes = self.pushes
         if pushes is None:
-            pushes = self.pushes = PushQueue(self._push_bytes_max)
+            pushes = self.pushes = PushQueue(self._push_bytes_max, self._memory)
         return pushes
 
     def is_waiting(self, besides: ReplySlot | None = None) -> bool:
         """Tell whether a slot lacks replies."""
         return any(slot.waiting and slot is not besides for slot in self.slots)
 
-    def memory_bytes(self, has_large_replies: bool) -> int:
-        """Estimate the memory of the slots. Incomplete ones count only with large replies."""
-        total = self.request_bytes + COMMAND_BYTES * self.commands
-        for slot in self.slots:
-            if slot.held_bytes < 0 and not slot.waiting:
-                slot.held_bytes = _distinct_bytes(slot)
-            if not slot.waiting:
-                total += slot.held_bytes
-            elif has_large_replies:
-                total += _distinct_bytes(slot)
-        return total
+    def enter_window(self, slot: ReplySlot, position: int) -> bool:
+        """Count a command whose reply may be large, or return False if it has to wait."""
+        if position and self.awaited >= self.window:
+            return False
+        self.awaited += 1
+        slot.window_count += 1
+        return True
+
+    def count_completed(self, slot: ReplySlot) -> None:
+        """Count the replies of a complete slot in place of its requests, and adjust the window."""
+        self.request_bytes -= slot.request_bytes
+        self._count_replies(slot)
+        count = slot.window_count
+        if count:
+            self.awaited -= count
+            grown = min(max(self.window + 3 * count, WINDOW_COMMANDS_FIRST), WINDOW_COMMANDS_MAX)
+            fitting = WINDOW_BYTES * count // (1 + slot.held_bytes + slot.sent_bytes)
+            self.window = max(1, min(grown, fitting))
+
+    def count_incomplete(self, slot: ReplySlot) -> None:
+        """Count the replies that a slot has so far, and let the first of them be sent."""
+        self._count_replies(slot)
+        if not isinstance(slot, SilentSlot):
+            replies = slot.replies
+            while slot.ready_count < len(replies) and replies[slot.ready_count] is not PENDING:
+                slot.ready_count += 1
+
+    def _count_replies(self, slot: ReplySlot) -> None:
+        size_bytes = memory_bytes(slot.replies)
+        self.reply_bytes += size_bytes - slot.held_bytes
+        slot.held_bytes = size_bytes
 
     def begin_slot(
         self, connection: ClientConnection, requests: list[list[bytes]], request_bytes: int
@@ -73,6 +117,7 @@ class ReplyQueue:
             slot = silent_slot(connection, count, request_bytes)
         else:
             slot = ReplySlot(connection, count, request_bytes)
+        slot.replies = [PENDING] * count
         slot.requests = requests
         slot.began_seconds = connection.last_seconds
         slot.database = connection.database
@@ -99,23 +144,25 @@ class ReplyQueue:
             pushes.take(parts)
         now_seconds = monotonic()
         budget_bytes = CHUNK_BYTES
-        while slots and budget_bytes > 0:
+        while budget_bytes > 0 and self.is_ready:
             slot = slots[0]
-            if slot.waiting:
-                break
-            replies = slot.replies
-            errors_before = ERRORS.total
+            replies, errors_before, bytes_before = slot.replies, ERRORS.total, budget_bytes
+            end = slot.ready_count if slot.waiting else len(replies)
             done, budget_bytes = encode_into(
-                parts, replies, slot.replies_sent, slot.protocol, budget_bytes
+                parts, replies, slot.replies_sent, slot.protocol, budget_bytes, end
             )
             if ERRORS.total != errors_before:
                 slot.has_errors = True
-            if done < len(replies):
+            if done < len(replies) or slot.waiting:
                 slot.sent_up_to(done)
-                if slot.held_bytes > 0:
-                    slot.held_bytes = max(0, slot.held_bytes - sum(map(len, parts)))
+                sent_bytes = bytes_before - budget_bytes if done < end else slot.held_bytes
+                sent_bytes = min(sent_bytes, slot.held_bytes)
+                slot.sent_bytes += sent_bytes
+                slot.held_bytes -= sent_bytes
+                self.reply_bytes -= sent_bytes
                 break
             slots.popleft()
+            self.reply_bytes -= slot.held_bytes
             if pushes is not None:
                 pushes.slot_sent(slot, parts)
             connection.last_seconds = now_seconds  # waiting for a reply is not idle time
@@ -131,15 +178,17 @@ class ReplyQueue:
             statistics.reply_bytes += len(data)
         return data
 
-    def drop(self, slices: Slices) -> None:
-        """Forget all replies."""
+    def drop(self) -> None:
+        """Forget all replies and pushes."""
         while self.slots:
-            free_replies(self.slots.pop(), slices)
+            free_replies(self.slots.pop(), self._slices)
+        self.drop_pushes()
 
-
-def _distinct_bytes(slot: ReplySlot) -> int:
-    """Measure the replies of a slot. Reads of a local key all return the same object."""
-    return memory_bytes([*{id(reply): reply for reply in slot.replies}.values()])
+    def drop_pushes(self) -> None:
+        """Forget all pushes."""
+        pushes, self.pushes = self.pushes, None
+        if pushes is not None and pushes.waiting_bytes:
+            self._slices.begin_soon(pushes.dropping())
 
 
 def free_replies(slot: ReplySlot, slices: Slices) -> None:
@@ -160,14 +209,18 @@ class PushQueue:
     __slots__ = (
         "_barriers",
         "_bytes_max",
+        "_counted",
         "_items",
+        "_memory",
         "_slow_seconds",
         "is_watched",
         "waiting_bytes",
     )
 
-    def __init__(self, bytes_max: int) -> None:
+    def __init__(self, bytes_max: int, memory: ClientMemory) -> None:
         self._bytes_max = bytes_max
+        self._memory = memory
+        self._counted = 0  # the first items, which `memory` knows
         self._items: deque[bytes | ReplySlot] = deque()
         self._barriers: deque[ReplySlot] = deque()  # the slots among the items
         self._slow_seconds = 0.0  # when the backlog exceeded the soft limit, or 0
@@ -208,11 +261,30 @@ class PushQueue:
     def _take_next(self, parts: list[bytes]) -> bool:
         """Append the next push; return True if it is a slot instead, which is dropped."""
         item = self._items.popleft()
+        if self._counted:
+            self._counted -= 1
+            if isinstance(item, bytes):
+                self._memory.count_message(item, -1)
         if not isinstance(item, bytes):
             return True
         parts.append(item)
         self.waiting_bytes -= len(item)
         return False
+
+    def count(self) -> int:
+        """Have the waiting pushes counted, once for all who share them; return their size."""
+        for item in islice(reversed(self._items), len(self._items) - self._counted):
+            if isinstance(item, bytes):
+                self._memory.count_message(item, 1)
+        self._counted = len(self._items)
+        return self.waiting_bytes
+
+    def dropping(self) -> Work:
+        """Discard all items incrementally."""
+        while self._items:
+            for _ in range(min(len(self._items), 8 * STEPS_PER_SLICE)):
+                self._take_next([])
+            yield STEPS_PER_SLICE
 
     def is_much(self, unsent_bytes: int) -> bool:
         """Return whether the unsent bytes exceed a quarter of the limit."""

@@ -14,8 +14,11 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
     from rafter_kv.server.front_end.front_end import ClientConnection
 
-Route: TypeAlias = tuple[bytes, int, int, int, bool, CommandSpec]
-"""(name, least and most arguments with the name, position of the one key or 0, is_write, spec)."""
+Route: TypeAlias = tuple[bytes, int, int, int, bool, CommandSpec, bool]
+"""(name, least and most arguments with the name, position of the one key or 0, is_write, spec,
+whether its reply may be large)."""
+
+_RETURNS_DATA: Final = Trait.DROPPABLE_REPLY | Trait.TAKES_VALUE | Trait.MULTI_POP | Trait.LIST_MOVE
 
 
 def find_route(name: bytes) -> Route | None:
@@ -27,7 +30,16 @@ def _route(spec: CommandSpec) -> Route:
     least = abs(spec.arity)
     most = least if spec.arity > 0 else sys.maxsize
     key_position = spec.first_key if spec.routing is Routing.KEY else 0
-    return spec.name, least, most, key_position, spec.is_write, spec
+    return spec.name, least, most, key_position, spec.is_write, spec, _may_reply_much(spec)
+
+
+def _may_reply_much(spec: CommandSpec) -> bool:
+    """Return whether a command counts against the window. SET rarely has the option GET."""
+    if not spec.is_write:
+        return Trait.INDEPENDENT not in spec.traits
+    returns_fields = spec.name in (b"HGETDEL", b"HGETEX")
+    returns_data = bool(spec.traits & _RETURNS_DATA) and spec.name != b"SET"
+    return returns_data or returns_fields or spec.blocking is not None or spec.group == "scripting"
 
 
 ROUTES: Final[dict[bytes, Route]] = {
@@ -41,7 +53,9 @@ def _restricted(allowed: Container[bytes], refuse: Handler) -> dict[bytes, Route
     """Return routes by canonical name, where `refuse` answers all but the allowed commands."""
     refusal = CommandSpec(name=b"", arity=-1, handler=refuse)
     return {
-        name: ROUTES[name] if name in allowed else (name, *ROUTES[name][1:3], 0, False, refusal)
+        name: ROUTES[name]
+        if name in allowed
+        else (name, *ROUTES[name][1:3], 0, False, refusal, False)
         for name in COMMANDS
     }
 

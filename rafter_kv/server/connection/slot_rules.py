@@ -1,4 +1,14 @@
-"""Which commands of a read may share a reply slot, and which wait for the earlier ones."""
+"""Which commands of a read may share a reply slot, and which wait for the earlier ones.
+
+The commands of a connection take effect in order. A route to a group keeps that order, so a command
+that follows the earlier ones on their route never waits. Any other command starts when the earlier
+ones are answered (`CommandDispatcher.when_answered`), and holds the connection for as long as later
+ones could overtake it. That applies to:
+
+- blocking commands, and transactions that are not routed like a single command. They begin a slot
+  (`needs_own_slot`), and wait once they are planned;
+- every command that cannot join a run or a deferred message, while there may be any (`is_barrier`).
+"""
 
 from __future__ import annotations
 

@@ -454,7 +454,7 @@ class BlockedCommand(KeyWaiter):
         self._groups.key_waits.end(self)
         self._slot.connection.finds_data = not (self._has_waited or is_error(result))
         deliver((self._slot,), (self._position,), (result,))
-        self._slot.connection.release()
+        self._slot.connection.end_block()
 
 
 def _is_transient(result: Result) -> bool:

@@ -19,6 +19,7 @@ from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.scan_walks import ALL_SLOTS
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.server.dispatch.scanning import KeysWalk, expected_slots, scan
+from rafter_kv.server.front_end.connection_state import HoldReason
 from rafter_kv.server.front_end.discovery.topology import groups_in_doubt, own_groups
 from rafter_kv.server.front_end.in_flight.reply_slot import (
     Combine,
@@ -53,16 +54,12 @@ def ask_groups(
     front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
 ) -> int:
     """Submit a command that names no key; return 1 if it is answered already."""
-    if slot.connection.few_keys_in is front_end and spec.name == b"KEYS":
-        _gather(front_end, spec, command, slot, position, front_end.groups)
-        return 0
     is_further_page = spec.routing is Routing.CURSOR and command[1].strip(b"0")
     if is_further_page or not slot.connection.answers_for_shard:
         return _ask(front_end, spec, command, slot, position, front_end.groups)
     in_doubt = groups_in_doubt(front_end.cluster_view())
     if not in_doubt or slot.connection.is_transaction:
         return _ask(front_end, spec, command, slot, position, _of_shard(front_end, spec, slot))
-    slot.connection.hold()
     election = _WaitForLeaders(front_end, spec, command, slot, position, len(in_doubt))
     for part, group in enumerate(in_doubt):
         front_end.submit(group, [b"DBSIZE"], False, election, part)
@@ -93,7 +90,7 @@ class _WaitForLeaders(Replies):
     The connection is held meanwhile, so that later commands take effect later.
     """
 
-    __slots__ = ("_command", "_front_end", "_position", "_slot", "_spec")
+    __slots__ = ("_command", "_front_end", "_hold", "_position", "_slot", "_spec")
 
     def __init__(
         self,
@@ -110,6 +107,7 @@ class _WaitForLeaders(Replies):
         self._command = command
         self._slot = slot
         self._position = position
+        self._hold = slot.connection.hold(HoldReason.COMMAND)
 
     def replans(self) -> bool:
         """See `Replies`. MOVED shows that a group has a leader as well."""
@@ -125,9 +123,7 @@ class _WaitForLeaders(Replies):
             groups = _of_shard(front_end, self._spec, slot)
             if _ask(front_end, self._spec, self._command, slot, position, groups):
                 deliver((slot,), (position,), (slot.replies[position],))
-            elif _is_transaction(front_end, self._spec, slot) or self._spec.name == b"KEYS":
-                return  # these release the connection themselves
-        self.connection.release()
+        self._hold.end()
 
 
 def is_plain_write(front_end: Groups, spec: CommandSpec) -> bool:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from rafter_kv.data.commands.sort import has_valid_options
 from rafter_kv.data.commands.sorted_set_encoding import IS_COMPACT, converting
+from rafter_kv.server.front_end.connection_state import HoldReason
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.slots import slot_of
 
@@ -23,38 +24,22 @@ def sort_read_only(
 ) -> None:
     """Submit a SORT_RO whose keys are all in one group."""
     if has_valid_options(command):
-        holds = not _is_sort_in(groups, group, slot.requests[position + 1 : position + 2])
-        _Conversion(groups, command[1], slot, holds).begin()
+        _Conversion(groups, command[1], slot).begin()
     groups.submit(group, command, False, slot, position)
 
 
-def _is_sort_in(groups: Groups, group: int, following: list[list[bytes]]) -> bool:
-    """Return whether the next command is a valid SORT_RO that uses only this group.
-
-    It need not wait: no encoding changes its result, and its conversion ends after earlier ones.
-    """
-    if not following or len(following[0]) < 2 or following[0][0].upper() != b"SORT_RO":
-        return False
-    command = [b"SORT_RO", *following[0][1:]]
-    return (
-        groups.group_by_slot[slot_of(command[1])] == group
-        and not groups.coordinator.is_needed(command)
-        and has_valid_options(command)
-    )
-
-
 class _Conversion(Replies):
-    """Delays a SORT_RO's reply, and with `holds` later commands, until its key is converted.
+    """Delays a SORT_RO's reply and the commands after it until its key is converted.
 
     If the group refuses the write, as with a full disk, the reply is the same.
     """
 
-    __slots__ = ("_groups", "_holds", "_key", "_slot")
+    __slots__ = ("_groups", "_hold", "_key", "_slot")
 
-    def __init__(self, groups: Groups, key: bytes, slot: ReplySlot, holds: bool) -> None:
+    def __init__(self, groups: Groups, key: bytes, slot: ReplySlot) -> None:
         super().__init__(slot.connection, 1)
         self._groups = groups
-        self._holds = holds
+        self._hold = slot.connection.hold(HoldReason.COMMAND)
         self._key = key
         self._slot = slot
 
@@ -64,8 +49,6 @@ class _Conversion(Replies):
 
     def begin(self) -> None:
         self._slot.waiting += 1
-        if self._holds:
-            self.connection.hold()
         self._groups.submit(self._group, [IS_COMPACT, self._key], False, self, 0)
 
     def complete(self) -> None:
@@ -77,5 +60,4 @@ class _Conversion(Replies):
         self._slot.waiting -= 1
         if not self._slot.waiting:
             self._slot.complete()
-        if self._holds:
-            self.connection.release()
+        self._hold.end()

@@ -13,6 +13,7 @@ from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import Encoder, encode
 from rafter_kv.results import Result
 from rafter_kv.server.commands.slot_walk import Rounds, SlotWalk
+from rafter_kv.server.front_end.connection_state import HoldReason
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import Groups
@@ -82,8 +83,7 @@ class KeysWalk:
     """One KEYS command. It scans the slots that the groups own now, wherever they move.
 
     So it has the guarantees of SCAN. Pages are kept encoded, which takes less memory.
-
-    If the only group fits into one page, and the waiting commands are all KEYS, they need no walk.
+    The connection is held meanwhile.
     """
 
     def __init__(
@@ -96,12 +96,12 @@ class KeysWalk:
         self._slot = slot
         self._position = at
         self._pages: list[Encoded] = []
-        self._count = self._in_flight = self._rounds = 0
+        self._hold = slot.connection.hold(HoldReason.COMMAND)
+        self._count = self._in_flight = 0
         self._error: str | None = None
 
     def begin(self) -> None:
-        """Hold the connection, and ask the first groups."""
-        self._slot.connection.hold()
+        """Ask the first groups."""
         for _ in range(GROUPS_AT_ONCE):
             self._next_group()
 
@@ -114,7 +114,6 @@ class KeysWalk:
 
     def _take(self, keys: list[bytes]) -> bool:
         self._count += len(keys)
-        self._rounds += 1
         if keys:
             self._pages.append(Encoded(encode(keys, 2).partition(b"\n")[2]))  # without the header
         return self._error is None
@@ -127,8 +126,4 @@ class KeysWalk:
             pages, self._pages = self._pages, []
             reply = self._error or Encoder.of_array(self._count, pages, [2] * len(pages))
             deliver((self._slot,), (self._position,), (reply,))
-            source = self._slot.connection
-            if self._rounds == len(self._front_end.groups) == 1 and self._error is None:
-                source.few_keys_in = self._front_end
-            source.release()
-            source.few_keys_in = None
+            self._hold.end()

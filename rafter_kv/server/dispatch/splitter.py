@@ -23,6 +23,7 @@ from rafter_kv.server.dispatch.blocking import block
 from rafter_kv.server.dispatch.keyless import ask_groups, is_plain_write
 from rafter_kv.server.dispatch.read_only_sort import sort_read_only
 from rafter_kv.server.front_end.acl.user import User
+from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
@@ -163,8 +164,8 @@ def scatter(
             slot.replies[position] = wrong_arity(spec.name)
             return 1
         if spec.division is not None or spec.routing in SPLIT_BY_KEYS:
-            slot.connection.hold()
-            front_end.slices.begin(_submit_large(front_end, spec, command, slot, position))
+            hold = slot.connection.hold(HoldReason.COMMAND)
+            front_end.slices.begin(_submit_large(front_end, spec, command, slot, position, hold))
             return 0
     if spec.is_keyless:
         return ask_groups(front_end, spec, command, slot, position)
@@ -216,23 +217,27 @@ def _submit_small(
 
 
 def _submit_large(
-    front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
+    front_end: Groups,
+    spec: CommandSpec,
+    command: list[bytes],
+    slot: ReplySlot,
+    position: int,
+    hold: ConnectionHold,
 ) -> Work:
-    source = slot.connection
     while True:
         table = front_end.table
         split = yield from splitting(spec, command, table.group_by_slot, front_end.feature_level)
         if front_end.table is table:
             break
     if len(split.by_group) > 1 and _becomes_transaction(spec, slot):
-        source.execute_alone(slot, position, command)  # which releases the connection
-        return
-    gather, first = LargeGather(slot, position, split, spec.is_write, front_end.slices), 0
-    for group, parts in [*split.by_group.items()]:
-        front_end.submit_together(group, parts, spec.is_write, gather, first)
-        first += len(parts)
-    command.clear()  # so that the arguments are freed with the subcommands
-    source.release()
+        slot.connection.execute_alone(slot, position, command)
+    else:
+        gather, first = LargeGather(slot, position, split, spec.is_write, front_end.slices), 0
+        for group, parts in [*split.by_group.items()]:
+            front_end.submit_together(group, parts, spec.is_write, gather, first)
+            first += len(parts)
+        command.clear()  # so that the arguments are freed with the subcommands
+    hold.end()
 
 
 class LargeGather(Gather):

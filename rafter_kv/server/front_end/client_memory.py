@@ -1,14 +1,16 @@
-"""The memory that the clients of a node hold, and what happens when it exceeds their budget.
+"""The memory that the clients of a node hold, and who waits or is closed when it is short.
 
-Over the budget, a shard does the following, from the mildest to the last resort:
+A connection's *backlog* is its input, its queued transaction, and the replies and messages that it
+has not read. Backlogs share a budget, which is enforced before work is done, never by an error:
 
-- It drops large replies to plain reads. Their connections repeat the reads when there is room.
-- It encodes replies only as fast as their clients read, and reads one large request at a time.
-- It refuses what would stay: queued commands, subscriptions, watched keys and prefixes.
-- It disconnects large clients that make no progress, or that grow although nothing can be delayed.
+- A connection may always grow to its share, which is at least `WINDOW_BYTES`.
+- Beyond that it waits until the budget has room. One connection at a time may overdraw the budget,
+  so that a request or reply of any size gets through.
+- Of the clients that keep a backlog without working it off, the largest are closed.
 
-A connection is measured after some traffic, not for each command. Only the large and the changing
-ones are measured on each poll, so idle connections cost nothing.
+Subscriptions, watched keys and prefixes are *standing state*, which is checked when it is created.
+
+A connection is measured after some traffic, and on each poll while it changes or has a backlog.
 """
 
 from __future__ import annotations
@@ -18,62 +20,80 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from rafter_kv.server.front_end.connection_state import ConnectionState, Stage
+from rafter_kv.server.front_end.connection_state import Client, ConnectionState, Stage
 from rafter_kv.server.front_end.message_hub import Subscriber
 
-NO_ROOM: Final = (
-    "-OOM the clients of this node hold too much memory; try again, or raise maxmemory or "
-    "maxmemory-clients"
+OVER_QUOTA: Final = (
+    "-OOM the clients of this node have too many subscriptions, watched keys and tracking "
+    "prefixes; end some, or raise maxmemory or maxmemory-clients"
 )
 UNLIMITED: Final = 1 << 62
-LARGE_BYTES: Final = 64 << 10
-"""A connection that holds less is neither slowed down nor disconnected."""
-WAIT_SECONDS: Final = 3.0
-"""Postponed reads get their last attempt when no memory has been freed for this long."""
-STALL_SECONDS: Final = 10.0
-"""How long a client may hold memory that others need, without any progress."""
-_CONFIGURED_STALL_SECONDS: Final = 2.0
-_URGENT_SECONDS: Final = 1.0
-_READER_SECONDS: Final = 0.3
-"""A client that stops within a large request for this long gives way to the next."""
+WINDOW_BYTES: Final = 1 << 20
+"""The backlog that a connection may have whatever others do."""
+SMALL_BYTES: Final = 64 << 10
+"""A connection with a smaller backlog is never closed."""
+STANDING_BYTES_MIN: Final = 256 << 10
+"""The standing state that a connection may have whatever others do."""
+BYTES_PER_SECOND: Final = 4 << 20
+"""Orders those who wait: each is due when its bytes would have passed at this rate."""
+STALL_SECONDS: Final = 2.0
+"""A client is stalled if it moves less than a quarter of its backlog in this time, and less than
+`BYTES_PER_SECOND`. Time that it waits for the server does not count."""
+_FLOOD_SECONDS: Final = 0.2
+"""The same for a subscriber, which cannot be paused, when the node holds twice its budget."""
+_MESSAGE_BYTES: Final = 128
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MemoryHolder(Subscriber):
-    """A connection, as seen by the budget."""
+    """A connection, as seen by the budget. `ClientMemory` owns the figures."""
 
-    __slots__ = ("counted_bytes", "is_protected", "progress_seconds", "state")
+    __slots__ = (
+        "counted_bytes", "is_protected", "message_bytes", "progress_bytes", "stalled_seconds",
+        "standing_bytes", "state",
+    )  # fmt: skip
 
     def __init__(self, answers_for_shard: bool) -> None:
         super().__init__(answers_for_shard)
         self.state = ConnectionState()
         self.counted_bytes = 0
-        """What `ClientMemory` has last measured."""
-        self.progress_seconds = 0.0
+        """Its backlog without `message_bytes`, which it may share with others."""
+        self.message_bytes = self.standing_bytes = 0
+        self.progress_bytes = 0
+        """`moved_bytes` when `stalled_seconds` was last 0."""
+        self.stalled_seconds = 0.0
         self.is_protected = False
         """CLIENT NO-EVICT."""
 
     @property
-    def retained_bytes(self) -> int:
-        """Bytes of a request that has not arrived completely."""
-        raise NotImplementedError
-
-    @property
-    def write_buffer_bytes(self) -> int:
-        """Reply bytes that the client has not read yet."""
+    def moved_bytes(self) -> int:
+        """The bytes that the client has sent or taken so far."""
         raise NotImplementedError
 
     @property
     def waits_for_server(self) -> bool:
-        """Whether the client could not free its memory, even if it wanted to."""
+        """Whether the client could not shrink its backlog, even if it wanted to."""
         raise NotImplementedError
 
-    def memory_bytes(self) -> int:
-        """Estimate the memory of its input, replies, transaction and subscriptions."""
+    @property
+    def is_gone(self) -> bool:
+        """Whether nobody will read its replies."""
+        return self.state.stage is Stage.CLOSED or self.state.client is Client.GONE
+
+    def may_receive(self, size_bytes: int) -> bool:
+        """Return whether it has room for the replies to deferred reads now."""
         raise NotImplementedError
 
-    def restrain(self, is_on: bool) -> None:
-        """Buffer as little as possible, or return to the normal limits."""
+    def expect(self, size_bytes: int) -> None:
+        """Reserve memory for the reply to a deferred read that is being sent."""
+        raise NotImplementedError
+
+    def measure_memory(self) -> tuple[int, int, int]:
+        """Estimate `counted_bytes`, `message_bytes` and `standing_bytes`."""
+        raise NotImplementedError
+
+    def regulate(self) -> None:
+        """Pause or resume, since its backlog or the room for it may have changed."""
         raise NotImplementedError
 
     def cut_off(self, reason: str) -> None:
@@ -81,8 +101,8 @@ class MemoryHolder(Subscriber):
         raise NotImplementedError
 
 
-def _alone(_own_bytes: int) -> int:
-    return 0
+def _alone() -> None:
+    """Do nothing: there are no other shards."""
 
 
 def _unlimited() -> int:
@@ -90,55 +110,30 @@ def _unlimited() -> int:
 
 
 class ClientMemory:
-    """One shard's part of the budget. Without an owner that sets a limit, it only counts."""
+    """One shard's part of the budget. Without an owner that sets limits, it only counts."""
 
     def __init__(self) -> None:
-        self.limit_bytes = UNLIMITED
-        """For the whole node."""
+        self.limit_bytes = self.standing_bytes_max = UNLIMITED
+        """For the backlogs and the standing state of the whole node."""
         self.is_configured = False
         """Whether `maxmemory-clients` sets the limit. Otherwise one client alone may exceed it."""
-        self.exchange: Callable[[int], int] = _alone
-        """Publishes the usage of this shard, and returns that of the others."""
+        self.backlog_bytes = self.standing_bytes = 0
+        self.other_backlog_bytes = self.other_standing_bytes = 0
+        self.exchange: Callable[[], None] = _alone
+        """Publishes the figures of this shard, and updates those of the others."""
         self.spare_bytes: Callable[[], int] = _unlimited
         """Returns the memory that the machine has for a short time, even beyond `maxmemory`."""
-        self.is_full = False
-        """The opposite of the last result of `has_room`."""
-        self.connection_bytes = 0
-        self.arriving_bytes = 0
-        """Replies that have not reached their connections yet."""
-        self.leaving_bytes = 0
-        """Replies of this shard's groups that wait for a link."""
-        self.table_bytes = 0
-        """Tracked keys and queued messages."""
         self.evicted_total = 0
-        self.dropped_total = 0
         self._polled: dict[MemoryHolder, None] = {}
-        self._reader: MemoryHolder | None = None
-        self._waiting: dict[Callable[[bool], None], float] = {}
-        self._wake_count = 1
-        self._polled_bytes = 0
-        self._now_seconds = self._room_seconds = self._freed_seconds = 0.0
-        self._denied_seconds = -_URGENT_SECONDS
+        self._overdrawn: MemoryHolder | None = None
+        self._waiting: dict[MemoryHolder, float] = {}  # to overdraw, and when each is due
+        self._readers: dict[int, int] = {}  # by the identity of a message
+        self._now_seconds = 0.0
 
     @property
-    def own_bytes(self) -> int:
-        """The usage of this shard."""
-        return self.connection_bytes + self.arriving_bytes + self.leaving_bytes + self.table_bytes
-
-    @property
-    def now_seconds(self) -> float:
-        """The time of the last poll."""
-        return self._now_seconds
-
-    def used_bytes(self) -> int:
-        """Return the usage of the node."""
-        own_bytes = self.own_bytes
-        return own_bytes + self.exchange(own_bytes)
-
-    def has_room(self) -> bool:
-        """Return whether the node is below the limit."""
-        self.is_full = self.used_bytes() >= self.limit_bytes
-        return not self.is_full
+    def free_bytes(self) -> int:
+        """What the backlogs of the node leave of the budget; negative if they exceed it."""
+        return self.limit_bytes - self.backlog_bytes - self.other_backlog_bytes
 
     # Measuring --------------------------------------------------------------------------------
 
@@ -148,132 +143,126 @@ class ClientMemory:
             self._polled[connection] = None
 
     def measure(self, connection: MemoryHolder) -> None:
-        """Count what a connection holds now, and slow it down if necessary."""
-        before, size_bytes = connection.counted_bytes, connection.memory_bytes()
-        connection.counted_bytes = size_bytes
-        self.connection_bytes += size_bytes - before
-        is_large = size_bytes >= LARGE_BYTES
-        if size_bytes < before or before < LARGE_BYTES or connection.waits_for_server:
-            connection.progress_seconds = self._now_seconds
-        if is_large or size_bytes != before or connection.write_buffer_bytes:
+        """Count what a connection holds now, and have it `regulate` itself."""
+        before = _backlog_bytes(connection)
+        self._count(connection, connection.measure_memory())
+        size_bytes = _backlog_bytes(connection)
+        if size_bytes >= SMALL_BYTES or size_bytes != before or connection in self._waiting:
             self._polled[connection] = None
         else:
             self._polled.pop(connection, None)
-        if is_large or before >= LARGE_BYTES:
-            if self._reader is connection and connection.retained_bytes < LARGE_BYTES:
-                self._reader = None
-            connection.restrain(not self.has_room() and is_large)
+        if max(size_bytes, before) >= SMALL_BYTES:
+            self.exchange()
+        if self._overdrawn is connection and size_bytes <= WINDOW_BYTES < before:
+            self._end_overdraft()
+        connection.regulate()
 
     def measure_all(self) -> None:
         """Measure the connections that may have changed."""
-        if self._polled:
-            for connection in [*self._polled]:
-                self.measure(connection)
+        for connection in [*self._polled]:
+            self.measure(connection)
 
     def forget(self, connection: MemoryHolder) -> None:
         """Stop counting a closed connection."""
-        self.connection_bytes -= connection.counted_bytes
-        connection.counted_bytes = 0
+        self._count(connection, (0, 0, 0))
         self._polled.pop(connection, None)
-        if self._reader is connection:
-            self._reader = None
+        self._waiting.pop(connection, None)
+        if self._overdrawn is connection:
+            self._end_overdraft()
 
-    # Delaying and refusing --------------------------------------------------------------------
+    def _count(self, connection: MemoryHolder, figures: tuple[int, int, int]) -> None:
+        self.backlog_bytes += figures[0] - connection.counted_bytes
+        self.standing_bytes += figures[2] - connection.standing_bytes
+        connection.counted_bytes, connection.message_bytes, connection.standing_bytes = figures
 
-    def may_read_on(self, connection: MemoryHolder) -> bool:
-        """Return whether a large request may be completed over the limit. One at a time may."""
-        if self._reader is None:
-            self._reader = connection
-            connection.progress_seconds = self._now_seconds
-        return self._reader is connection
+    def count_message(self, message: bytes, readers: int) -> None:
+        """Count that one more connection (1) or one less (-1) keeps an encoded message."""
+        before = self._readers.pop(id(message), 0)
+        if before + readers:
+            self._readers[id(message)] = before + readers
+        if not (before and before + readers):
+            self.backlog_bytes += readers * (len(message) + _MESSAGE_BYTES)
 
-    def refuses(self, connection: MemoryHolder, added_bytes: int = 0) -> bool:
-        """Return whether a connection must not keep any more. Otherwise it is measured soon."""
-        self.watch(connection)
-        own_bytes = connection.counted_bytes + added_bytes
-        if own_bytes < LARGE_BYTES:
-            return False
-        used_bytes = self.used_bytes() + added_bytes
-        is_alone = not self.is_configured and used_bytes - own_bytes <= self.limit_bytes // 2
-        if used_bytes < self.limit_bytes or is_alone:
-            return False
-        self._denied_seconds = self._now_seconds
+    # Admitting --------------------------------------------------------------------------------
+
+    def admits(self, connection: MemoryHolder, added_bytes: int) -> bool:
+        """Return whether a backlog may grow now. If not, ask again when told to `regulate`."""
+        wanted_bytes, waiting = connection.counted_bytes + added_bytes, self._waiting
+        if wanted_bytes > WINDOW_BYTES and self._overdrawn is not connection:
+            self.exchange()
+            share_bytes = self.limit_bytes // (4 * (len(waiting) + 1))
+            if added_bytes >= self.free_bytes and wanted_bytes > share_bytes:
+                self.watch(connection)
+                if self._overdrawn is not None:
+                    due_seconds = self._now_seconds + wanted_bytes / BYTES_PER_SECOND
+                    waiting.setdefault(connection, due_seconds)
+                    return False
+                self._overdrawn = connection
+        waiting.pop(connection, None)
         return True
 
-    def note_dropped_reply(self) -> None:
-        """Count a reply that found no room."""
-        self.dropped_total += 1
-        self._denied_seconds = self._now_seconds
-        self._wake_count = 1
+    def _end_overdraft(self) -> None:
+        waiting, self._overdrawn = self._waiting, None
+        if waiting:
+            first = self._overdrawn = min(waiting, key=waiting.__getitem__)
+            del waiting[first]
+            first.regulate()
 
-    def may_pass(self) -> bool:
-        """Return whether postponed reads need not `wait`."""
-        return not self._waiting and self.has_room()
+    def is_over_quota(self, connection: MemoryHolder, added_bytes: int) -> bool:
+        """Return whether a connection must not add this much standing state."""
+        self.watch(connection)
+        if connection.standing_bytes + added_bytes <= STANDING_BYTES_MIN:
+            return False
+        self._count(connection, connection.measure_memory())
+        self.exchange()
+        used_bytes = self.standing_bytes + self.other_standing_bytes
+        return used_bytes + added_bytes > self.standing_bytes_max
 
-    def wait(self, retry: Callable[[bool], None], since_seconds: float) -> None:
-        """Call `retry` on a poll, the oldest first. Its argument says that waiting is futile."""
-        self._waiting[retry] = since_seconds
+    # Closing ----------------------------------------------------------------------------------
 
-    def poll(self, now_seconds: float, shards: int = 1, is_node_short: bool = False) -> None:
-        """Resume what has waited, or disconnect clients. Call it ten times a second.
-
-        `is_node_short` says that the processes have really grown beyond the node's limit. Clients
-        may share memory that is counted for each, such as a message.
-        """
+    def poll(self, now_seconds: float, shards: int = 1) -> None:
+        """Resume what has waited, and close stalled clients. Call it ten times a second."""
+        seconds = min(now_seconds - self._now_seconds, _FLOOD_SECONDS)  # unless this shard paused
         self._now_seconds = now_seconds
-        reader = self._reader
-        if reader is not None and now_seconds - reader.progress_seconds > _READER_SECONDS:
-            self._reader = None
+        overdrawn = self._overdrawn
         self.measure_all()
-        used_bytes = self.used_bytes()
-        self.is_full = used_bytes >= self.limit_bytes
-        if used_bytes <= self._polled_bytes - LARGE_BYTES:
-            self._freed_seconds = now_seconds
-        if used_bytes > self._polled_bytes or self._freed_seconds == now_seconds:
-            self._polled_bytes = used_bytes
-        if self._waiting:
-            self._wake()
-        if not self.is_full:
-            self._room_seconds = now_seconds
-        elif self.own_bytes >= self.limit_bytes // shards:
-            self._evict(used_bytes - self.limit_bytes, is_node_short)
+        for connection in self._polled:
+            _note_progress(connection, seconds)
+        if self.free_bytes <= 0:
+            self._evict(self.limit_bytes // (2 * shards))
+        if overdrawn is not None and overdrawn is self._overdrawn:
+            is_unused = _backlog_bytes(overdrawn) <= WINDOW_BYTES or self.free_bytes > 0
+            if is_unused or overdrawn.stalled_seconds >= STALL_SECONDS:
+                self._end_overdraft()
 
-    def _wake(self) -> None:
-        """Wake twice as many each time, until a reply is dropped: their sizes are not known."""
-        waiting, count = self._waiting, 0 if self.is_full else self._wake_count
-        self._wake_count = min(self._wake_count + count, len(waiting))
-        for at, retry in enumerate(sorted(waiting, key=waiting.__getitem__)):
-            waited_seconds = self._now_seconds - max(waiting[retry], self._freed_seconds)
-            if at < count or (self.is_full and waited_seconds >= WAIT_SECONDS):
-                del waiting[retry]
-                retry(at >= count)
-
-    # Disconnecting ----------------------------------------------------------------------------
-
-    def _evict(self, excess_bytes: int, is_node_short: bool) -> None:
-        now_seconds, is_configured = self._now_seconds, self.is_configured
-        large = [each for each in self._polled if each.counted_bytes >= LARGE_BYTES]
-        large.sort(key=_counted_bytes, reverse=True)
-        if not large:
-            return
-        beyond_bytes = excess_bytes - large[0].counted_bytes  # one request or reply must fit
-        is_needed = now_seconds - self._denied_seconds <= _URGENT_SECONDS
-        if beyond_bytes <= 0 and not (is_configured or is_needed):
-            return
-        is_urgent = (
-            (is_configured or is_node_short)
-            and beyond_bytes > self.limit_bytes // 4
-            and now_seconds - self._room_seconds >= _URGENT_SECONDS
-        )
-        stall_seconds = _CONFIGURED_STALL_SECONDS if is_configured else STALL_SECONDS
-        for connection in large:
-            is_stalled = now_seconds - connection.progress_seconds >= stall_seconds
-            if excess_bytes >= 0 and (is_urgent or is_stalled) and not connection.is_protected:
-                excess_bytes -= connection.counted_bytes
-                self.evicted_total += 1
-                connection.cut_off("the clients hold too much memory; see maxmemory-clients")
-                self.forget(connection)
+    def _evict(self, kept_bytes: int) -> None:
+        """Close the largest stalled clients until there is room, or they hold only so much."""
+        stalled: list[MemoryHolder] = []
+        is_flooded = self.free_bytes < -self.limit_bytes
+        for connection in self._polled:
+            seconds = _FLOOD_SECONDS if is_flooded and connection.message_bytes else STALL_SECONDS
+            if connection.stalled_seconds >= seconds and not connection.is_protected:
+                stalled.append(connection)
+            else:
+                kept_bytes += connection.counted_bytes
+        for connection in sorted(stalled, key=_backlog_bytes, reverse=True):
+            is_alone = self.free_bytes + _backlog_bytes(connection) > 0
+            is_spared = is_alone and not (self.is_configured or self._waiting)
+            if is_spared or self.free_bytes > 0 or self.backlog_bytes <= kept_bytes:
+                return
+            self.evicted_total += 1
+            connection.cut_off("it has the largest backlog of the clients; see maxmemory-clients")
+            self.forget(connection)
 
 
-def _counted_bytes(connection: MemoryHolder) -> int:
-    return connection.counted_bytes
+def _backlog_bytes(connection: MemoryHolder) -> int:
+    return connection.counted_bytes + connection.message_bytes
+
+
+def _note_progress(connection: MemoryHolder, seconds: float) -> None:
+    size_bytes, moved_bytes = _backlog_bytes(connection), connection.moved_bytes
+    needed_bytes = min(size_bytes // 4, int(STALL_SECONDS * BYTES_PER_SECOND))
+    if size_bytes < SMALL_BYTES or moved_bytes - connection.progress_bytes >= needed_bytes:
+        connection.progress_bytes, connection.stalled_seconds = moved_bytes, 0.0
+    elif not connection.waits_for_server:
+        connection.stalled_seconds += seconds

@@ -1,17 +1,22 @@
 """The state machine of a client's connection. It performs no I/O.
 
-The state has four parts, and each event concerns one of them:
+Each event concerns one of three parts:
 
     stage     OPEN → QUITTING → DRAINING → HALF_CLOSED → CLOSED   (never back)
     client    SENDING → FINISHED → GONE
-    activity  READY ⇄ HELD, AT_BARRIER or BLOCKED
     login     DELAYED ⇄ NEVER → DONE ⇄ REQUIRED
+
+Besides, a connection may have *holds*. It dispatches no command until each has been ended by the
+code that took it. A hold of a closing connection may never end.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum, auto
 from typing import Final
+
+from rafter_core.errors import InvariantError
 
 
 class Stage(Enum):
@@ -36,16 +41,23 @@ class Client(Enum):
     """The socket is lost. The commands that were read are still executed."""
 
 
-class Activity(Enum):
-    """What the next command waits for."""
+class HoldReason(Enum):
+    """What the next command of a connection waits for."""
 
-    READY = auto()
-    HELD = auto()
-    """For the current command, a pause or a timer."""
-    AT_BARRIER = auto()
-    """For the replies to all earlier commands."""
-    BLOCKED = auto()
-    """For a blocking command."""
+    COMMAND = auto()
+    """The current command, which it could otherwise overtake."""
+    BLOCKING_COMMAND = auto()
+    EARLIER_COMMANDS = auto()
+    """The replies to all earlier commands: see `slot_rules`."""
+    WINDOW = auto()
+    """Room for more replies: see `flow_control`."""
+    TURN = auto()
+    """A later iteration of the event loop."""
+    MESSAGES = auto()
+    """The delivery of the messages that the shard has queued."""
+    CLIENT_PAUSE = auto()
+    FEATURE_LEVEL = auto()
+    WRONG_PASSWORD = auto()
 
 
 class Login(Enum):
@@ -68,11 +80,6 @@ class Event(Enum):
     CLOSE = auto()
     END_OF_INPUT = auto()
     CLIENT_LOST = auto()
-    HOLD = auto()
-    BARRIER = auto()
-    BLOCK = auto()
-    UNBLOCK = auto()
-    RELEASE = auto()
     LOG_IN = auto()
     LOG_OUT = auto()
     WRONG_PASSWORD = auto()
@@ -86,11 +93,6 @@ _TRANSITIONS: Final[dict[Event, tuple[list[Enum], Enum]]] = {
     Event.CLOSE: ([*Stage], Stage.CLOSED),
     Event.END_OF_INPUT: ([Client.SENDING], Client.FINISHED),
     Event.CLIENT_LOST: ([*Client], Client.GONE),
-    Event.HOLD: ([Activity.READY], Activity.HELD),
-    Event.BARRIER: ([Activity.READY], Activity.AT_BARRIER),
-    Event.BLOCK: ([Activity.READY, Activity.HELD], Activity.BLOCKED),
-    Event.UNBLOCK: ([Activity.BLOCKED], Activity.HELD),
-    Event.RELEASE: ([*Activity], Activity.READY),
     Event.LOG_IN: ([*Login], Login.DONE),
     Event.LOG_OUT: ([Login.DONE], Login.REQUIRED),
     Event.WRONG_PASSWORD: ([Login.NEVER], Login.DELAYED),
@@ -100,22 +102,20 @@ _TRANSITIONS: Final[dict[Event, tuple[list[Enum], Enum]]] = {
 
 
 class ConnectionState:
-    """Only `process` changes it."""
+    """Only `process` and `ConnectionHold` change it."""
 
-    __slots__ = ("activity", "client", "login", "stage")
+    __slots__ = ("client", "holds", "login", "stage")
 
     def __init__(self) -> None:
         self.stage = Stage.OPEN
         self.client = Client.SENDING
-        self.activity = Activity.READY
+        self.holds: list[HoldReason] = []
         self.login = Login.NEVER
 
     def process(self, event: Event) -> None:
         """Apply an event."""
         sources, target = _TRANSITIONS[event]
-        if isinstance(target, Activity) and self.activity in sources:
-            self.activity = target
-        elif isinstance(target, Stage) and self.stage in sources:
+        if isinstance(target, Stage) and self.stage in sources:
             self.stage = target
         elif isinstance(target, Client) and self.client in sources:
             self.client = target
@@ -130,7 +130,7 @@ class ConnectionState:
     @property
     def is_held(self) -> bool:
         """Whether the next command waits."""
-        return self.activity is not Activity.READY
+        return len(self.holds) > 0
 
     @property
     def is_stranger(self) -> bool:
@@ -141,3 +141,26 @@ class ConnectionState:
     def must_log_in(self) -> bool:
         """Whether only AUTH, HELLO, QUIT and RESET are taken."""
         return self.login is not Login.DONE
+
+
+class ConnectionHold:
+    """Keeps a connection from dispatching commands, from its creation until `end`."""
+
+    __slots__ = ("_resume", "_state", "reason")
+
+    def __init__(
+        self, state: ConnectionState, reason: HoldReason, resume: Callable[[], None]
+    ) -> None:
+        self._state = state
+        self._resume: Callable[[], None] | None = resume
+        self.reason = reason
+        state.holds.append(reason)
+
+    def end(self) -> None:
+        """Let the connection go on, unless it has other holds. Raises InvariantError if ended."""
+        resume, self._resume = self._resume, None
+        if resume is None:
+            raise InvariantError(f"a connection's hold for {self.reason.name} was ended twice")
+        self._state.holds.remove(self.reason)
+        if not self._state.holds:
+            resume()

@@ -53,9 +53,10 @@ class ClientLimits(NamedTuple):
     `unanswered_commands_max` and `unanswered_bytes_max` stop reading from a connection until half
     of them are answered; replies beyond `write_buffer_bytes_max` wait until the client reads.
     `keepalive_seconds` and `idle_seconds` are 0 for never. A connection has no more than
-    `subscriptions_max` subscriptions, and is cut off when more than `subscriber_bytes_max` bytes of
-    messages wait for it. Below feature level 4, `unanswered_bytes_max` also limits each request and
-    transaction, since older nodes have smaller frames.
+    `subscriptions_max` subscriptions, unless that is 0. It is cut off when more than
+    `subscriber_bytes_max` bytes of messages wait for it. Below feature level 4,
+    `unanswered_bytes_max` also limits each request and transaction, since older nodes have smaller
+    frames.
     """
 
     connections_max: int = 10_000
@@ -69,7 +70,7 @@ class ClientLimits(NamedTuple):
     linger_seconds: float = 1.0
     keepalive_seconds: int = 300
     idle_seconds: float = 0.0
-    subscriptions_max: int = 65536
+    subscriptions_max: int = 0
     subscriber_bytes_max: int = 32 * 1024 * 1024
     orders_across_groups: bool = True
     announced_mode: str = "cluster"
@@ -146,6 +147,16 @@ class ClientConnection(MemoryHolder):
             self.listed_slots = slots_of_groups(table, own_groups(self.front_end.cluster_view()))
 
     @property
+    def retained_bytes(self) -> int:
+        """Bytes of a request that has not arrived completely."""
+        raise NotImplementedError
+
+    @property
+    def write_buffer_bytes(self) -> int:
+        """Reply bytes that the client has not read yet."""
+        raise NotImplementedError
+
+    @property
     def unanswered_commands(self) -> int:
         """The commands whose replies have not been handed to the transport."""
         raise NotImplementedError
@@ -215,8 +226,12 @@ class ClientConnection(MemoryHolder):
         """Send all replies that are ready, in one write. Called once per `schedule_flush`."""
         raise NotImplementedError
 
-    def refuse_requests(self) -> None:
-        """Resume reading but refuse all requests, because the client does not read its replies."""
+    def buffer_input(self, is_on: bool) -> None:
+        """Begin or end to read ahead, for a client that reads only when it has sent everything."""
+        raise NotImplementedError
+
+    def close_if_stuck(self) -> None:
+        """Close the connection if `buffer_input` has reached its limit."""
         raise NotImplementedError
 
     def own_slot(self) -> ReplySlot:

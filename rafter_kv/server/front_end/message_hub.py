@@ -176,12 +176,9 @@ class MessageHub:
         count = self.subscriptions.deliver(kind, channel, message)
         return self.forward((kind, channel, message), count, slot, position)
 
-    def after_backlog(self, action: Callable[[], None]) -> bool:
-        """If messages wait to be delivered, call `action` after them, and return True."""
-        if not self.backlog.works:
-            return False
+    def after_backlog(self, action: Callable[[], None]) -> None:
+        """Call `action` after the messages that wait to be delivered."""
         self.backlog.add(_calling(action), 0)
-        return True
 
     def must_wait(self, kind: int, channel: bytes) -> bool:
         """Return whether a message goes to the backlog. Without subscribers it costs little."""

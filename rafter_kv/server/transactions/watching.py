@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -10,6 +11,7 @@ from rafter_kv.costs import pages_of
 from rafter_kv.data.machine.steps import WATCH
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.results import OK, Result
+from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Answers, joined_error
 from rafter_kv.server.front_end.in_flight.transaction import End, Transaction
 from rafter_kv.server.transactions.outcomes import DONE, WATCH_FAILED, outcome_of
@@ -42,8 +44,10 @@ def watch_keys(connection: ClientConnection, keys: list[bytes]) -> Result:
         return OK
     for key in keys:
         watched[database, key] = _NO_TOKEN
-    connection.hold()
-    _ask(connection, keys, connection.own_slot(), connection.current_position)
+    hold = connection.hold(HoldReason.COMMAND)
+    _ask(
+        connection, keys, partial(_reply, connection.own_slot(), connection.current_position, hold)
+    )
     return PENDING
 
 
@@ -62,12 +66,17 @@ def _compare(tokens: list[Result], end: End, replies: list[Result]) -> None:
     end(outcome_of(error) if error else DONE if replies == tokens else WATCH_FAILED)
 
 
-def _ask(connection: ClientConnection, keys: list[bytes], slot: ReplySlot, position: int) -> None:
+def _reply(slot: ReplySlot, position: int, hold: ConnectionHold, result: Result) -> None:
+    deliver((slot,), (position,), (result,))
+    hold.end()
+
+
+def _ask(connection: ClientConnection, keys: list[bytes], reply: Callable[[Result], None]) -> None:
     groups = connection.groups
     parts: dict[int, list[bytes]] = {}
     for key in keys:
         parts.setdefault(groups.group_by_slot[slot_of(key)], []).append(key)
-    take = partial(_take_tokens, connection, [*parts.values()], slot, position)
+    take = partial(_take_tokens, connection, [*parts.values()], reply)
     tokens = Answers(connection, len(parts), take)
     for part, (group, of_group) in enumerate(parts.items()):
         groups.submit(group, [WATCH, *of_group], False, tokens, part)
@@ -76,13 +85,12 @@ def _ask(connection: ClientConnection, keys: list[bytes], slot: ReplySlot, posit
 def _take_tokens(
     client: ClientConnection,
     parts: list[list[bytes]],
-    slot: ReplySlot,
-    position: int,
+    reply: Callable[[Result], None],
     replies: list[Result],
 ) -> None:
     """Keep the tokens from the leaders, for the keys of each group."""
     if MOVED in replies:
-        _ask(client, [key for keys in parts for key in keys], slot, position)
+        _ask(client, [key for keys in parts for key in keys], reply)
         return
     error = joined_error(replies, False)
     if error is None:
@@ -91,5 +99,4 @@ def _take_tokens(
             for key, token in zip(keys, tokens, strict=True):
                 assert isinstance(token, bytes)
                 client.watched[client.database, key] = token
-    deliver((slot,), (position,), (error or OK,))
-    client.release()
+    reply(error or OK)

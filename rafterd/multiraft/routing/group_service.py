@@ -593,10 +593,6 @@ class GroupService(ReplicaListener):
         )
         self._replies.write(request, new_tuple(Reply, fields))
 
-    def has_room_for_replies(self) -> bool:
-        """Return whether the node has memory for another large reply."""
-        return self._replies.has_room()
-
     def keep_alive(self, request: Request) -> None:
         """Tell a router that its request is in progress, so that it neither resends nor fails."""
         self.answer(request, ReplyStatus.DONE, [], request.running, is_last=False)

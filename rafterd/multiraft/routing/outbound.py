@@ -2,11 +2,13 @@
 
 from collections import deque
 from collections.abc import Sequence
+from itertools import accumulate
 from typing import Any, Final
 
 from rafter_core.long_bytes import LongBytes
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion
+from rafterd.multiraft.routing.requests import ReplyLimit
 
 _SHORT_BYTES_MAX: Final = 2 << 20
 _BYTES_PER_SECOND_MIN: Final = 8 << 20
@@ -25,9 +27,11 @@ class OutboundBatch:
         "epoch",
         "first_attempt",
         "first_page_seconds",
+        "granted_bytes",
         "is_local",
         "is_read",
         "is_unit",
+        "limit",
         "locks",
         "lost_with",
         "moved",
@@ -35,6 +39,7 @@ class OutboundBatch:
         "poisoned",
         "poisoned_after",
         "positions",
+        "readers",
         "recalled_attempt",
         "results",
         "route",
@@ -101,6 +106,12 @@ class OutboundBatch:
         self.recalled_attempt = -1
         """The last attempt that the leader has handed back, since it waited for `locks`."""
         self.locks: list[int] = []
+        self.limit: ReplyLimit | None = None
+        """Set if the leader may defer some of its reads."""
+        self.readers: set[object] | None = None
+        """The connections of those reads, once they were needed."""
+        self.granted_bytes = 0
+        """The size of the replies to its reads that were deferred before."""
 
     def has_target(self) -> bool:
         """Return whether the batch has been sent.
@@ -321,6 +332,35 @@ class Route:
         """Reset the waiting time of unsent commands."""
         self.waiting_since_seconds = now_seconds
         self.arrivals.clear()
+
+    def move_to_front(self, is_chosen: list[bool], now_seconds: float) -> int:
+        """Put the chosen commands first, and count them. The others follow as if they arrived now.
+
+        Units must be chosen whole.
+        """
+        if all(is_chosen):
+            return len(is_chosen)
+        if not any(is_chosen):
+            self.restart_wait(now_seconds)
+            return 0
+        chosen_before = [0, *accumulate(map(int, is_chosen))]
+        order = [at for at, is_first in enumerate(is_chosen) if is_first]
+        order += [at for at, is_first in enumerate(is_chosen) if not is_first]
+        sizes = dict(self.units)
+        self.units = [(to, sizes[at]) for to, at in enumerate(order) if at in sizes]
+        if order[0]:
+            self.packed, self.packed_count = [], 0
+        self.commands = [self.commands[at] for at in order]
+        self.slots = [self.slots[at] for at in order]
+        self.positions = [self.positions[at] for at in order]
+        self.writes = [self.writes[at] for at in order]
+        self.recalled_count = chosen_before[min(self.recalled_count, len(order))]
+        arrivals = {chosen_before[count]: seconds for count, seconds in self.arrivals}
+        arrivals[chosen_before[-1]] = now_seconds
+        if 0 in arrivals:
+            self.waiting_since_seconds = arrivals.pop(0)
+        self.arrivals = [*arrivals.items()]
+        return chosen_before[-1]
 
     def count_older(self, seconds: float) -> int:
         """Count the commands that arrived before a time, or in the same tick."""

@@ -9,7 +9,6 @@ Posting copies an item, so a long reply posts only one item per round.
 from collections import deque
 from typing import Final, Protocol
 
-from rafter_core.sessions.session import kept_bytes
 from rafter_transport.payload import Channel
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.engine.raft_sender import PeerLinks
@@ -18,8 +17,6 @@ from rafterd.multiraft.routing.router import Router
 
 WAITING_MAX: Final = 8192
 """Replies that may wait for one link; a router has few batches of each group in flight."""
-
-_BUSY_LINK_BYTES: Final = 1 << 20
 
 NO_SPACE: Final = "-ERR The reply is too large to be sent between shards"
 
@@ -33,9 +30,6 @@ class ReplyLinks(PeerLinks, Protocol):
     def has_pending(self, node: int, shard: int) -> bool:
         """Whether items wait to leave for this shard: there will be more space than now."""
 
-    def pending_bytes(self, node: int, shard: int, /) -> int:
-        """Return the bytes that wait to leave for this shard."""
-
 
 class ReplySender(ReplyWriter):
     """Delivers replies to local and remote routers. Use it only on the shard's loop."""
@@ -45,28 +39,6 @@ class ReplySender(ReplyWriter):
         self._router = router
         self._scheduler = scheduler
         self._waiting: dict[tuple[int, int], deque[Reply]] = {}
-        # For the links that carry long replies: the size of those in `_waiting`.
-        self._waiting_bytes: dict[tuple[int, int], int] = {}
-        router.leaving_bytes = self._leaving_bytes
-
-    def has_room(self) -> bool:
-        return self._router.has_room_for_replies()
-
-    def _leaving_bytes(self) -> int:
-        total = 0
-        for place, waiting_bytes in [*self._waiting_bytes.items()]:
-            pending_bytes = self._links.pending_bytes(*place)
-            if place in self._waiting or pending_bytes > _BUSY_LINK_BYTES:
-                total += waiting_bytes + pending_bytes
-            else:
-                del self._waiting_bytes[place]
-        return total
-
-    def _count(self, place: tuple[int, int], added: Reply | None, removed: Reply | None) -> None:
-        size_bytes = self._waiting_bytes.get(place, 0)
-        size_bytes += 0 if added is None else kept_bytes(added.results)
-        size_bytes -= 0 if removed is None else kept_bytes(removed.results)
-        self._waiting_bytes[place] = size_bytes
 
     def write(self, request: Request, reply: Reply) -> None:
         """Hand a reply to this shard's router, or post it for the next round to flush."""
@@ -84,11 +56,8 @@ class ReplySender(ReplyWriter):
             rest = self._post(node, shard, reply)
             if rest is not None:
                 self._waiting[node, shard] = deque([rest])
-            if rest is not None or not reply.is_last:
-                self._count((node, shard), rest, None)
         elif len(waiting) < WAITING_MAX:
             waiting.append(reply)
-            self._count((node, shard), reply, None)
 
     def send_waiting(self) -> bool:
         """Send replies that waited for space; return whether any were posted.
@@ -105,7 +74,6 @@ class ReplySender(ReplyWriter):
                 rest = self._post(*place, waiting[0])
                 if rest is not waiting[0]:
                     has_sent = True
-                    self._count(place, rest, waiting[0])
                 if rest is not None:
                     waiting[0] = rest
                     break
@@ -133,4 +101,3 @@ class ReplySender(ReplyWriter):
             self.send_waiting()
         else:
             self._waiting.pop((node, shard), None)
-            self._waiting_bytes.pop((node, shard), None)

@@ -20,7 +20,7 @@ REQUEST_FIELDS: Final = 2
 """Fields of a REQUEST item before those of its batch."""
 _PLAIN_FIELDS: Final = 9
 """The epoch may follow them: alone, with a detour, or with the two numbers of a confirmation.
-From level 3, all four may follow, and then the remaining time."""
+From level 3, all four may follow, and then the remaining time; from level 5, a `ReplyLimit` too."""
 BRIEF_LOCK: Final = 0
 """The only result of BLOCKED and RECALLED lists the position of each command that touches a locked
 key, followed by the transaction that has the lock; or by this, if the lock is young."""
@@ -53,6 +53,15 @@ _BLOCKED: Final = int(ReplyStatus.BLOCKED)
 _RECALLED: Final = int(ReplyStatus.RECALLED)
 
 
+class ReplyLimit(NamedTuple):
+    """The replies that a router takes for the reads of a batch. The service may defer others."""
+
+    reply_bytes: int
+    total_bytes: int
+    exempt: list[int]
+    """The positions of the reads that have to be answered in any case."""
+
+
 class Request:
     """One batch at the group's leader.
 
@@ -70,7 +79,7 @@ class Request:
 
     `left_ms` is how much longer its router waits, or 0 for about the whole timeout. A write does
     not start after `start_by_ms` on the leader's monotonic clock. `running` is the position of
-    the command that its keepalives name.
+    the command that its keepalives name. `replied_bytes` count against `limit`.
     """
 
     __slots__ = (
@@ -85,10 +94,12 @@ class Request:
         "keys",
         "keys_batch",
         "left_ms",
+        "limit",
         "opens",
         "origin",
         "prepares",
         "refusal",
+        "replied_bytes",
         "reported_ms",
         "running",
         "size_bytes",
@@ -120,7 +131,8 @@ class Request:
         self.has_scripts = False
         self.timestamp_ms = 0
         self.admitted_ms = 0
-        self.left_ms = self.start_by_ms = self.running = 0
+        self.left_ms = self.start_by_ms = self.running = self.replied_bytes = 0
+        self.limit: ReplyLimit | None = None
         self.keys: dict[bytes, None] | None = None
         self.keys_batch: Batch | None = None
 
@@ -171,10 +183,6 @@ class ReplyWriter:
         """Send `reply`, or a page of it, to the router that made `request`."""
         raise NotImplementedError
 
-    def has_room(self) -> bool:
-        """Return whether the node has memory for another large reply."""
-        return True
-
 
 def not_executed(request: Request, status: ReplyStatus, leader: int, term: int) -> Reply:
     """Return the reply to a request that this process has not executed."""
@@ -193,8 +201,9 @@ def not_executed(request: Request, status: ReplyStatus, leader: int, term: int) 
 def encode_request(request: Request) -> list[Any]:
     """Return the REQUEST item: ticket, attempt, batch, and any epoch, detour or confirmation."""
     item = [request.ticket, request.attempt, *request.batch.to_wire(pack_item)]
-    if request.left_ms:
+    if request.left_ms or request.limit is not None:
         item += [request.epoch, request.detour, *(request.confirmation or (0, 0)), request.left_ms]
+        item += request.limit or ()
     elif request.detour:
         item += [request.epoch, request.detour]
     elif request.confirmation is not None:
@@ -255,6 +264,10 @@ def _request(item: list[Any], batch: Batch, origin: tuple[int, int]) -> Request:
         request.epoch, request.detour = item[-2], item[-1]
     elif len(item) > _PLAIN_FIELDS:
         numbers = item[_PLAIN_FIELDS:]
+        if len(numbers) == 8:
+            if not (_are_numbers(numbers[5:7]) and _are_numbers(numbers[7])):
+                raise PayloadError("a request's reply limit is two sizes and an array of positions")
+            request.limit, numbers = ReplyLimit(numbers[5], numbers[6], numbers[7]), numbers[:5]
         if len(numbers) == 5 and _are_numbers(numbers):
             request.epoch, request.left_ms, request.detour = (
                 numbers[0],

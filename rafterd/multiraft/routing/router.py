@@ -31,7 +31,7 @@ from collections.abc import Callable, Mapping
 from itertools import takewhile
 from typing import Any, Final
 
-from rafter_core.features import CONFIRMATION_LEVEL
+from rafter_core.features import CONFIRMATION_LEVEL, REPLY_LIMIT_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver
@@ -136,8 +136,6 @@ class Router:
         self._boundary: Boundary = _anywhere
         self.errors: dict[str, Outcome] = {}
         """Set by the host: what to deliver in place of the failures above."""
-        self.leaving_bytes: Callable[[], int] = int
-        """Set by the `ReplySender`: returns the size of the replies that wait for a link."""
         self._dirty: list[Route] = []
         # Groups with commands that wait or are in flight, and some that had them lately.
         self._busy: list[Route] = []
@@ -256,11 +254,14 @@ class Router:
                 )
                 and self._leaders.find(route)
             ):
+                count = self._ready_count(route)
+                if not count:
+                    break
                 if route.units and not pack_unit(route):
                     if not route.is_dirty:
                         self._mark(route)
                     break
-                self._form(route)
+                self._form(route, count)
                 self._send_waiting(route)
 
     def _mark(self, route: Route) -> None:
@@ -276,9 +277,9 @@ class Router:
             route.is_busy = True
             self._busy.append(route)
 
-    def _form(self, route: Route) -> None:
+    def _form(self, route: Route, count_max: int) -> None:
         """Form one batch of the oldest commands, which waits to be sent then."""
-        count_max = 1 if self._buggify("router.small_batch") else BATCH_COMMANDS_MAX
+        count_max = 1 if self._buggify("router.small_batch") else min(count_max, BATCH_COMMANDS_MAX)
         recalled_count = route.recalled_count
         count_max = min(count_max, recalled_count or count_max)
         self.newest_ticket += 1
@@ -362,6 +363,8 @@ class Router:
         request = Request(batch, outbound.ticket, outbound.attempt + 1, None)
         request.epoch, request.detour = outbound.epoch, self._detour_of(outbound)
         request.left_ms = self._left_ms(outbound)
+        if not asks_index and (node == self._node or self.feature_level >= REPLY_LIMIT_LEVEL):
+            request.limit = outbound.limit
         if outbound.is_read and node != self._node:
             request.confirmation = self._confirmation(outbound, node)
         if target == (self._node, self._shard):
@@ -689,9 +692,9 @@ class Router:
 
     # Extension points -------------------------------------------------------------------------
 
-    def has_room_for_replies(self) -> bool:
-        """Return whether the node has memory for another large reply."""
-        return True
+    def _ready_count(self, route: Route) -> int:
+        """Return how many of the oldest waiting commands the next batch may take."""
+        return len(route.commands)
 
     def _revisit(self, route: Route) -> None:
         """Handle the batches in flight before forming new ones."""

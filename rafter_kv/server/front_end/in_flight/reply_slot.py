@@ -21,6 +21,7 @@ from rafter_kv.data.commands.scan_walks import Slots
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.results import OK, PagedArray, Result, is_error
+from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter
 from rafter_kv.server.front_end.monitoring.slow_log import shortened
 from rafter_kv.slot_table import MOVED
@@ -48,9 +49,7 @@ class CommandSource:
     __slots__ = (
         "answers_for_shard",
         "expected_slots",
-        "few_keys_in",
         "finds_data",
-        "has_large_replies",
         "is_checked",
         "is_transaction",
         "listed_slots",
@@ -59,12 +58,8 @@ class CommandSource:
 
     def __init__(self, answers_for_shard: bool) -> None:
         self.answers_for_shard = answers_for_shard
-        self.few_keys_in: object = None
-        """While the commands behind a KEYS are dispatched: its `Groups`, if they had few keys."""
         self.finds_data = False
         """Whether its last blocking command has got data without waiting."""
-        self.has_large_replies = False
-        """Set by the router when replies are large, or have found no room."""
         self.is_checked = False
         self.is_transaction = False
         self.listed_slots: Slots = ()
@@ -77,12 +72,15 @@ class CommandSource:
         """Handle a slot that has all its replies. Called by `ReplySlot.complete`."""
         raise NotImplementedError
 
-    def hold(self) -> None:
-        """Execute no later command until `release`."""
+    def slot_advanced(self, slot: ReplySlot) -> None:
+        """Handle a slot that has got some replies, and may wait long for the others."""
+
+    def hold(self, reason: HoldReason) -> ConnectionHold:
+        """Execute no later command until the result is ended."""
         raise NotImplementedError
 
     def block(self, waiter: KeyWaiter, timeout_seconds: float | None) -> None:
-        """Do as `hold` for a blocking command.
+        """Hold the connection for a blocking command, until `end_block`.
 
         The waiter is notified when earlier commands are answered, at its timeout, and when the
         client disconnects.
@@ -113,8 +111,8 @@ class CommandSource:
         """Execute a command as a transaction, since its keys are in several groups."""
         raise NotImplementedError
 
-    def release(self) -> None:
-        """Resume the commands that `hold` has deferred, in order."""
+    def end_block(self) -> None:
+        """Go on with the commands behind a blocking one, which has its reply."""
         raise NotImplementedError
 
 
@@ -176,11 +174,13 @@ class ReplySlot(Replies):
         "held_bytes",
         "is_last",
         "is_shortened",
-        "kept_count",
+        "ready_count",
         "replies_sent",
         "request_bytes",
         "requests",
         "script_calls",
+        "sent_bytes",
+        "window_count",
     )
 
     def __init__(self, connection: CommandSource, count: int, request_bytes: int) -> None:
@@ -197,10 +197,12 @@ class ReplySlot(Replies):
         self.database = 0
         self.has_errors = False
         self.is_shortened = False
-        self.held_bytes = -1
-        """The size of the unsent replies, once it is complete and was measured."""
-        self.kept_count = -1
-        """Unless negative, the commands from here on are repeated later, in another slot."""
+        self.held_bytes = self.sent_bytes = 0
+        """The size of the replies that wait to be sent, and of those that were."""
+        self.ready_count = 0
+        """While it is incomplete: how many of its replies may be sent already."""
+        self.window_count = 0
+        """How many of its commands may have large replies."""
 
     def note(self, position: int, command: bytes) -> None:
         """Remember the name of a command; needless while it is the one in `command`."""

@@ -29,7 +29,7 @@ class Client:
         self.is_reading_paused = False
         self.is_held = False
         self.is_subscribed = False
-        self.refusals = 0
+        self.is_killed = self.is_buffering = False
         self.buffered_bytes = 0
         self.taken_bytes = 0
         self.ends: list[str] = []
@@ -57,8 +57,11 @@ class Client:
 
     # The connection.
 
-    def refuse_requests(self) -> None:
-        self.refusals += 1
+    def buffer_input(self, is_on: bool) -> None:
+        self.is_buffering = is_on
+
+    def close_if_stuck(self) -> None:
+        self.ends.append("stuck")
 
     # The loop.
 
@@ -154,7 +157,7 @@ def test_a_client_that_takes_a_long_reply_is_not_idle_until_it_stops(
     assert client.ends == ["aborted"]
 
 
-def test_requests_are_refused_only_if_both_ends_wait_for_each_other(
+def test_input_is_buffered_only_if_both_ends_wait_for_each_other(
     make_client: Callable[..., Client],
 ) -> None:
     client = make_client()
@@ -162,18 +165,29 @@ def test_requests_are_refused_only_if_both_ends_wait_for_each_other(
     client.buffered_bytes = 1000
     client.far_end.send(b"PING\r\n")
     client.wait(5)
-    assert client.refusals == 0, "its requests are being read"
+    assert not client.is_buffering, "its requests are being read"
     client.is_reading_paused = True
     client.wait(5, taking=100)
-    assert client.refusals == 0, "it reads, if slowly"
+    assert not client.is_buffering, "it reads, if slowly"
     client.own_end.recv(100)
     client.wait(5)
-    assert client.refusals == 0, "it has sent everything"
+    assert not client.is_buffering, "it has sent everything"
     client.far_end.send(b"PING\r\n")
-    client.wait(1.9)
-    assert client.refusals == 0, "it may be about to read"
     client.wait(0.6)
-    assert client.refusals == 1
+    assert client.is_buffering
+    client.wait(9)
+    assert not client.ends, "it may be about to read"
+    client.wait(1.5)
+    assert client.ends == ["stuck"]
+
+
+@pytest.mark.parametrize(("kind", "ends"), [("is_killed", ["aborted"]), ("is_subscribed", [])])
+def test_a_killed_client_must_read_soon_and_a_subscriber_is_never_idle(make_client, kind, ends):
+    client = make_client(10)
+    setattr(client, kind, True)
+    client.watch().watch_for_stall()
+    client.wait(2 if ends else 100)
+    assert client.ends == ends
 
 
 def test_a_client_that_never_reads_is_idle(make_client: Callable[..., Client]) -> None:

@@ -102,48 +102,32 @@ def test_flow_control_also_works_with_tls(tmp_path: Path) -> None:
         exchange_everything(client)
 
 
-@pytest.mark.usefixtures("short_stalls")
-def test_beyond_the_buffer_limits_requests_are_refused_until_the_client_reads(
-    server: FakeServer,
-) -> None:
+def test_beyond_the_buffer_limits_requests_wait_until_the_client_reads(server: FakeServer) -> None:
     with connected(server) as client:
-        client.send(GET * 40 + SET * 40)
-        assert [client.reply() == REPLY for _ in range(40)] == [True] * 40
-        answers = [client.reply() for _ in range(40)]
-        refusal = (
-            b"-ERR not executed: more than %d bytes of replies wait until the client reads them\r\n"
-            % LIMITS.write_buffer_bytes_max
-        )
-        assert refusal in answers
-        assert set(answers) <= {b"+OK\r\n", refusal}
-        assert client.command(b"INCR", b"n") == b":1\r\n"
-        submitted = [command[0] for _, command, _ in server.front_end.submitted]
-        assert submitted.count(b"SET") == 1 + answers.count(b"+OK\r\n")
+        client.send(GET * 80 + SET * 40)
+        assert [command[0] for _, command, _ in server.front_end.submitted].count(b"SET") == 1
+        assert [client.reply() == REPLY for _ in range(80)] == [True] * 80
+        assert [client.reply() for _ in range(40)] == [b"+OK\r\n"] * 40
 
 
-def test_a_client_is_not_refused_because_its_writes_wait_for_the_server(server: FakeServer) -> None:
+def test_a_client_is_not_closed_because_its_writes_wait_for_the_server(server: FakeServer) -> None:
     """A disk that stalled for two seconds was taken for a client beyond its bounds."""
     front_end = server.front_end
     with connected(server) as client, ThreadPoolExecutor(1) as sender:
         connection: Any = next(iter(front_end.clients.connections.values()))
         client.send(GET * 12)
-        wait_for(lambda: connection._flow.unread is not None)
+        wait_for(lambda: connection._flow.is_blocked)
         server.call(front_end.hold)
         sent = sender.submit(client.send, SET * 12)
-        wait_for(
-            lambda: server.call(
-                lambda: connection.is_reading_paused and not connection._flow.unparsed
-            )
-        )
-        server.call(connection.refuse_requests)  # as the watch does after a stall
-        server.call(front_end.release)
         sent.result()
+        server.call(connection.close_if_stuck)  # as the watch does after a stall
+        server.call(front_end.release)
         assert [client.reply() for _ in range(24)] == [REPLY] * 12 + [b"+OK\r\n"] * 12
 
 
 @pytest.mark.usefixtures("short_stalls")
 def test_a_client_that_sends_without_end_and_never_reads_is_cut_off() -> None:
-    limits = LIMITS._replace(unanswered_commands_max=1000)
+    limits = LIMITS._replace(unanswered_commands_max=1000, query_buffer_bytes_max=1 << 20)
     with serving(FakeFrontEnd(limits=limits)) as server, connected(server) as client:
         client.send(GET * 40)
         with pytest.raises(ConnectionError):
@@ -185,7 +169,7 @@ def test_a_large_output_buffer_arrives_whole_before_the_end(
         wait_for(lambda: len(front_end.submitted) > count)
         wait_for(
             lambda: server.call(
-                lambda: connection._flow.unread is not None or not connection._replies.slots
+                lambda: connection._flow.is_blocked or not connection._replies.slots
             )
         )
         assert server.call(connection._flow.transport.get_write_buffer_size) <= limit + 2 * len(

@@ -4,6 +4,7 @@ import pytest
 
 from rafter_kv.server.connection import reply_queue
 from rafter_kv.server.connection.reply_queue import PushQueue
+from rafter_kv.server.front_end.client_memory import ClientMemory
 from rafter_kv.server.front_end.front_end import SLOW_SECONDS_MAX
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.server.front_end.message_hub import Subscriber
@@ -14,7 +15,7 @@ def make_slot() -> ReplySlot:
 
 
 def test_pushes_wait_for_the_slots_before_them() -> None:
-    queue, first, second = PushQueue(100), make_slot(), make_slot()
+    queue, first, second = PushQueue(100, ClientMemory()), make_slot(), make_slot()
     queue.add(b"a")
     queue.wait_for(first)
     queue.add(b"b")
@@ -33,7 +34,7 @@ def test_pushes_wait_for_the_slots_before_them() -> None:
 
 
 def test_a_long_queue_leaves_in_several_writes() -> None:
-    queue = PushQueue(100)
+    queue = PushQueue(100, ClientMemory())
     push = b"x" * (400 << 10)
     for _ in range(5):
         queue.add(push)
@@ -45,7 +46,7 @@ def test_a_long_queue_leaves_in_several_writes() -> None:
 
 
 def test_a_slot_that_is_sent_before_the_pushes_ahead_of_it_holds_up_nothing() -> None:
-    queue, slot = PushQueue(100), make_slot()
+    queue, slot = PushQueue(100, ClientMemory()), make_slot()
     push = b"x" * (1 << 20)
     queue.add(push)
     queue.add(push)
@@ -64,7 +65,7 @@ def test_a_quarter_of_the_limit_may_be_exceeded_for_a_minute(
 ) -> None:
     now = [1000.0]
     monkeypatch.setattr(reply_queue, "monotonic", lambda: now[0])
-    queue = PushQueue(100)
+    queue = PushQueue(100, ClientMemory())
     assert not queue.is_much(25)
     assert queue.is_much(26)
     assert queue.is_too_slow(101)

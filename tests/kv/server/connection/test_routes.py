@@ -34,7 +34,7 @@ def test_no_command_needs_a_level_that_this_version_does_not_know() -> None:
 
 
 def test_routes_say_what_the_specs_say() -> None:
-    for name, least, most, key_position, is_write, spec in ROUTES.values():
+    for name, least, most, key_position, is_write, spec, _ in ROUTES.values():
         assert name == spec.name
         assert spec.accepts(least)
         assert not spec.accepts(least - 1)

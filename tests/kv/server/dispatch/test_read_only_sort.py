@@ -3,7 +3,6 @@
 from rafter_kv.results import OUT_OF_MEMORY, Result
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.support.raw_client import RawClient, request
-from tests.support.waiting import wait_for
 
 SORTED = b"*1\r\n$1\r\n1\r\n"
 
@@ -37,18 +36,10 @@ def test_it_is_answered_although_the_conversion_is_refused() -> None:
         assert client.command(b"OBJECT", b"ENCODING", b"zset") == b"$8\r\nlistpack\r\n"
 
 
-def test_only_the_last_of_several_holds_the_pipeline() -> None:
-    front = FakeFrontEnd(1)
-    with serving(front) as server, RawClient(server.port) as client:
+def test_later_commands_of_a_pipeline_see_the_conversion() -> None:
+    with serving(FakeFrontEnd(1)) as server, RawClient(server.port) as client:
         client.command(b"ZADD", b"{t}zset", b"1", b"1")
         client.command(b"RPUSH", b"{t}list", b"1")
         sorts = request(b"SORT_RO", b"{t}zset") + request(b"sort_ro", b"{t}list")
-        front.hold()
         client.send(sorts + request(b"OBJECT", b"ENCODING", b"{t}zset"))
-        wait_for(lambda: len(front.submitted) == 6, "both sorts are submitted")
-        server.call(front.release)
         assert [client.reply() for _ in range(3)] == [SORTED, SORTED, b"$8\r\nskiplist\r\n"]
-        names = [command[0] for _, command, _ in front.submitted]
-        assert names[2:] == [
-            *[b"RAFTER.ISCOMPACT", b"SORT_RO"] * 2, b"SORT", b"OBJECT|ENCODING",
-        ]  # fmt: skip

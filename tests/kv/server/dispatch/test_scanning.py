@@ -132,23 +132,12 @@ def test_a_group_with_several_ranges_is_counted_once(
         assert client.dbsize() == len(keys_of(OWN))
 
 
-@pytest.mark.parametrize(("count", "walks"), [(10, 1), (3000, 3)])
-def test_pipelined_keys_share_a_walk_of_a_small_keyspace_unless_a_write_is_among_them(
-    count: int, walks: int
-) -> None:
+@pytest.mark.parametrize("count", [10, 3000])
+def test_pipelined_keys_see_the_writes_before_them_and_no_later_ones(count: int) -> None:
     front_end = FakeFrontEnd(1)
     for number in range(count):
         front_end.keyspaces[1].put(b"%d" % number, b"v")
-    only_keys = b"KEYS a\r\nkeys a\r\nKEYS a\r\n", b"*0\r\n" * 3, walks
-    with_writes = (
-        b"KEYS a\r\nKEYS a\r\nSET a 1\r\nKEYS a\r\nDEL a\r\n",
-        b"*0\r\n*0\r\n+OK\r\n*1\r\n$1\r\na\r\n:1\r\n",
-        3,
-    )
+    replies = b"*0\r\n*0\r\n+OK\r\n*1\r\n$1\r\na\r\n:1\r\n*0\r\n"
     with serving(front_end) as server, RawClient(server.port) as client:
-        for commands, replies, expected in (only_keys, with_writes, only_keys):
-            front_end.submitted.clear()
-            client.send(commands)
-            assert client.exactly(len(replies)) == replies
-            asked = [command[:2] for _, command, _ in front_end.submitted]
-            assert asked.count([b"SCAN", b"0"]) == expected
+        client.send(b"KEYS a\r\nkeys a\r\nSET a 1\r\nKEYS a\r\nDEL a\r\nKEYS a\r\n")
+        assert client.exactly(len(replies)) == replies

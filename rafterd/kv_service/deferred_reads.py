@@ -1,0 +1,168 @@
+"""Bounds a batch by its replies: reads with large replies wait in the router for their turn.
+
+A batch carries a `ReplyLimit`. The leader answers a read beyond it with the size of its reply only.
+The router puts that read, and the later ones of its connection, back into the queue. They are sent
+again in fair order, once the connection and the node have room, and are then answered in any case.
+
+A read can be repeated only while no later command of its connection has taken effect. So the limit
+exempts a read that a write follows, and no later batch overtakes a read that may be deferred.
+"""
+
+from collections.abc import Iterable
+from typing import Any, Final, cast
+
+from rafter_kv.resp.reply_encoding import memory_bytes
+from rafter_kv.server.front_end.client_memory import (
+    BYTES_PER_SECOND,
+    WINDOW_BYTES,
+    ClientMemory,
+    MemoryHolder,
+)
+from rafterd.kv_service.detours import MovedCommands
+from rafterd.multiraft.engine.interfaces import Buggify
+from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.multiraft.routing.requests import ReplyLimit, Request
+
+BATCH_REPLY_BYTES: Final = 4 << 20
+"""The reply that reaches this size in sum is the last large one of its batch."""
+_SMALL_BYTES: Final = 4 << 10
+"""A smaller reply is never deferred."""
+_DEFERRED: Final = "?"
+"""Followed by a size, it is the result of a deferred read. No other string begins so."""
+_LOOKAHEAD: Final = 512
+
+
+def within_limit(request: Request, result: object, position: int) -> object:
+    """At the leader: return the result of a command, or that it is deferred."""
+    limit, writes = request.limit, request.batch.write_positions
+    if limit is None or writes is None or result is None or isinstance(result, (int, str)):
+        return result
+    size_bytes = len(result) if type(result) is bytes else memory_bytes([result])
+    fits = size_bytes <= limit.reply_bytes and request.replied_bytes < limit.total_bytes
+    is_small = size_bytes < min(_SMALL_BYTES, limit.reply_bytes)
+    if fits or is_small or position in limit.exempt or position in writes:
+        request.replied_bytes += size_bytes
+        return result
+    return f"{_DEFERRED}{size_bytes}"
+
+
+def is_deferred(result: object) -> bool:
+    """Return whether a result stands for a read that has to be sent again."""
+    return type(result) is str and result.startswith(_DEFERRED)
+
+
+class DeferredReads:
+    """The deferred reads of a router. They stay in the queues of their routes."""
+
+    def __init__(self, buggify: Buggify) -> None:
+        self._buggify = buggify
+        self.memory = ClientMemory()
+        self.waiting: dict[int, tuple[float, int, list[bytes]]] = {}
+        """By identity: when a command is due, the size of its reply, and the command."""
+
+    def set_limit(self, outbound: OutboundBatch, batches: int, may_overlap: bool) -> None:
+        """Give a new batch with reads its limit. So many `batches` of the router are in flight."""
+        slots, commands, waiting = outbound.slots, outbound.batch.commands, self.waiting
+        writes = outbound.batch.write_positions or []
+        # Exempting the reads of a connection with more to send keeps its batches overlapping.
+        later = (
+            {slot.source for slot in outbound.route.slots[:_LOOKAHEAD]} if may_overlap else set()
+        )
+        exempt: list[int] = []
+        left = len(writes)
+        for at in range(len(slots) - 1, -1, -1):
+            source = slots[at].source
+            if left and writes[left - 1] == at:
+                later.add(source)
+                left -= 1
+            elif not isinstance(source, MemoryHolder):  # the server's own reads
+                exempt.append(at)
+            elif waiting and id(commands[at]) in waiting:
+                size_bytes = waiting.pop(id(commands[at]))[1]
+                source.expect(size_bytes)
+                outbound.granted_bytes += size_bytes
+                exempt.append(at)
+            elif later and source in later:
+                exempt.append(at)
+        if len(exempt) + len(writes) < len(slots):
+            size_bytes = max(WINDOW_BYTES, self.memory.free_bytes // (2 * batches))
+            total_bytes = size_bytes if outbound.is_unit else BATCH_REPLY_BYTES
+            if self._buggify("router.small_replies"):
+                size_bytes = 1
+            outbound.limit = ReplyLimit(size_bytes, total_bytes, exempt)
+
+    def requeue(
+        self, outbound: OutboundBatch, results: list[Any], now_seconds: float
+    ) -> set[int] | None:
+        """Queue the reads that an answered batch has deferred again; return their positions."""
+        if not any(is_deferred(result) for result in results):
+            return None
+        again, positions = MovedCommands(now_seconds), set[int]()
+        due: dict[object, float] = {}
+        sizes = [int(each[1:]) if is_deferred(each) else memory_bytes([each]) for each in results]
+        if outbound.is_unit:
+            due[outbound.slots[0].source] = now_seconds
+            sizes = [sum(sizes)] + [0] * (len(sizes) - 1)
+            again.units.append((0, len(sizes)))
+        for at, slot in enumerate(outbound.slots):
+            if slot.source in due or is_deferred(results[at]):
+                command = [*outbound.batch.commands[at]]
+                seconds = due.get(slot.source, now_seconds) + sizes[at] / BYTES_PER_SECOND
+                due[slot.source] = seconds
+                self.waiting[id(command)] = seconds, sizes[at], command
+                again.add(command, slot, outbound.positions[at], False)
+                positions.add(at)
+        again.put_first(outbound.route)
+        return positions
+
+    def arrange(self, route: Route, now_seconds: float, is_urgent: bool) -> int:
+        """Move the commands that may be sent to the front of a queue, and return their number.
+
+        With `is_urgent`, nothing waits for memory.
+        """
+        waiting = self.waiting
+        found = [(waiting[id(x)], at) for at, x in enumerate(route.commands) if id(x) in waiting]
+        total_bytes = sum([each.granted_bytes for each in route.outstanding])
+        granted: dict[object, int] = {}
+        ends: dict[object, int] = {}  # the position from which a connection's commands wait
+        for _, at, size_bytes in sorted([(read[0], at, read[1]) for read, at in found]):
+            source = cast("MemoryHolder", route.slots[at].source)
+            if source in ends or not size_bytes:
+                continue
+            wanted_bytes = granted.get(source, 0) + size_bytes
+            if total_bytes < BATCH_REPLY_BYTES and (is_urgent or source.may_receive(wanted_bytes)):
+                granted[source], total_bytes = wanted_bytes, total_bytes + size_bytes
+            else:
+                ends[source] = at
+        is_sent = [at < ends.get(slot.source, at + 1) for at, slot in enumerate(route.slots)]
+        return route.move_to_front(is_sent, now_seconds)
+
+    def abandoned_in(self, route: Route) -> list[bool]:
+        """Return which commands of a queue are deferred reads that no client waits for."""
+        return [
+            id(command) in self.waiting and cast("MemoryHolder", route.slots[at].source).is_gone
+            for at, command in enumerate(route.commands)
+        ]
+
+    def keep_only(self, routes: Iterable[Route]) -> None:
+        """Forget the reads that have left these queues otherwise than in a batch."""
+        queued = {id(command) for route in routes for command in route.commands}
+        self.waiting = {key: read for key, read in self.waiting.items() if key in queued}
+
+
+def would_overtake(route: Route) -> bool:
+    """Return whether the next batch has a connection with a read in flight that may be deferred."""
+    limited = [each for each in route.outstanding if each.limit is not None]
+    if not limited:
+        return False
+    count = (route.units[0][0] or 1) if route.units else BATCH_COMMANDS_MAX
+    sources = {slot.source for slot in route.slots[:count]}
+    return any(not sources.isdisjoint(_readers(each)) for each in limited)
+
+
+def _readers(outbound: OutboundBatch) -> set[object]:
+    if not outbound.readers and outbound.limit is not None:
+        fixed = {*outbound.limit.exempt, *(outbound.batch.write_positions or [])}
+        outbound.readers = {x.source for at, x in enumerate(outbound.slots) if at not in fixed}
+    return outbound.readers or set()
