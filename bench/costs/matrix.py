@@ -13,6 +13,8 @@ from bench.costs.samples import IN_REDIS, PREPARATION, REFUSED, Sample, Work
 from bench.transactions import cpu_time
 from rafter_kv.client.connection import pack_command
 
+UNPIPELINED = ("KEYS", "SORT_RO")
+"""These hold their connection, so each costs a round of its own."""
 RATIO_MAX = 15
 PIPELINE = 100
 CALLS_PER_SCRIPT = 10
@@ -116,7 +118,7 @@ class Cell(NamedTuple):
     def is_too_slow(self) -> bool:
         """Whether it touches a few members, and exceeds RATIO_MAX."""
         is_few = self.sample.work in (Work.FEW, Work.SEARCH) or self.size <= FEW_MEMBERS
-        return self.ratio > RATIO_MAX and is_few
+        return self.ratio > RATIO_MAX and is_few and self.sample.name not in UNPIPELINED
 
     @property
     def access(self) -> str:

@@ -28,8 +28,8 @@ BATCH_REPLY_BYTES: Final = 4 << 20
 """The reply that reaches this size in sum is the last large one of its batch."""
 _SMALL_BYTES: Final = 4 << 10
 """A smaller reply is never deferred."""
-_DEFERRED: Final = "?"
-"""Followed by a size, it is the result of a deferred read. No other string begins so."""
+_DEFERRED: Final = "?deferred "
+"""Followed by a size, it is the result of a deferred read."""
 _LOOKAHEAD: Final = 512
 
 
@@ -50,6 +50,10 @@ def within_limit(request: Request, result: object, position: int) -> object:
 def is_deferred(result: object) -> bool:
     """Return whether a result stands for a read that has to be sent again."""
     return type(result) is str and result.startswith(_DEFERRED)
+
+
+def _size_of(result: Any) -> int:  # noqa: ANN401 - any result value
+    return int(result.removeprefix(_DEFERRED)) if is_deferred(result) else memory_bytes([result])
 
 
 class DeferredReads:
@@ -76,6 +80,7 @@ class DeferredReads:
             if left and writes[left - 1] == at:
                 later.add(source)
                 left -= 1
+                exempt.append(at)  # the leader may log a script without effects as a read
             elif not isinstance(source, MemoryHolder):  # the server's own reads
                 exempt.append(at)
             elif waiting and id(commands[at]) in waiting:
@@ -85,7 +90,7 @@ class DeferredReads:
                 exempt.append(at)
             elif later and source in later:
                 exempt.append(at)
-        if len(exempt) + len(writes) < len(slots):
+        if len(exempt) < len(slots):
             size_bytes = max(WINDOW_BYTES, self.memory.free_bytes // (2 * batches))
             total_bytes = size_bytes if outbound.is_unit else BATCH_REPLY_BYTES
             if self._buggify("router.small_replies"):
@@ -100,7 +105,7 @@ class DeferredReads:
             return None
         again, positions = MovedCommands(now_seconds), set[int]()
         due: dict[object, float] = {}
-        sizes = [int(each[1:]) if is_deferred(each) else memory_bytes([each]) for each in results]
+        sizes = [_size_of(each) for each in results]
         if outbound.is_unit:
             due[outbound.slots[0].source] = now_seconds
             sizes = [sum(sizes)] + [0] * (len(sizes) - 1)
@@ -163,6 +168,6 @@ def would_overtake(route: Route) -> bool:
 
 def _readers(outbound: OutboundBatch) -> set[object]:
     if not outbound.readers and outbound.limit is not None:
-        fixed = {*outbound.limit.exempt, *(outbound.batch.write_positions or [])}
+        fixed = set(outbound.limit.exempt)
         outbound.readers = {x.source for at, x in enumerate(outbound.slots) if at not in fixed}
     return outbound.readers or set()

@@ -1,7 +1,7 @@
-"""What clients make grow stays within one budget; they are delayed or refused before they lose
-their connection."""
+"""Clients wait for the memory that they share, and those that do not free it are disconnected."""
 
 import contextlib
+import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -94,7 +94,7 @@ def test_thirty_large_replies_all_arrive_within_the_memory_limit(
             assert grown_bytes <= limit_bytes * 4 // 3 + size_bytes, grown_bytes // MIB
 
 
-def test_repeated_reads_keep_their_order_and_database(node, admin):
+def test_deferred_reads_keep_their_order_and_database(node, admin):
     admin.config_set("maxmemory-clients", "1mb")
     lists = {b"%d" % number: [b"%d" % number * 1000] * 1500 for number in range(6)}
     with redis.Redis(port=node.client_port, db=3, socket_timeout=60) as client:
@@ -108,13 +108,51 @@ def test_repeated_reads_keep_their_order_and_database(node, admin):
     assert admin.info("commandstats")["cmdstat_lrange"]["calls"] == 6
 
 
-def test_a_read_without_room_is_refused_rather_than_repeated_after_a_later_write(node, admin):
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_reads_beyond_the_budget_get_their_replies_before_a_later_write(node, admin, is_atomic):
     fill_hash(admin, 2 * MIB)
     admin.config_set("maxmemory-clients", "1mb")
-    pipeline = admin.pipeline(transaction=False).hgetall("big").hgetall("big").delete("big")
-    first, second, deleted = pipeline.execute(raise_on_error=False)
-    assert (len(first), deleted) == (200, 1)
-    assert isinstance(second, redis.OutOfMemoryError)
+    pipeline = admin.pipeline(transaction=is_atomic).hgetall("big").hgetall("big").delete("big")
+    first, second, deleted = pipeline.execute()
+    assert (len(first), len(second), deleted) == (200, 200, 1)
+
+
+def test_a_pipeline_that_is_sent_whole_before_it_is_read_may_exceed_the_budget(node, admin):
+    admin.config_set("maxmemory-clients", "1mb")
+    pipeline = admin.pipeline(transaction=False)
+    for _ in range(2000):
+        pipeline.set("key", VALUE).get("key")
+    assert pipeline.execute() == [True, VALUE] * 2000
+
+
+def test_a_transaction_may_exceed_the_budget(node, admin):
+    admin.config_set("maxmemory-clients", "1mb")
+    pipeline = admin.pipeline()
+    for _ in range(400):
+        pipeline.set("key", VALUE)
+    assert pipeline.execute() == [True] * 400
+
+
+def test_a_message_for_many_slow_subscribers_counts_once(node, admin):
+    with raw_clients(node, 20) as subscribers:
+        for subscriber in subscribers:
+            subscriber.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
+            subscriber.command(b"SUBSCRIBE", b"news")
+        wait_for(lambda: node.metric("rafter_client_standing_bytes") > 8000, "they are counted")
+        for _ in range(160):
+            assert admin.publish("news", VALUE * 10) == 20
+        assert 4 * MIB < admin.info()["mem_clients_normal"] < 32 * MIB
+
+
+def test_one_connection_may_have_a_hundred_thousand_subscriptions_on_a_small_node(node, admin):
+    admin.config_set("maxmemory", "64mb")
+    with RawClient(node.client_port, 120) as client:
+        client.send(request(b"SUBSCRIBE", *[b"task-%d" % number for number in range(100_000)]))
+        data = b""
+        while not data.endswith(b":100000\r\n"):
+            data = data[-16:] + (chunk := client.socket.recv(MIB))
+            assert chunk[:1] == b"*" or len(data) > len(chunk) > 0, chunk
+        assert admin.publish("task-99999", "done") == 1
 
 
 def test_large_requests_wait_for_memory_and_are_all_executed(node, admin):
@@ -132,29 +170,23 @@ def test_large_requests_wait_for_memory_and_are_all_executed(node, admin):
 
 
 @pytest.mark.parametrize(
-    ("first", "name", "word"),
+    ("name", "word"),
     [
-        (b"MULTI", b"DEL", b""),
-        (b"PING", b"WATCH", b""),
-        (b"PING", b"SUBSCRIBE", b""),
-        (b"PING", b"CLIENT TRACKING ON BCAST PREFIX", b":"),
+        (b"WATCH", b""),
+        (b"SUBSCRIBE", b""),
+        (b"CLIENT TRACKING ON BCAST PREFIX", b":"),
     ],
 )
-def test_what_a_client_would_keep_is_counted_and_refused_at_the_limit(
-    node, admin, first, name, word
-):
+def test_standing_state_is_counted_and_refused_at_its_quota(node, admin, name, word):
     admin.config_set("maxmemory-clients", "1mb")
     with RawClient(node.client_port) as client:
-        client.command(b"CLIENT", b"NO-EVICT", b"ON")
-        client.command(first)
         for number in range(50):
             reply = client.command(*name.split(), b"%040000d" % number + word)
             if reply.startswith(b"-"):
                 break
         assert reply.startswith(b"-OOM the clients")
         assert number > 20
-        if first != b"MULTI":  # a refused transaction is freed
-            assert MIB // 2 < admin.info()["mem_clients_normal"] < 2 * MIB
+        assert MIB // 2 < admin.info()["mem_clients_normal"] < 2 * MIB
         assert admin.set("key", "others go on")
 
 

@@ -3,7 +3,7 @@
 A connection's *backlog* is its input, its queued transaction, and the replies and messages that it
 has not read. Backlogs share a budget, which is enforced before work is done, never by an error:
 
-- A connection may always grow to its share, which is at least `WINDOW_BYTES`.
+- A connection may always grow to `WINDOW_BYTES`, or to an equal share of half the budget.
 - Beyond that it waits until the budget has room. One connection at a time may overdraw the budget,
   so that a request or reply of any size gets through.
 - Of the clients that keep a backlog without working it off, the largest are closed.
@@ -128,6 +128,7 @@ class ClientMemory:
         self._overdrawn: MemoryHolder | None = None
         self._waiting: dict[MemoryHolder, float] = {}  # to overdraw, and when each is due
         self._readers: dict[int, int] = {}  # by the identity of a message
+        self._large_count = 0  # the connections that hold more than a window
         self._now_seconds = 0.0
 
     @property
@@ -171,6 +172,7 @@ class ClientMemory:
             self._end_overdraft()
 
     def _count(self, connection: MemoryHolder, figures: tuple[int, int, int]) -> None:
+        self._large_count += (figures[0] > WINDOW_BYTES) - (connection.counted_bytes > WINDOW_BYTES)
         self.backlog_bytes += figures[0] - connection.counted_bytes
         self.standing_bytes += figures[2] - connection.standing_bytes
         connection.counted_bytes, connection.message_bytes, connection.standing_bytes = figures
@@ -190,7 +192,7 @@ class ClientMemory:
         wanted_bytes, waiting = connection.counted_bytes + added_bytes, self._waiting
         if wanted_bytes > WINDOW_BYTES and self._overdrawn is not connection:
             self.exchange()
-            share_bytes = self.limit_bytes // (4 * (len(waiting) + 1))
+            share_bytes = self.limit_bytes // (2 * (self._large_count + len(waiting) + 1))
             if added_bytes >= self.free_bytes and wanted_bytes > share_bytes:
                 self.watch(connection)
                 if self._overdrawn is not None:

@@ -59,7 +59,7 @@ class ReplyLimit(NamedTuple):
     reply_bytes: int
     total_bytes: int
     exempt: list[int]
-    """The positions of the reads that have to be answered in any case."""
+    """The positions of the commands that have to be answered in any case."""
 
 
 class Request:

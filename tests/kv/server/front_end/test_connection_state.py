@@ -2,7 +2,15 @@
 
 import random
 
-from rafter_kv.server.front_end.connection_state import ConnectionState, Event
+import pytest
+
+from rafter_core.errors import InvariantError
+from rafter_kv.server.front_end.connection_state import (
+    ConnectionHold,
+    ConnectionState,
+    Event,
+    HoldReason,
+)
 
 
 def test_no_event_reopens_a_connection_and_only_a_login_admits_a_client() -> None:
@@ -16,3 +24,18 @@ def test_no_event_reopens_a_connection_and_only_a_login_admits_a_client() -> Non
             assert state.stage.value >= stage
             assert state.client.value >= client
             assert state.must_log_in is not is_admitted
+
+
+def test_a_connection_resumes_after_its_last_hold_and_no_hold_ends_twice() -> None:
+    state = ConnectionState()
+    resumed: list[bool] = []
+    first, second = (
+        ConnectionHold(state, HoldReason.COMMAND, lambda: resumed.append(state.is_held))
+        for _ in range(2)
+    )
+    first.end()
+    with pytest.raises(InvariantError, match="COMMAND was ended twice"):
+        first.end()
+    assert (state.is_held, resumed) == (True, [])
+    second.end()
+    assert resumed == [False]

@@ -1,0 +1,116 @@
+"""Who may grow and who is closed, in virtual time; on real nodes: tests/cluster/test_tenants.py."""
+
+from rafter_kv.server.front_end.client_memory import ClientMemory, MemoryHolder
+
+MIB = 1 << 20
+
+
+class Client(MemoryHolder):
+    """Asks for replies, and reads `rate` bytes of them in each poll."""
+
+    def __init__(self, node: "Node", rate: int = 0) -> None:
+        super().__init__(False)
+        self.node, self.rate = node, rate
+        self.unread = self.read = self.wanted = self.standing = 0
+        self.is_closed = False
+        node.clients.append(self)
+
+    @property
+    def moved_bytes(self) -> int:
+        return self.read
+
+    @property
+    def waits_for_server(self) -> bool:
+        return not self.unread
+
+    def measure_memory(self) -> tuple[int, int, int]:
+        return self.unread, 0, self.standing
+
+    def regulate(self) -> None:
+        """See `step`."""
+
+    def cut_off(self, reason: str) -> None:
+        self.is_closed, self.unread = True, 0
+
+    def ask(self, size_bytes: int) -> "Client":
+        self.wanted = size_bytes
+        self.step()
+        return self
+
+    def step(self) -> None:
+        taken = min(self.rate, self.unread)
+        self.unread, self.read = self.unread - taken, self.read + taken
+        if self.wanted and self.node.memory.admits(self, self.wanted):
+            self.unread, self.wanted = self.unread + self.wanted, 0
+        self.node.memory.measure(self)
+
+
+class Node:
+    def __init__(self, limit_bytes: int) -> None:
+        self.memory = ClientMemory()
+        self.memory.limit_bytes = self.memory.standing_bytes_max = limit_bytes
+        self.clients: list[Client] = []
+        self.polls = self.peak_bytes = 0
+
+    def run(self, seconds: float) -> None:
+        for _ in range(round(10 * seconds)):
+            self.polls += 1
+            for client in self.clients:
+                client.step()
+            self.peak_bytes = max(self.peak_bytes, self.memory.backlog_bytes)
+            self.memory.poll(self.polls / 10)
+
+
+def test_many_clients_that_never_read_stay_near_the_budget_and_are_closed():
+    node = Node(128 * MIB)
+    clients = [Client(node).ask(30 * MIB) for _ in range(50)]
+    node.run(60)
+    assert node.peak_bytes <= (128 + 30) * MIB
+    assert sum(not each.is_closed for each in clients) <= 5
+
+
+def test_clients_that_read_are_all_served_in_turn():
+    node = Node(16 * MIB)
+    clients = [Client(node, rate=MIB).ask(40 * MIB) for _ in range(10)]
+    node.run(60)
+    assert [each.read for each in clients] == [40 * MIB] * 10
+    assert node.peak_bytes <= (16 + 40) * MIB
+
+
+def test_a_small_reply_never_waits_and_a_smaller_one_goes_first():
+    node = Node(16 * MIB)
+    for _ in range(20):
+        Client(node).ask(20 * MIB)
+    assert not Client(node, rate=MIB).ask(MIB).wanted
+    medium = Client(node, rate=MIB).ask(3 * MIB)
+    node.run(3)
+    assert medium.read == 3 * MIB
+
+
+def test_a_client_alone_may_exceed_the_default_budget_until_another_waits():
+    node = Node(16 * MIB)
+    alone = Client(node).ask(100 * MIB)
+    node.run(60)
+    assert not alone.is_closed
+    for _ in range(2):
+        Client(node, rate=MIB).ask(20 * MIB)
+    node.run(1)
+    assert alone.is_closed
+
+
+def test_a_fast_client_with_a_large_backlog_costs_a_small_stalled_one_nothing():
+    node = Node(16 * MIB)
+    small, fast = Client(node).ask(MIB), Client(node, rate=2 * MIB).ask(200 * MIB)
+    node.run(12)
+    assert (small.is_closed, fast.read) == (False, 200 * MIB)
+
+
+def test_standing_state_is_no_backlog_and_small_amounts_are_always_accepted():
+    node = Node(16 * MIB)
+    listener = Client(node)
+    listener.standing = 16 * MIB
+    reader = Client(node).ask(15 * MIB)
+    node.run(10)
+    assert not (listener.is_closed or reader.is_closed or reader.wanted)
+    assert node.memory.is_over_quota(listener, 400)
+    assert not node.memory.is_over_quota(reader, 400)
