@@ -1,6 +1,7 @@
 """A rafterd and a redis-server for each version of the protocol, asked the same."""
 
 import contextlib
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise, zip_longest
@@ -27,6 +28,8 @@ EVENTS = (b"ECHO", b"keyspace events")
 """Ends a list whose replies are alike and whose events are not."""
 PATIENT = {"node": "watchdog_seconds = 60", "client": "request_timeout_seconds = 60"}
 """Interpreted, on a busy machine, a list of long commands may keep a shard for seconds."""
+GROUP_PROGRESS = re.compile(rb"(\$12\r\nentries-read|\$3\r\nlag)\r\n[^\r]*")
+"""Redis 7.0 miscounts these after trimming, so only a current Redis is asked for them."""
 SCRIPT = [b"EVAL", b"return redis.pcall(unpack(ARGV))", b"0"]
 
 
@@ -65,8 +68,9 @@ class _Client(RawClient):
 class Servers:
     """Connections to servers that nobody else uses, for each protocol one of ours and of Redis."""
 
-    def __init__(self, ports: Sequence[tuple[int, int]], groups: int) -> None:
+    def __init__(self, ports: Sequence[tuple[int, int]], groups: int, is_current: bool) -> None:
         self._groups = groups
+        self._is_current = is_current
         self._clients = {
             protocol: (
                 _Client(f"rafterd, RESP{protocol}", ours),
@@ -108,7 +112,7 @@ class Servers:
             queued: list[Sequence[bytes]] = []
             is_over = found is not None
             for count, command in enumerate(commands, 1):
-                replies = _reply(ours, command), _reply(theirs, command)
+                replies = self._comparable(ours, command), self._comparable(theirs, command)
                 if command[0] == b"EXEC":
                     is_alike = are_alike_together(queued, *replies)
                     queued = []
@@ -129,6 +133,10 @@ class Servers:
         if found is not None and NO_SCORE in found.theirs and CLEARS_ERRNO not in commands:
             return self.compare([each for command in commands for each in _cleared(command)])
         return None if found is None or self._lists_a_set(found) else found
+
+    def _comparable(self, client: _Client, command: Sequence[bytes]) -> bytes:
+        reply = _reply(client, command)
+        return reply if self._is_current else GROUP_PROGRESS.sub(rb"\1\r\n:0", reply)
 
     def _compare_events(self, commands: Sequence[Sequence[bytes]]) -> Difference | None:
         events = [subscriber.take() for subscriber in self._subscribers]
@@ -195,7 +203,7 @@ def running_servers(
             redis_port = stack.enter_context(running_redis_port(directory, program=program))
             ports.append((node.client_port, redis_port))
         try:
-            yield stack.enter_context(contextlib.closing(Servers(ports, groups)))
+            yield stack.enter_context(contextlib.closing(Servers(ports, groups, bool(program))))
         except AssertionError as error:
             for cluster in clusters:
                 error.add_note(cluster[1].log_tail())

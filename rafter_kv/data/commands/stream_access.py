@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
-from rafter_core.features import STREAM_OPTIONS_LEVEL
+from rafter_core.features import GROUP_LAG_LEVEL, STREAM_OPTIONS_LEVEL
 from rafter_kv.costs import CHANGES_PER_PAGE
 from rafter_kv.data.commands.arguments import INTEGER_MAX
 from rafter_kv.data.commands.long_replies import is_long, long_reply
@@ -63,6 +63,11 @@ def no_group(key: bytes, name: bytes) -> str:
 def has_new_options(keyspace: KeySpace) -> bool:
     """Return whether the options of Redis 8 apply. Older log entries must refuse them again."""
     return entry_level(keyspace) >= STREAM_OPTIONS_LEVEL
+
+
+def counts_missed(keyspace: KeySpace) -> bool:
+    """Return whether `entries-read` and `lag` follow Redis 8. Older log entries follow 7.0."""
+    return entry_level(keyspace) >= GROUP_LAG_LEVEL
 
 
 def one_more(keyspace: KeySpace, deliveries: int) -> int:

@@ -10,6 +10,7 @@ from rafter_kv.data.commands.arguments import INTEGER_MAX, integer_at_least, req
 from rafter_kv.data.commands.declare import GROW, READ, VARIES, WRITE, WRITE_FAST, data_commands
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.stream_access import (
+    counts_missed,
     entry_reply,
     meet_consumer,
     no_group,
@@ -97,6 +98,11 @@ def _parse_group_options(arguments: Arguments) -> tuple[bool, int]:
     return is_creating, read_count
 
 
+def _possible(keyspace: KeySpace, stream: Stream, read_count: int) -> int:
+    """Limit ENTRIESREAD to the number of entries that were ever added."""
+    return min(read_count, stream.added_count) if counts_missed(keyspace) else read_count
+
+
 @command(b"XGROUP|CREATE", -5, GROW, "5.0.0", "Creates a consumer group.", positions=_SUBCOMMAND,
          access=Access.WRITE, added_bytes=3 << 10)  # fmt: skip
 def xgroup_create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -115,7 +121,7 @@ def xgroup_create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resu
         stream = Stream()
     elif stream.group(name) is not None:
         return "-BUSYGROUP Consumer Group name already exists"
-    stream.add_group(name, last_id, read_count)
+    stream.add_group(name, last_id, _possible(keyspace, stream, read_count))
     keyspace.changed(key, stream, b"xgroup-create")
     return OK
 
@@ -128,7 +134,7 @@ def xgroup_setid(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
     stream, group = _group_of(keyspace, arguments, now_ms)
     text = arguments[4]
     group.last_id = stream.last_id if text == b"$" else parse_bound(text)
-    group.read_count = read_count
+    group.read_count = _possible(keyspace, stream, read_count)
     keyspace.changed(arguments[2], stream, b"xgroup-setid")
     return OK
 

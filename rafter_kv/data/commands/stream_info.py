@@ -9,7 +9,13 @@ from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import READ, VARIES, data_commands
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.long_replies import reply_in_parts
-from rafter_kv.data.commands.stream_access import entry_replies, pages, range_reply, read_stream
+from rafter_kv.data.commands.stream_access import (
+    counts_missed,
+    entry_replies,
+    pages,
+    range_reply,
+    read_stream,
+)
 from rafter_kv.data.commands.stream_ids import id_text
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.consumer_group import NEVER, UNKNOWN, Consumer, ConsumerGroup, Pending
@@ -81,7 +87,8 @@ def xinfo_stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incre
         ]  # fmt: skip
     if options:
         groups: list[Result] = [
-            _group_in_full(stream, name, count) for name in sorted(stream.groups.members())
+            _group_in_full(keyspace, stream, name, count)
+            for name in sorted(stream.groups.members())
         ]
         found = range_reply(stream, 0, ID_MAX, count)
         return _list([*result, b"entries", found, b"groups", _list(["", *groups])])
@@ -106,7 +113,7 @@ def xinfo_groups(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
             b"name", name,
             b"consumers", len(group.consumers),
             b"pending", len(group.pending),
-            *_progress(stream, group),
+            *_progress(keyspace, stream, group),
         ])  # fmt: skip
     return replies
 
@@ -138,9 +145,9 @@ def xinfo_consumers(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Re
     return replies
 
 
-def _progress(stream: Stream, group: ConsumerGroup) -> list[Result]:
+def _progress(keyspace: KeySpace, stream: Stream, group: ConsumerGroup) -> list[Result]:
     """Return how far a group has read: three fields with their values."""
-    read_count, lag = group.read_count, stream.lag_of(group)
+    read_count, lag = group.read_count, stream.lag_of(group, counts_missed(keyspace))
     return [
         b"last-delivered-id", id_text(group.last_id),
         b"entries-read", None if read_count == UNKNOWN else read_count,
@@ -155,7 +162,7 @@ def _list(marked: list[Result]) -> Result:
     return array_of(mark, values)
 
 
-def _group_in_full(stream: Stream, name: bytes, count: int) -> Result:
+def _group_in_full(keyspace: KeySpace, stream: Stream, name: bytes, count: int) -> Result:
     group: ConsumerGroup = stream.groups.get(name)
     consumers: list[Result] = []
     for consumer_name in sorted(group.consumers.members()):
@@ -175,7 +182,7 @@ def _group_in_full(stream: Stream, name: bytes, count: int) -> Result:
     return _list([
         MAP,
         b"name", name,
-        *_progress(stream, group),
+        *_progress(keyspace, stream, group),
         b"pel-count", len(group.pending),
         *released,
         b"pending", _pending_replies(stream, group.pending, count, has_name=True),

@@ -14,6 +14,7 @@ from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import NONE, data_commands
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.stream_access import (
+    counts_missed,
     entry_reply,
     has_new_options,
     meet_consumer,
@@ -27,7 +28,7 @@ from rafter_kv.data.commands.stream_access import (
 )
 from rafter_kv.data.commands.stream_ids import id_text, parse_id
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.data.values.consumer_group import UNKNOWN, ConsumerGroup, Pending
+from rafter_kv.data.values.consumer_group import ConsumerGroup, Pending
 from rafter_kv.data.values.id_table import ID_MAX
 from rafter_kv.data.values.stream import Stream
 from rafter_kv.results import (
@@ -240,7 +241,7 @@ def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increme
                 yield from _claim(keyspace, stream, group, request, now_ms, replies)
             is_full = 0 < request.count <= replies.count
             if stream.entries.last_id > group.last_id and not is_full:
-                yield from _read_new(stream, group, request, now_ms, replies)
+                yield from _read_new(keyspace, stream, group, request, now_ms, replies)
         if replies.count or after != NEW_ENTRIES:
             result.extend((key, replies.result()))
         stream.settle(group)
@@ -288,16 +289,19 @@ def _claim(
 
 
 def _read_new(
-    stream: Stream, group: ConsumerGroup, request: ReadRequest, now_ms: int, replies: PagedArray
+    keyspace: KeySpace,
+    stream: Stream,
+    group: ConsumerGroup,
+    request: ReadRequest,
+    now_ms: int,
+    replies: PagedArray,
 ) -> Incremental[None]:
     """Deliver entries that no consumer of the group was given."""
     count = request.count and request.count - replies.count
+    is_counting_missed = counts_missed(keyspace)
     for ids, values in pages(stream.entries, group.last_id + 1, count):
         for at, entry_id in enumerate(ids):
-            if group.read_count != UNKNOWN and not stream.has_deleted_from(entry_id):
-                group.read_count += 1
-            elif stream.added_count:
-                group.read_count = stream.count_until(entry_id)
+            group.read_count = stream.count_read(group, entry_id, is_counting_missed)
             group.last_id = entry_id
             if not request.is_noack:
                 group.deliver(entry_id, request.consumer, now_ms, 1)

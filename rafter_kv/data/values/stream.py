@@ -195,13 +195,31 @@ class Stream(Collection):
             return UNKNOWN
         return self.added_count - count + (entry_id == first_id)
 
-    def lag_of(self, group: ConsumerGroup) -> int | None:
-        """Return how many entries a group has yet to read, None if unknown.
+    def count_read(self, group: ConsumerGroup, entry_id: int, counts_missed: bool) -> int:
+        """Return the `read_count` of a group once it has read its next entry.
 
-        The result is negative if a client has set ENTRIESREAD too high.
+        Without `counts_missed`, as below feature level 5, it overlooks entries that were removed
+        before the group read them. With it, the last entry also corrects such a count.
         """
+        if not counts_missed:
+            is_next = not self.has_deleted_from(entry_id)
+        elif entry_id == self.last_id and self.added_count > len(self.entries):
+            is_next = False
+        else:
+            last_id = group.last_id
+            is_next = last_id >= self.entries.first_id and not self.has_deleted_from(last_id)
+        if is_next and group.read_count != UNKNOWN:
+            return group.read_count + 1
+        return self.count_until(entry_id) if self.added_count else group.read_count
+
+    def lag_of(self, group: ConsumerGroup, counts_missed: bool) -> int | None:
+        """Return how many entries a group has yet to read, None if unknown. See `count_read`."""
         if not self.added_count:
             return 0
+        if counts_missed:
+            count = len(self.entries)
+            if not count or max(group.last_id, self.max_deleted_id) < self.entries.first_id:
+                return count
         read_count = group.read_count
         if read_count == UNKNOWN or self.has_deleted_from(group.last_id):
             read_count = self.count_until(group.last_id)
