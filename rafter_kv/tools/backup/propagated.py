@@ -46,11 +46,18 @@ def _without_stream_options(command: list[bytes]) -> list[list[bytes]]:
             break
         kept += command[at : at + length]
         at += length
-    fields = command[at + 1 :]
+    key, entry, fields = command[1:2], command[at:], command[at + 1 :]
     if not request or not fields or len(fields) % 2:
-        return [kept + command[at:]]
+        return [kept + entry]
+    if entry[0] == b"*":  # Redis has chosen no ID: it knew the request, and changed nothing
+        return []
     name = request[1] if len(request) > 1 else request_of(fields)
-    return [kept + command[at:], [b"XIDMPRECORD", command[1], request[0], name, command[at]]]
+    trimming = [word for word in kept[2:] if word.upper() != b"NOMKSTREAM"]
+    # XIDMPRECORD needs the entry, which the trimming may remove.
+    commands = [[b"XADD", *key, *entry], [b"XIDMPRECORD", *key, request[0], name, entry[0]]]
+    if any(word.upper() in (b"MAXLEN", b"MINID") for word in trimming):
+        commands.append([b"XTRIM", *key, *trimming])
+    return commands
 
 
 def spec_of(command: list[bytes]) -> CommandSpec | None:

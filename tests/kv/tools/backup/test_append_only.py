@@ -1,4 +1,5 @@
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -63,6 +64,14 @@ def test_a_directory_gives_the_latest_values(server: str, preamble: str, tmp_pat
         assert ask(target, "FCALL", "moved", 0) == 7
         play(target, "SELECT 2")
         assert ask(target, "HPEXPIRETIME", "copy", "FIELDS", 1, "a") == [LATER]
+
+
+@pytest.mark.parametrize("option", ["IDMP p 1", "IDMPAUTO p", "MAXLEN 0 IDMP p 1"])
+def test_a_repeated_request_is_imported_once(option: str, tmp_path: Path) -> None:
+    script = f"XADD s {option} {LATER}-0 f v; XADD s {option} * f v; XADD s {LATER}-1 f w"
+    stream: Any = read(tmp_path / "aof", written(script))[0][0, b"s"]
+    assert (stream.entries_added, len(stream.entries)) == (2, 1 if "MAXLEN" in option else 2)
+    assert [request.id for request in stream.producers.requests] == [(LATER, 0)]
 
 
 def test_a_deadline_that_has_passed_can_still_be_lifted(tmp_path: Path) -> None:

@@ -52,6 +52,18 @@ def test_what_replaying_gets_wrong_is_copied_again(scene: Scene) -> None:
     assert [*follower.different] == [(4, b"array")]
 
 
+def test_a_repeated_request_adds_no_entry(scene: Scene) -> None:
+    source, target, follower = scene
+    requests = "XADD s IDMP p 1 * f v; XADD s IDMPAUTO p * f w; XADD t MAXLEN 0 IDMP p 1 * f v"
+    play(source, f"{requests}; {requests}; XADD s * f later")
+    follower.finish()
+    play(target, requests)
+    assert (follower.repaired, contents(target.port)) == (0, contents(source.port))
+    assert ask(target, "XADD", "t", "IDMP", "p", 1, "*", "f", "v") == ask(
+        source, "XADD", "t", "IDMP", "p", 1, "*", "f", "v"
+    )
+
+
 def test_keys_that_change_during_the_comparison_are_not_copied(
     scene: Scene, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,8 +10,11 @@ from rafter_kv.tools.backup.propagated import spec_of, translated
         (b"publish __sentinel__:hello x", b""),
         (
             b"xadd s KEEPREF IDMP p 1 MAXLEN = 5 LIMIT 9 1-1 limit 3",
-            b"XADD s MAXLEN = 5 1-1 limit 3;XIDMPRECORD s p 1 1-1",
+            b"XADD s 1-1 limit 3;XIDMPRECORD s p 1 1-1;XTRIM s MAXLEN = 5",
         ),
+        (b"XADD s NOMKSTREAM ACKED IDMP p * 1-1 f v", b"XADD s 1-1 f v;XIDMPRECORD s p * 1-1"),
+        (b"XADD s IDMP p 1 * f v", b""),
+        (b"XADD s MAXLEN ~ 1 idmpauto p * f v", b""),
         (b"XTRIM s DELREF MINID = 5 LIMIT 0", b"XTRIM s DELREF MINID = 5"),
         (b"XTRIM s MINID 5 ACKED", b"XTRIM s MINID 5 ACKED"),
         (b"MSETEX 2 a 1 b 2 NX PXAT 7", b"SET a 1 PXAT 7;SET b 2 PXAT 7"),
