@@ -17,6 +17,7 @@ from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.data.command_spec import CommandSpec, Trait
 from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.keys import scan_options
 from rafter_kv.data.commands.rename import parse_database
 from rafter_kv.data.commands.table import names_with
 from rafter_kv.data.lua_runtime.runtime import (
@@ -106,6 +107,8 @@ _LIFETIMES: Final = names_with(Trait.READS_LIFETIME)
 _NO_KEY: Final = -2
 KEYS_MAX: Final = 1 << 21
 """A script that has used more keys makes no more progress."""
+WALKS_MAX: Final = 64
+"""So many walks with SCAN or KEYS count as progress, each with another database or filter."""
 _MANY_VALUES: Final = 1024
 _TABLES: Final = 64
 """One table of millions of keys would take long to grow."""
@@ -359,7 +362,7 @@ class ScriptRun(ScriptCalls):
             return error.line
         if spec.blocking is not None and isinstance(result, list) and result[:1] == [NO_ARRAY]:
             result = None
-        self._progress.note(spec, keys, result)
+        self._progress.note(self._database, spec, command, keys, result)
         return result
 
     def _needs_newer_level(self, spec: CommandSpec, command: list[bytes]) -> bool:
@@ -551,12 +554,13 @@ def _unpack_user(packed: bytes) -> User:
 class Progress:
     """Tells a run that works through existing data from one that may never end.
 
-    A script makes progress when it finds data under a key that it has not used before, or removes
-    data from a key that it has not otherwise written to. The data from before the script is finite,
-    so an endless loop stops making progress, whatever it calls. Adding data is no progress.
+    A script makes progress when it finds data under a key that it has not used before, removes data
+    from a key that it has not otherwise written to, or continues its first walk through such a key
+    or through a database. The data from before the script is finite, so an endless loop stops
+    making progress, whatever it calls. Adding data is no progress.
     """
 
-    __slots__ = ("_count", "_found", "_tables", "_unnoted")
+    __slots__ = ("_count", "_cursors", "_found", "_tables", "_unnoted", "_walks")
 
     def __init__(self) -> None:
         self._unnoted = 32  # most scripts end before, and need no tables
@@ -564,13 +568,23 @@ class Progress:
         self._found = 0
         # Whether the script has written to a key, by the hash of the key.
         self._tables: list[dict[int, bool]] = []
+        # The cursor that continues each walk, or None at its end.
+        self._cursors: dict[object, Result] = {}
+        self._walks = 0
 
     def take(self) -> int:
         """Return the number of values that the script has found or removed since the last call."""
         found, self._found = self._found, 0
         return found
 
-    def note(self, spec: CommandSpec, keys: list[bytes], result: Result) -> None:
+    def note(
+        self,
+        database: int,
+        spec: CommandSpec,
+        command: Arguments,
+        keys: list[bytes],
+        result: Result,
+    ) -> None:
         """Take in a command that was executed."""
         count = len(result) if isinstance(result, list) else 1
         if self._unnoted and count < _MANY_VALUES:
@@ -578,9 +592,11 @@ class Progress:
             return
         if not self._tables:
             self._tables = [{} for _ in range(_TABLES)]
+        name = spec.name
+        if name in (b"SCAN", b"KEYS") and isinstance(result, list):
+            self._note_keys(database, command, result)
         if self._count > KEYS_MAX or not keys:
             return
-        name = spec.name
         if name in _MOVES:
             self._use(keys[1], True)
             keys = keys[:1]
@@ -591,8 +607,33 @@ class Progress:
             was_written = self._use(key, is_writing)
             if was_written or (was_written is not None and not is_removal):
                 is_progress = False
+            if name.endswith(b"SCAN") and not was_written and isinstance(result, list):
+                self._note_members((database, key), command[2], result)
         if is_progress and _has_data(name, result):
             self._found += count
+
+    def _note_keys(self, database: int, command: Arguments, result: list[Result]) -> None:
+        walk: object = (command[0], database, command[1])
+        if command[0] == b"KEYS":
+            result = [b"0", result]
+        elif not isinstance(options := scan_options(command), str):
+            walk = (database, options.pattern, options.type_name)
+        if walk not in self._cursors:
+            if self._walks == WALKS_MAX:
+                return
+            self._walks += 1
+        self._note_page(walk, command[1], result)
+
+    def _note_members(self, walk: object, cursor: bytes, page: list[Result]) -> None:
+        if page[0] != b"0" or walk in self._cursors:
+            self._note_page(walk, cursor, page)
+
+    def _note_page(self, walk: object, cursor: bytes, page: list[Result]) -> None:
+        """Count a page that begins or continues a walk, even if nothing in it has matched."""
+        if self._cursors.get(walk, cursor) == cursor:
+            following, values = page[0], page[1]
+            self._cursors[walk] = None if following == b"0" else following
+            self._found += 1 + (len(values) if isinstance(values, list) else 0)
 
     def _use(self, key: bytes, is_writing: bool) -> bool | None:
         """Record the use of a key; return whether it was written to before, or None if unused."""

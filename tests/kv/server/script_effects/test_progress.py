@@ -22,7 +22,7 @@ def last_progress(body: str) -> int:
         for line in body.replace("#", str(number)).encode().split(b","):
             command = line.split()
             spec = DATA_COMMANDS[command[0]]
-            progress.note(spec, spec.keys(command), state.run(command))
+            progress.note(0, spec, command, spec.keys(command), state.run(command))
         last = number if progress.take() else last
     return last
 
@@ -68,6 +68,52 @@ def test_only_progress_extends_the_time_limit(
         environment.now_seconds = lambda: float(next(ticks))  # a second passes in each pause
         reply = client.run(script(f"for _ = 1, 20000 do redis.call({step}) end return 1", "a"))
         assert setting in reply if setting else reply == 1
+
+
+WALK = "local c = '0' repeat c = redis.call(%s)[1] until c == '0'"
+
+
+def run_slowly(body: str) -> object:
+    """Run a script on 6,000 keys and a large hash. A second passes in each of its pauses."""
+    with connected(1) as client:
+        for start in range(0, 6000, 500):
+            pairs = "".join(f" {{a}}{number} v" for number in range(start, start + 500))
+            client.run("MSET" + pairs)
+            client.run("HSET hash" + pairs)
+        environment, ticks = client.front.coordinator.environment, count()
+        environment.cpu_seconds_max, environment.total_cpu_seconds_max = 1, 1e6
+        environment.now_seconds = lambda: float(next(ticks))
+        return client.run(script(f"{body} return 1", "hash"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "body",
+    [
+        WALK % "'scan', c, 'count', 1",
+        WALK % "'scan', c, 'match', 'none*', 'count', 1",
+        "for i = 1, 2 do " + WALK % "'scan', c, 'match', '*' .. i, 'count', 1" + " end",
+        WALK % "'hscan', 'hash', c, 'count', 1",
+    ],
+)
+def test_a_walk_with_a_cursor_extends_the_time_limit(body: str) -> None:
+    assert run_slowly(body) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "body",
+    [
+        "redis.call('scan', 0)",
+        "redis.call('scan', i)",
+        "redis.call('scan', 0, 'match', i)",
+        "redis.call('keys', 'none')",
+        WALK % "'scan', c, 'count', 1000 + i",
+        WALK % "'hscan', 'hash', c",
+    ],
+)
+def test_an_endless_walk_is_stopped(body: str) -> None:
+    assert "script_cpu_seconds" in str(run_slowly(f"for i = 1, math.huge do {body} end"))
 
 
 @pytest.mark.slow
