@@ -62,3 +62,4 @@ LARGE_REQUESTS_LEVEL: Final = 4  # values above 16 MiB, and transactions above 6
 REPLAY_RULES_LEVEL: Final = 5  # a write that a slot migration repeats names its level
 REPLY_LIMIT_LEVEL: Final = 5  # a request may bound its replies, and the leader defers reads
 GROUP_LAG_LEVEL: Final = 5  # consumer groups count the entries that trimming made them miss
+FEED_NOEVICT_LEVEL: Final = 5  # NOEVICT in the definition of a feed

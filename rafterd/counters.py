@@ -127,6 +127,8 @@ class Counter(engine.Counter):
     """What the streams of change feeds give up before keys are evicted or writes are refused."""
     MEMORY_STREAMS_BYTES = counter()
     """The same with their reserved shares, so that it does not depend on the limit."""
+    MEMORY_NOEVICT_BYTES = counter()
+    """The streams of feeds with NOEVICT, which neither trimming nor eviction frees."""
     MEMORY_SAFE_BYTES = counter()
     """The limit of the node that follows from its machine or cgroup; 0 if unknown."""
     MEMORY_SHARD_SAFE_BYTES = counter()

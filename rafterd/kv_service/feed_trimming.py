@@ -1,5 +1,7 @@
 """Trims the streams of change feeds to their MAXBYTES, and before they take the memory of keys.
 
+A feed with NOEVICT is trimmed only to its MAXBYTES.
+
 Each replica judges by the memory of its own node. It does no harm if several send a TRIM, or if one
 arrives late: it names the feed's token and the first ID to keep.
 """
@@ -65,11 +67,22 @@ class FeedTrimming:
             databases = self._services[group].machine.databases
             for feed in databases.feeds.feeds:
                 stream = databases.find(feed.database).table.get_object(feed.stream)
-                if feed.is_home and isinstance(stream, Stream) and len(stream) > 1:
+                if _gives_way(feed) and isinstance(stream, Stream) and len(stream) > 1:
                     newest = stream.entries.chunks[-1]
                     reserved_bytes = _reserved_bytes(feed, databases.feeds.feeds, limit_bytes)
                     kept_bytes = max(reserved_bytes, newest.size_at(len(newest) - 1))
                     size_bytes += max(0, stream.entries.memory_bytes - kept_bytes)
+        return size_bytes
+
+    def noevict_bytes(self) -> int:
+        """Return what the streams of feeds with NOEVICT hold, even mid-entry."""
+        size_bytes = 0
+        for group in self._homes & self._services.keys():
+            databases = self._services[group].machine.databases
+            for feed in databases.feeds.feeds:
+                if feed.is_home and feed.definition.is_noevict:
+                    stream = databases.find(feed.database).table.get_object(feed.stream)
+                    size_bytes += stream.memory_bytes if isinstance(stream, Stream) else 0
         return size_bytes
 
     def follow_memory(self, used_bytes: int, limit_bytes: int) -> None:
@@ -79,7 +92,7 @@ class FeedTrimming:
         for group in sorted(self._homes & self._services.keys()):
             databases = self._services[group].machine.databases
             for feed in databases.feeds.feeds:
-                if feed.is_home and limit_bytes:
+                if _gives_way(feed) and limit_bytes:
                     # Keys and other streams grow too, until the next measurement.
                     change_bytes = min(spare_bytes, spare_bytes // 2)
                     self._allowed[feed.token] = stream_bytes(databases, feed) + change_bytes
@@ -99,7 +112,7 @@ class FeedTrimming:
     def _first_kept(self, databases: Databases, feed: Feed) -> int:
         """Return the ID below which entries must go, or 0 for none."""
         size_bytes, own_bytes = stream_bytes(databases, feed), feed.definition.maxbytes or UNLIMITED
-        allowed_bytes = self._allowed.get(feed.token, UNLIMITED)
+        allowed_bytes = self._allowed.get(feed.token, UNLIMITED) if _gives_way(feed) else UNLIMITED
         if size_bytes <= min(own_bytes, allowed_bytes):
             return 0
         reserved_bytes = _reserved_bytes(feed, databases.feeds.feeds, self._limit_bytes)
@@ -130,6 +143,11 @@ class FeedTrimming:
         trim = [TRIM, feed.stream, b"%d" % feed.token, id_text(first_id)]
         commands = [[TOGETHER], with_database(feed.database, trim)]
         self._lanes.submit(lane, group, commands, StepResults(NO_CLIENT, group, 2, ended))
+
+
+def _gives_way(feed: Feed) -> bool:
+    """Return whether this group has the feed's stream, and may trim it for lack of memory."""
+    return feed.is_home and not feed.definition.is_noevict
 
 
 def _reserved_bytes(feed: Feed, feeds: list[Feed], limit_bytes: int) -> int:

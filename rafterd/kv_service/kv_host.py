@@ -163,6 +163,7 @@ class KvHost(GroupHost):
         limit_bytes = self._shared.maxmemory_bytes(configured_bytes)
         self._counters[Counter.MEMORY_TRIMMABLE_BYTES] = self._trimming.trimmable_bytes(limit_bytes)
         self._counters[Counter.MEMORY_STREAMS_BYTES] = self._trimming.trimmable_bytes(0)
+        self._counters[Counter.MEMORY_NOEVICT_BYTES] = self._trimming.noevict_bytes()
 
     def trim_feeds(self, configured_bytes: int) -> None:
         """Fit the feeds into the memory just measured, given the node's configured `maxmemory`."""

@@ -212,7 +212,11 @@ class ShardMemory:
         self._counters[Counter.MEMORY_LIMIT_PERMILLE] = permille
         if permille >= 1000:
             total = self.shared.total
-            if any(used >= top for used, top in self._limits(is_configured_too=False)):
+            # Evicting keys cannot make up for such streams: each write adds to them.
+            is_pinned = (
+                0 < self._bytes_max * EVICTION_PERCENT // 100 <= total(Counter.MEMORY_NOEVICT_BYTES)
+            )
+            if is_pinned or any(used >= top for used, top in self._limits(is_configured_too=False)):
                 full.add(self.node)
                 self._exhausted.add(self.node)
             elif total(Counter.MEMORY_USED_BYTES) - self._trimmable_bytes() >= self._bytes_max:

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from itertools import takewhile
 
 import pytest
 import redis
@@ -181,7 +182,7 @@ def test_a_restored_feed_that_missed_nothing_continues_its_sequence(node, client
 @pytest.mark.parametrize("line", ["SET short 1 EX 59", "HSETEX short EX 59 FIELDS 1 f 1"])
 def test_a_restored_feed_reports_that_it_may_have_missed_expirations(node, client, tmp_path, line):
     client.execute_command(*line.split())
-    feed(client, "CREATE", "s", "MATCH", "a*", "VALUES", "MAXBYTES", 1 << 20)
+    feed(client, "CREATE", "s", "MATCH", "a*", "VALUES", "MAXBYTES", 1 << 20, "NOEVICT")
     client.set("a", 1)
     cli(node, "backup", str(tmp_path / "backup"))
     client.set("a", "lost")
@@ -194,7 +195,7 @@ def test_a_restored_feed_reports_that_it_may_have_missed_expirations(node, clien
     found, reset = entries(client), int(client.xrange("s", f"({last_id}")[0][1]["sequence"])
     assert found == ["set a 1 1", f"reset  {reset}", f"set a {reset + 1} 2"]
     assert reset > 3
-    assert feeds(client)[0]["maxbytes"] == 1 << 20
+    assert (feeds(client)[0]["maxbytes"], feeds(client)[0]["noevict"]) == (1 << 20, 1)
 
 
 def test_a_restore_reports_no_reset_before_the_feed_runs(node, client, tmp_path):
@@ -290,6 +291,32 @@ def test_a_feed_gives_way_to_a_write_that_reaches_the_limit_at_once(client, poli
         client.mset(dict.fromkeys(keys, value))
         wait_for(lambda: client.set("b", 1) and client.xlen("s") < length - 100, "it is trimmed")
         assert client.exists(*keys) == len(keys)
+    finally:
+        client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_a_feed_with_noevict_loses_no_entry_at_the_memory_limit(client, policy):
+    def is_accepted():
+        try:
+            return client.set("a", "v" * 100_000)
+        except redis.ResponseError:
+            return False
+
+    feed(client, "CREATE", "s", "VALUES")
+    client.set("a", "first")
+    feed(client, "CREATE", "s", "VALUES", "NOEVICT")
+    with pytest.raises(redis.ResponseError, match="other options"):
+        feed(client, "CREATE", "s", "VALUES")
+    client.config_set("maxmemory-policy", policy, "maxmemory", 32 << 20)
+    try:
+        count = sum(1 for _ in takewhile(lambda _: is_accepted(), range(1000)))
+        assert count < 1000
+        sequences = [int(entry.split()[2]) for entry in entries(client)]
+        assert sequences == [*range(1, len(sequences) + 1)]
+        assert len(sequences) > count
+        client.xtrim("s", 0, approximate=False)
+        wait_for(is_accepted, "the consumer has made space")
     finally:
         client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)
 

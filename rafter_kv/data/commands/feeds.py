@@ -39,7 +39,10 @@ command: Final = data_commands(
          positions=NONE, routing=Routing.ALL_OK,
          traits=_TRAITS | Trait.GETS_TABLE)  # fmt: skip
 def create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """CREATE definition token last-sequence [RESET] group table. Repeating it changes nothing."""
+    """CREATE definition token last-sequence [RESET] group table.
+
+    Repeating it changes nothing, except that it may add NOEVICT.
+    """
     feeds, definition = keyspace.databases.feeds, unpack_definition(arguments[1])
     feed = feeds.find(definition.database, definition.stream)
     if feed is None:
@@ -51,6 +54,8 @@ def create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         feeds.add(feed, int(arguments[-2]), unpack_table(arguments[-1]))
         if arguments[4] == RESET and feed.is_home:
             feeds.record(feed, b"reset", b"", b"", b"")
+    elif definition == msgspec.structs.replace(feed.definition, is_noevict=True):
+        feed.definition = definition
     elif feed.definition != definition:
         return "-ERR this stream already has a feed with other options; drop that first"
     feed.renewed_ms = now_ms
@@ -118,6 +123,8 @@ def trim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     feed = _find(keyspace, arguments)
     if feed is None or not feed.is_home:
         return 0
+    if feed.definition.is_noevict and not feed.definition.maxbytes:
+        return 0  # the sender has yet to learn of NOEVICT
     plain = [b"XTRIM", feed.stream, b"MINID", arguments[3]]
     keyspace.note_command(plain, now_ms)  # for the target of a migration, which may lack the feed
     return xtrim(keyspace, plain, now_ms)

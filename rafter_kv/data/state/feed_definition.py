@@ -19,11 +19,14 @@ class FeedDefinition(msgspec.Struct, frozen=True, array_like=True):
     ttl_seconds: int = 0
     maxbytes: int = 0
     """From feature level 4 on. 0 stands for no limit, and is not stored."""
+    is_noevict: bool = False
+    """Whether the memory limit never trims the stream. From level 5 on; False is not stored."""
 
     def pack(self) -> bytes:
         """Return the form for log entries and snapshots."""
         fields = msgspec.structs.astuple(self)
-        return msgspec.msgpack.encode(fields if self.maxbytes else fields[:-1])
+        unused = 0 if self.is_noevict else 1 if self.maxbytes else 2
+        return msgspec.msgpack.encode(fields[: len(fields) - unused])
 
 
 def unpack_definition(packed: bytes) -> FeedDefinition:

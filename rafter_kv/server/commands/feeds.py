@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_core.features import FEED_BYTES_LEVEL, FEED_RESET_LEVEL, FEEDS_LEVEL
+from rafter_core.features import FEED_BYTES_LEVEL, FEED_NOEVICT_LEVEL, FEED_RESET_LEVEL, FEEDS_LEVEL
 from rafter_kv.data.algorithms.patterns import literal_prefix
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import parse_integer
@@ -34,11 +34,11 @@ PATTERN_BYTES_MAX: Final = 1024
 _NUMBER_MAX: Final = 1 << 60
 _FLAGS: Final = ("admin", "noscript", "no_multi")
 _STREAM: Final = (2, 2, 1)
-_SWITCHES: Final = (b"VALUES", RESET)
+_SWITCHES: Final = (b"VALUES", b"NOEVICT", RESET)
 _OPTIONS: Final = (*_SWITCHES, b"MATCH", b"EVENTS", b"MAXLEN", b"MAXBYTES", b"TTL", b"SEQUENCE")
 _HELP: Final = (
     "CREATE <stream> [MATCH <pattern>] [EVENTS <classes>] [VALUES] [MAXLEN <n>] [TTL <seconds>]",
-    "       [MAXBYTES <n>] [SEQUENCE <first>] [RESET]",
+    "       [MAXBYTES <n>] [NOEVICT] [SEQUENCE <first>] [RESET]",
     "    Append each change of matching keys in this database to a stream.",
     "DROP <stream>",
     "    End a feed. Its stream stays, unless the feed has a TTL.",
@@ -73,10 +73,13 @@ def _create(connection: ClientConnection, command: list[bytes]) -> Result:
     user, front_end = connection.user, connection.front_end
     if not any(_may_read(each, definition.pattern) for each in (user, *user.selectors)):
         return "-NOPERM A feed needs read access to all keys that its MATCH pattern can match"
-    if definition.maxbytes and front_end.feature_level < FEED_BYTES_LEVEL:
-        return f"-ERR MAXBYTES needs feature level {FEED_BYTES_LEVEL}: upgrade and start all nodes"
-    if is_reset and front_end.feature_level < FEED_RESET_LEVEL:
-        return f"-ERR RESET needs feature level {FEED_RESET_LEVEL}: upgrade and start all nodes"
+    for option, is_given, level in (
+        ("MAXBYTES", definition.maxbytes > 0, FEED_BYTES_LEVEL),
+        ("NOEVICT", definition.is_noevict, FEED_NOEVICT_LEVEL),
+        ("RESET", is_reset, FEED_RESET_LEVEL),
+    ):
+        if is_given and front_end.feature_level < level:
+            return f"-ERR {option} needs feature level {level}: upgrade and start all nodes"
 
     def create(finish: Finish, found: Result) -> None:
         if found not in ("+none", "+stream"):
@@ -150,6 +153,7 @@ def _describe(database: int, of_groups: list[Any]) -> Result:
                 b"sequence": max(sequence, earlier.get(b"sequence", 0)),
                 b"pending": pending + earlier.get(b"pending", 0),
                 b"maxbytes": feed.maxbytes,
+                b"noevict": int(feed.is_noevict),
             }
     return [found[stream] for stream in sorted(found)]
 
@@ -180,7 +184,8 @@ def _parse(database: int, command: list[bytes]) -> tuple[FeedDefinition, int, bo
     if not classes or letters.strip(f"{CLASS_LETTERS}KE"):
         raise CommandError(f"-ERR Invalid event class character. Use '{CLASS_LETTERS}'.")
     limits = number(b"MAXLEN", MAXLEN_DEFAULT), number(b"TTL", 0), number(b"MAXBYTES", 0)
-    feed = FeedDefinition(database, command[2], pattern, classes, b"VALUES" in options, *limits)
+    has_values, is_noevict = b"VALUES" in options, b"NOEVICT" in options
+    feed = FeedDefinition(database, command[2], pattern, classes, has_values, *limits, is_noevict)
     return feed, number(b"SEQUENCE", 1), RESET in options
 
 

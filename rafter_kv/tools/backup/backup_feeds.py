@@ -100,6 +100,7 @@ def _restore(client: Client, feed: Feed, deadlines: FirstDeadlines) -> None:
         b"RAFTER.FEED", b"CREATE", feed.stream, b"MATCH", options.pattern,
         b"EVENTS", options.classes, *limit,
         b"MAXLEN", options.maxlen, *[b"VALUES"] * feed.has_values,
+        *[b"NOEVICT"] * options.is_noevict,
     ]  # fmt: skip
     now: Any = client.call(b"TIME", read_only=True)
     if not deadlines.any_before(feed.database, int(now[0]) * 1000 + CREATION_MS_MAX):

@@ -18,9 +18,10 @@ from rafter_kv.tools.backup.blocks import (
 )
 
 MAGIC: Final = b"rafter backup\n"
-FORMAT: Final = 3
+FORMAT: Final = 4
 """Format 2 allows packed snapshot data, whose frames older versions would skip. Format 3 allows the
-values of feature level 4, at which they would fail in the middle of a restore."""
+values of feature level 4, at which they would fail in the middle of a restore. Format 4 allows
+feeds with NOEVICT, which they would restore without it."""
 
 
 class Header(msgspec.Struct, frozen=True):

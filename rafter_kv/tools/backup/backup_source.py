@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, Self
 
-from rafter_core.features import PACKED_LEVEL, STREAM_OPTIONS_LEVEL
+from rafter_core.features import FEED_NOEVICT_LEVEL, PACKED_LEVEL, STREAM_OPTIONS_LEVEL
 from rafter_kv.client.client import Client, unexpected_reply
 from rafter_kv.client.cluster_status import ClusterStatus, fetch_status, members_of, number_of
 from rafter_kv.client.connection import (
@@ -134,7 +134,8 @@ class BackupSource:
         self.nodes = incarnations(status)
         self.settings = settings_of(status)
         level = number_of(status.others.get("feature_level"))
-        self.format = 3 if level >= STREAM_OPTIONS_LEVEL else 2 if level >= PACKED_LEVEL else 1
+        steps = PACKED_LEVEL, STREAM_OPTIONS_LEVEL, FEED_NOEVICT_LEVEL
+        self.format = 1 + sum(level >= each for each in steps)
         try:
             moment_ms, count = self._keep_snapshots()
             self._check_count(count, owners, bool(status.others.get("resharding")))

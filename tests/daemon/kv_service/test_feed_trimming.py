@@ -12,8 +12,8 @@ from rafterd.kv_service.feed_trimming import FeedTrimming
 from tests.daemon.script_bench import COORDINATOR, ScriptBench, script
 
 
-def with_a_large_stream(token=b"7", **options):
-    bench, definition = ScriptBench(), FeedDefinition(0, b"s", maxbytes=1000, **options).pack()
+def with_a_large_stream(token=b"7", maxbytes=1000, **options):
+    bench, definition = ScriptBench(), FeedDefinition(0, b"s", maxbytes=maxbytes, **options).pack()
     bench.send("create", [CREATE, definition, token, b"0", b"1", initial_table(1).pack()])
     bench.send("fill", *["SET a 1"] * 100)
     bench.settle()
@@ -52,6 +52,14 @@ def test_a_stale_replica_leaves_the_stream_of_a_dropped_feed_alone(is_dropped, i
     assert (leader.settle()["length"] == 100, lanes.taken) == (is_dropped, 0)
 
 
+def test_a_late_trim_leaves_a_feed_with_noevict_alone():
+    bench = with_a_large_stream(maxbytes=0, is_noevict=True)
+    bench.send("trim", [TOGETHER], [TRIM, b"s", b"7", b"%d" % (1 << 60)], origin=COORDINATOR)
+    bench.settle()
+    bench.send("length", "XLEN s", sequence=0)
+    assert bench.settle()["length"] == 100
+
+
 def test_a_stale_replica_leaves_a_later_feed_with_the_same_options_alone():
     leader, stale = with_a_large_stream(b"8"), with_a_large_stream()
     FeedTrimming(LanesTo(leader), {1: stale.service}).poll(1)
@@ -81,3 +89,16 @@ def test_memory_is_reclaimed_only_once_all_nodes_know_the_command(level):
     trimming.follow_memory(1 << 20, 1)
     bench.send("length", "XLEN s", sequence=0)
     assert bench.settle()["length"] == (1 if level == 4 else 104)
+
+
+@pytest.mark.parametrize(("maxbytes", "length"), [(0, 104), (1000, 1)])
+def test_a_feed_with_noevict_is_trimmed_only_to_its_maxbytes(maxbytes, length):
+    bench = with_a_large_stream(maxbytes=maxbytes, has_values=True, is_noevict=True)
+    bench.send("fill", *["SET a " + "v" * 50_000] * 4)
+    bench.settle()
+    trimming = FeedTrimming(LanesTo(bench), {1: bench.service})
+    trimming.housekeep()
+    assert trimming.trimmable_bytes(1) == trimming.trimmable_bytes(0) == 0
+    trimming.follow_memory(1 << 20, 1)
+    bench.send("length", "XLEN s", sequence=0)
+    assert bench.settle()["length"] == length

@@ -222,6 +222,15 @@ def test_the_limit_of_the_machine_stops_growth_even_with_an_eviction_policy(
     assert bench.growing() == [2]
 
 
+def test_streams_with_noevict_that_fill_the_limit_stop_growth_despite_eviction() -> None:
+    bench = Bench(100 * MIB)
+    bench.evicting = {1, 2}
+    bench.memory.count(1, 110 * MIB)
+    for streams_mib, growing in (94, [1, 2]), (95, []), (0, [1, 2]):
+        bench.shared.set_counter(1, Counter.MEMORY_NOEVICT_BYTES, streams_mib * MIB)
+        assert bench.growing() == growing
+
+
 def test_groups_share_the_memory_that_is_left() -> None:
     bench = Bench(800 * MIB)
     for group in MEMBERS:

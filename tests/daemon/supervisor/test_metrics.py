@@ -168,6 +168,7 @@ def test_every_shard_counter_is_exported() -> None:
     cluster |= {Counter.CONDITION, Counter.IS_UNRESPONSIVE}
     internal |= {Counter.MEMORY_DATA_BYTES, Counter.MEMORY_CLAIMED_BYTES}
     internal |= {Counter.MEMORY_TRIMMABLE_BYTES, Counter.MEMORY_STREAMS_BYTES}
+    internal |= {Counter.MEMORY_NOEVICT_BYTES}
     internal |= {Counter.MEMORY_SAFE_BYTES, Counter.MEMORY_SHARD_SAFE_BYTES}
     assert exported | cluster | summary | internal | information == set(Counter.ALL)
 

@@ -87,5 +87,10 @@ def test_a_pause_ends_with_its_entry_only_if_all_batches_ran(resumed, skipped, l
     assert read(machine, 1000, b"XLEN s") == [length]
 
 
+def test_a_definition_without_noevict_has_the_format_of_level_4():
+    packed = b"\x98\0\xc4\1s\xc4\1*\xa1A\xc2\x09\0\7"
+    assert FeedDefinition(0, b"s", maxlen=9, maxbytes=7).pack() == packed
+
+
 def test_a_definition_without_maxbytes_has_the_format_of_level_3():
     assert FeedDefinition(0, b"s", maxlen=9).pack() == b"\x97\0\xc4\1s\xc4\1*\xa1A\xc2\x09\0"

@@ -139,6 +139,17 @@ def test_a_write_is_repeated_at_the_level_of_the_source(source, target, monkeypa
     assert levels == {source}
 
 
+def test_noevict_survives_a_migration_and_snapshots() -> None:
+    move, table = Move(), initial_table(1).pack()
+    for is_noevict in (False, True):
+        definition = FeedDefinition(0, b"s", is_noevict=is_noevict).pack()
+        assert move.source.run([b"RAFTER.FEEDCREATE", definition, b"7", b"0", b"1", table]) == "+OK"
+    move.begin()
+    move.finish()
+    (feed,) = move.target.follower.databases.feeds.feeds
+    assert feed.definition.is_noevict
+
+
 def test_the_stream_of_a_feed_is_trimmed_at_the_target_without_being_sent_again() -> None:
     move = Move()
     move.source.trailer = move.target.trailer = LEVEL_4

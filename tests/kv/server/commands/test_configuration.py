@@ -48,6 +48,11 @@ def test_settings_that_an_older_node_would_ignore_need_their_feature_level(serve
     assert b"needs feature level 4" in client.command(b"CONFIG", b"SET", name, b"1000000")
 
 
+def test_a_feed_option_that_an_older_node_would_ignore_needs_its_feature_level(server, client):
+    server.front_end.feature_level, server.front_end.older_nodes = 4, [2]
+    assert b"needs feature level 5" in client.command(b"RAFTER.FEED", b"CREATE", b"s", b"NOEVICT")
+
+
 def test_monitoring_settings_can_be_changed(server: FakeServer, client: RawClient) -> None:
     settings = b"slowlog-log-slower-than 5 SLOWLOG-MAX-LEN 7 latency-monitor-threshold 9"
     assert client.command(b"CONFIG", b"SET", *settings.split()) == b"+OK\r\n"
