@@ -13,7 +13,6 @@ from typing import Any, Final, cast
 
 from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.server.front_end.client_memory import (
-    BYTES_PER_SECOND,
     WINDOW_BYTES,
     ClientMemory,
     MemoryHolder,
@@ -30,6 +29,11 @@ _SMALL_BYTES: Final = 4 << 10
 """A smaller reply is never deferred."""
 _DEFERRED: Final = "?deferred "
 """Followed by a size, it is the result of a deferred read."""
+_DROPPED: Final = "-OOM the clients of this node hold too much memory;"
+"""How a leader of version 0.4 defers a read. It is asked again after `_RETRY_SECONDS`."""
+_RETRY_SECONDS: Final = 0.05
+_BYTES_PER_SECOND: Final = 4 << 20
+"""Orders the reads: each is due when its connection's replies would have passed at this rate."""
 _LOOKAHEAD: Final = 512
 
 
@@ -49,11 +53,13 @@ def within_limit(request: Request, result: object, position: int) -> object:
 
 def is_deferred(result: object) -> bool:
     """Return whether a result stands for a read that has to be sent again."""
-    return type(result) is str and result.startswith(_DEFERRED)
+    return type(result) is str and result.startswith((_DEFERRED, _DROPPED))
 
 
 def _size_of(result: Any) -> int:  # noqa: ANN401 - any result value
-    return int(result.removeprefix(_DEFERRED)) if is_deferred(result) else memory_bytes([result])
+    if not is_deferred(result):
+        return memory_bytes([result])
+    return WINDOW_BYTES if result.startswith(_DROPPED) else int(result.removeprefix(_DEFERRED))
 
 
 class DeferredReads:
@@ -61,6 +67,7 @@ class DeferredReads:
 
     def __init__(self, buggify: Buggify) -> None:
         self._buggify = buggify
+        self._retry_seconds = 0.0
         self.memory = ClientMemory()
         self.waiting: dict[int, tuple[float, int, list[bytes]]] = {}
         """By identity: when a command is due, the size of its reply, and the command."""
@@ -68,34 +75,38 @@ class DeferredReads:
     def set_limit(self, outbound: OutboundBatch, batches: int, may_overlap: bool) -> None:
         """Give a new batch with reads its limit. So many `batches` of the router are in flight."""
         slots, commands, waiting = outbound.slots, outbound.batch.commands, self.waiting
-        writes = outbound.batch.write_positions or []
+        writes = outbound.batch.write_positions
+        if writes is None:
+            return
         # Exempting the reads of a connection with more to send keeps its batches overlapping.
         later = (
             {slot.source for slot in outbound.route.slots[:_LOOKAHEAD]} if may_overlap else set()
         )
-        exempt: list[int] = []
+        final: list[int] = []
+        granted: list[int] = []
         left = len(writes)
         for at in range(len(slots) - 1, -1, -1):
             source = slots[at].source
-            if left and writes[left - 1] == at:
+            if left and writes[left - 1] == at:  # the leader may turn a script into a read
                 later.add(source)
                 left -= 1
-                exempt.append(at)  # the leader may log a script without effects as a read
-            elif not isinstance(source, MemoryHolder):  # the server's own reads
-                exempt.append(at)
-            elif waiting and id(commands[at]) in waiting:
+            if not isinstance(source, MemoryHolder):  # the server's own
+                final.append(at)
+                continue
+            if later and source in later:
+                final.append(at)
+            if waiting and id(commands[at]) in waiting:
                 size_bytes = waiting.pop(id(commands[at]))[1]
                 source.expect(size_bytes)
                 outbound.granted_bytes += size_bytes
-                exempt.append(at)
-            elif later and source in later:
-                exempt.append(at)
-        if len(exempt) < len(slots):
+                granted.append(at)
+        if len(final) < len(slots):
             size_bytes = max(WINDOW_BYTES, self.memory.free_bytes // (2 * batches))
             total_bytes = size_bytes if outbound.is_unit else BATCH_REPLY_BYTES
             if self._buggify("router.small_replies"):
                 size_bytes = 1
-            outbound.limit = ReplyLimit(size_bytes, total_bytes, exempt)
+            outbound.limit = ReplyLimit(size_bytes, total_bytes, final + granted)
+            outbound.final_positions = final
 
     def requeue(
         self, outbound: OutboundBatch, results: list[Any], now_seconds: float
@@ -103,6 +114,12 @@ class DeferredReads:
         """Queue the reads that an answered batch has deferred again; return their positions."""
         if not any(is_deferred(result) for result in results):
             return None
+        marked = {at for at, result in enumerate(results) if is_deferred(result)}
+        marked -= {*outbound.final_positions}
+        if not marked:
+            return None
+        if any(results[at].startswith(_DROPPED) for at in marked):
+            self._retry_seconds = now_seconds + _RETRY_SECONDS
         again, positions = MovedCommands(now_seconds), set[int]()
         due: dict[object, float] = {}
         sizes = [_size_of(each) for each in results]
@@ -111,9 +128,9 @@ class DeferredReads:
             sizes = [sum(sizes)] + [0] * (len(sizes) - 1)
             again.units.append((0, len(sizes)))
         for at, slot in enumerate(outbound.slots):
-            if slot.source in due or is_deferred(results[at]):
+            if slot.source in due or at in marked:
                 command = [*outbound.batch.commands[at]]
-                seconds = due.get(slot.source, now_seconds) + sizes[at] / BYTES_PER_SECOND
+                seconds = due.get(slot.source, now_seconds) + sizes[at] / _BYTES_PER_SECOND
                 due[slot.source] = seconds
                 self.waiting[id(command)] = seconds, sizes[at], command
                 again.add(command, slot, outbound.positions[at], False)
@@ -129,6 +146,7 @@ class DeferredReads:
         waiting = self.waiting
         found = [(waiting[id(x)], at) for at, x in enumerate(route.commands) if id(x) in waiting]
         total_bytes = sum([each.granted_bytes for each in route.outstanding])
+        has_turn = now_seconds >= self._retry_seconds
         granted: dict[object, int] = {}
         ends: dict[object, int] = {}  # the position from which a connection's commands wait
         for _, at, size_bytes in sorted([(read[0], at, read[1]) for read, at in found]):
@@ -136,7 +154,8 @@ class DeferredReads:
             if source in ends or not size_bytes:
                 continue
             wanted_bytes = granted.get(source, 0) + size_bytes
-            if total_bytes < BATCH_REPLY_BYTES and (is_urgent or source.may_receive(wanted_bytes)):
+            has_turn = has_turn and total_bytes < BATCH_REPLY_BYTES
+            if has_turn and (is_urgent or source.may_receive(wanted_bytes)):
                 granted[source], total_bytes = wanted_bytes, total_bytes + size_bytes
             else:
                 ends[source] = at
@@ -167,7 +186,7 @@ def would_overtake(route: Route) -> bool:
 
 
 def _readers(outbound: OutboundBatch) -> set[object]:
-    if not outbound.readers and outbound.limit is not None:
-        fixed = set(outbound.limit.exempt)
+    if outbound.readers is None:
+        fixed = set(outbound.final_positions)
         outbound.readers = {x.source for at, x in enumerate(outbound.slots) if at not in fixed}
-    return outbound.readers or set()
+    return outbound.readers

@@ -133,15 +133,21 @@ def test_a_transaction_may_exceed_the_budget(node, admin):
     assert pipeline.execute() == [True] * 400
 
 
-def test_a_message_for_many_slow_subscribers_counts_once(node, admin):
+@pytest.mark.parametrize("count", [160, 1])
+def test_a_message_for_many_slow_subscribers_counts_once(node, admin, count):
     with raw_clients(node, 20) as subscribers:
         for subscriber in subscribers:
             subscriber.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
             subscriber.command(b"SUBSCRIBE", b"news")
         wait_for(lambda: node.metric("rafter_client_standing_bytes") > 8000, "they are counted")
-        for _ in range(160):
-            assert admin.publish("news", VALUE * 10) == 20
+        for _ in range(count):
+            assert admin.publish("news", VALUE * (1600 // count)) == 20
         assert 4 * MIB < admin.info()["mem_clients_normal"] < 32 * MIB
+        last = subscribers[-1]
+        last.send(request(b"UNSUBSCRIBE"))
+        for _ in range(count):
+            assert last.reply() == request(b"message", b"news", VALUE * (1600 // count))
+        assert b"unsubscribe" in last.reply()
 
 
 def test_one_connection_may_have_a_hundred_thousand_subscriptions_on_a_small_node(node, admin):
@@ -229,3 +235,12 @@ def test_the_budget_may_be_a_percentage_of_maxmemory(admin):
     wait_for(lambda: admin.info()["maxmemory_clients"] == 50_000_000, "the budget is published")
     with pytest.raises(redis.ResponseError, match="less or equal to 100"):
         admin.config_set("maxmemory-clients", "101%")
+
+
+def test_set_with_get_does_not_pile_up_replies_for_a_client_that_does_not_read(node, admin):
+    admin.set("key", bytes(MIB))
+    admin.config_set("maxmemory-clients", "4mb")
+    with RawClient(node.client_port) as client:
+        client.send(request(b"SET", b"key", b"", b"NX", b"get") * 150 + request(b"INCR", b"end"))
+        wait_for(lambda: admin.info()["evicted_clients"], "it is disconnected")
+    assert admin.get("end") is None

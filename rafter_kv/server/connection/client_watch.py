@@ -113,7 +113,7 @@ class ClientWatch:
         elif self._is_overdue(now - self._taken_seconds):
             self.transport.abort()
             return
-        elif not (connection.is_reading_paused and self._has_unread_input()):
+        elif not (connection.is_reading_paused and self.has_unread_input()):
             self._stalled_seconds = now
         elif now - self._stalled_seconds < _STALL_SECONDS:
             connection.buffer_input(True)
@@ -135,19 +135,29 @@ class ClientWatch:
         else:
             self.transport.abort()
 
+    def taken_bytes(self, written_bytes: int) -> int:
+        """Return how much the client has received, of so many bytes that were written."""
+        info = self._tcp_info()
+        return written_bytes - self.transport.get_write_buffer_size() if info is None else info[1]
+
     def _has_received(self) -> bool:
         """Return whether the client received bytes since the last call, and more are pending."""
         buffered_bytes = self.transport.get_write_buffer_size()
-        try:
-            info = self._socket().getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-            unacknowledged, taken_bytes, unsent_bytes = _TCP_INFO.unpack(info)
-        except (OSError, struct.error):  # no TCP, or an old system: count what the socket takes
-            unacknowledged, taken_bytes, unsent_bytes = 0, -buffered_bytes, 0
+        unacknowledged, taken_bytes, unsent_bytes = self._tcp_info() or (0, -buffered_bytes, 0)
         is_progress = taken_bytes != self._taken_bytes
         self._taken_bytes = taken_bytes
         return is_progress and bool(buffered_bytes or unsent_bytes or unacknowledged)
 
-    def _has_unread_input(self) -> bool:
+    def _tcp_info(self) -> tuple[int, ...] | None:
+        """Return the fields of `_TCP_INFO`; None without TCP, or on an old system."""
+        try:
+            info = self._socket().getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+            return _TCP_INFO.unpack(info)
+        except (OSError, struct.error):
+            return None
+
+    def has_unread_input(self) -> bool:
+        """Return whether the client has sent bytes that the server has not read."""
         poll = select.poll()
         poll.register(self._socket(), select.POLLIN)
         return bool(poll.poll(0))

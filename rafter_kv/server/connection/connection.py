@@ -89,12 +89,13 @@ class RespConnection(ClientConnection):
         "_is_resuming",
         "_key_bytes_max",
         "_loop",
+        "_parsed_bytes",
         "_parser",
         "_replies",
         "_send_away",
-        "_traffic_bytes",
         "_unmeasured_bytes",
         "_watched_bytes",
+        "_written_bytes",
         "restore",
     )
 
@@ -113,7 +114,7 @@ class RespConnection(ClientConnection):
             self._replies, self._flow, self._clients.statistics, front_end.messages.turns
         )
         self._unmeasured_bytes = self._watched_bytes = 0
-        self._traffic_bytes = 0  # parsed or written
+        self._parsed_bytes = self._written_bytes = 0
         self._expected_bytes = 0  # of deferred reads, until their replies are in a slot
         self._loop: asyncio.AbstractEventLoop | None = None
         self._key_bytes_max = limits.key_bytes_max
@@ -148,14 +149,22 @@ class RespConnection(ClientConnection):
     @property
     def moved_bytes(self) -> int:
         flow = self._flow
-        return self._traffic_bytes + len(flow.unparsed) - flow.buffered_bytes
+        watch = flow.open_watch
+        taken_bytes = (
+            self._written_bytes if watch is None else watch.taken_bytes(self._written_bytes)
+        )
+        return self._parsed_bytes + len(flow.unparsed) + taken_bytes
 
     @property
     def waits_for_server(self) -> bool:
-        flow = self._flow
-        if flow.is_blocked:
-            return flow.is_buffering and flow.lacks_memory
-        return flow.lacks_memory or (self._has_work() and self.blocked is None)
+        flow, watch = self._flow, self._flow.open_watch
+        if flow.lacks_memory and self._must_send():
+            return watch is not None and watch.has_unread_input()
+        return not flow.is_blocked and self._has_work() and self.blocked is None
+
+    def _must_send(self) -> bool:
+        """Return whether its backlog cannot shrink unless the client sends more."""
+        return self._flow.is_buffering or not (self._flow.is_blocked or self._has_work())
 
     def _has_work(self) -> bool:
         return len(self._replies.slots) > 0 or self._flow.has_backlog
@@ -186,8 +195,8 @@ class RespConnection(ClientConnection):
         is_large = self.counted_bytes > WINDOW_BYTES
         is_short = is_large and memory.free_bytes <= 0
         flow.restrain(is_short, self.subscriptions is not None)
-        must_send = flow.is_buffering or not (flow.is_blocked or self._has_work())
-        flow.lacks_memory = not memory.admits(self, 0) if is_large and must_send else is_short
+        must_send = is_large and self._must_send()
+        flow.lacks_memory = not memory.admits(self, 0) if must_send else is_short
         if flow.lacks_memory:
             flow.pause()
         elif lacked:
@@ -315,7 +324,7 @@ class RespConnection(ClientConnection):
                 self._answer_and_close(error)
         if state.is_stranger:
             self._restrain_before_login()
-        self._traffic_bytes += len(data)
+        self._parsed_bytes += len(data)
         self._note_change(len(data) + COMMAND_BYTES * len(commands))
         flow.pause_if_full()
 
@@ -495,7 +504,7 @@ class RespConnection(ClientConnection):
             if self.state.stage is Stage.CLOSED:
                 free_replies(slot, self.front_end.slices)
         self._note_change(slot.request_bytes + slot.held_bytes)
-        self._dispatcher.advance(slot)
+        self._dispatcher.advance()
 
     def slot_advanced(self, slot: ReplySlot) -> None:
         if slot in self._replies.slots:  # and not the slot of a MULTI
@@ -513,7 +522,7 @@ class RespConnection(ClientConnection):
         data = self._replies.encode(self)
         if data:
             transport.write(data)
-            self._traffic_bytes += len(data)
+            self._written_bytes += len(data)
         self._note_change(len(data))
         self._dispatcher.use_window()
         if self.state.stage is Stage.DRAINING and not slots:

@@ -44,7 +44,7 @@ from rafter_kv.server.connection.tracked_commands import (
 )
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_run
 from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
-from rafter_kv.server.front_end.front_end import ALL_COMMANDS, ClientConnection
+from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction import Step
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
@@ -205,8 +205,8 @@ class CommandDispatcher:
         messages.send()
         return True
 
-    def advance(self, slot: ReplySlot) -> None:
-        """Start the commands and messages that waited for a slot, which is complete."""
+    def advance(self) -> None:
+        """Start the commands and messages that waited for the completed slots."""
         order, messages = self.order, self._messages
         if messages is not None:
             messages.send()
@@ -216,10 +216,7 @@ class CommandDispatcher:
             order.advance()
         if self._next_action is not None:
             self._act_if_answered()
-        if self._window_hold is not None:
-            if has_outage(slot.replies):  # or each window would wait for a timeout of its own
-                self._replies.window = ALL_COMMANDS
-            self.use_window()
+        self.use_window()
 
     @property
     def can_use_window(self) -> bool:
@@ -279,7 +276,11 @@ class CommandDispatcher:
         for command in commands:
             position += 1
             route = get_route(command[0]) or (find_route(command[0]) if command[0] else None)
-            if route is not None and route[6] and not replies.enter_window(slot, position):
+            if (
+                route is not None
+                and _may_reply_much(route, command)
+                and not replies.enter_window(slot, position)
+            ):
                 return position, answered
             if connection.tracking is not None and not track(connection, route, command):
                 return position or submit_scripts(connection, slot, 0), answered
@@ -364,6 +365,15 @@ class CommandDispatcher:
         slot.protocol = connection.protocol
         slot.replies[position] = result
         return 1
+
+
+def _may_reply_much(route: Route, command: list[bytes]) -> bool:
+    if route[6] or len(command) < 4 or route[0] != b"SET":
+        return route[6]
+    for at in range(3, len(command)):
+        if len(command[at]) == 3 and command[at].upper() == b"GET":
+            return True
+    return False
 
 
 def _scatter(

@@ -52,6 +52,11 @@ class FlowControl:
         return self._state.is_held or len(self.unparsed) > 0
 
     @property
+    def open_watch(self) -> ClientWatch | None:
+        """`watch`, as long as it has a socket."""
+        return None if self.transport is None or self.transport.is_closing() else self.watch
+
+    @property
     def buffered_bytes(self) -> int:
         """Bytes in the write buffer."""
         return 0 if self.transport is None else self.transport.get_write_buffer_size()

@@ -88,6 +88,8 @@ class ReplyQueue:
         """Count the replies of a complete slot in place of its requests, and adjust the window."""
         self.request_bytes -= slot.request_bytes
         self._count_replies(slot)
+        if self.pushes is not None:
+            slot.pushed_bytes = self.pushes.added_bytes
         count = slot.window_count
         if count:
             self.awaited -= count
@@ -146,6 +148,8 @@ class ReplyQueue:
         budget_bytes = CHUNK_BYTES
         while budget_bytes > 0 and self.is_ready:
             slot = slots[0]
+            if pushes is not None and not slot.is_half_sent() and pushes.precede(slot):
+                break
             replies, errors_before, bytes_before = slot.replies, ERRORS.total, budget_bytes
             end = slot.ready_count if slot.waiting else len(replies)
             done, budget_bytes = encode_into(
@@ -212,7 +216,9 @@ class PushQueue:
         "_counted",
         "_items",
         "_memory",
+        "_offset",
         "_slow_seconds",
+        "added_bytes",
         "is_watched",
         "waiting_bytes",
     )
@@ -224,7 +230,8 @@ class PushQueue:
         self._items: deque[bytes | ReplySlot] = deque()
         self._barriers: deque[ReplySlot] = deque()  # the slots among the items
         self._slow_seconds = 0.0  # when the backlog exceeded the soft limit, or 0
-        self.waiting_bytes = 0
+        self._offset = 0  # how much of the first push is sent
+        self.added_bytes = self.waiting_bytes = 0
         self.is_watched = False
         """Whether `is_too_slow` will be asked when `SLOW_SECONDS_MAX` have passed."""
 
@@ -235,7 +242,13 @@ class PushQueue:
 
     def add(self, push: bytes) -> None:
         self._items.append(push)
+        self.added_bytes += len(push)
         self.waiting_bytes += len(push)
+
+    def precede(self, slot: ReplySlot) -> bool:
+        """Return whether a push is half sent, or is ready and came before a slot's replies."""
+        is_older = self.added_bytes - self.waiting_bytes < slot.pushed_bytes
+        return self._offset > 0 or (is_older and self.is_ready)
 
     def wait_for(self, slot: ReplySlot) -> None:
         """Hold later pushes until `slot_sent(slot)`."""
@@ -256,6 +269,12 @@ class PushQueue:
         """Append the pushes that can be sent, up to about a megabyte."""
         left_bytes = self.waiting_bytes - _BYTES_PER_WRITE
         while self.is_ready and self.waiting_bytes > left_bytes:
+            item, offset = self._items[0], self._offset
+            if isinstance(item, bytes) and len(item) - offset > CHUNK_BYTES:
+                parts.append(item[offset : offset + CHUNK_BYTES])  # the rest stays shared
+                self._offset += CHUNK_BYTES
+                self.waiting_bytes -= CHUNK_BYTES
+                return
             self._take_next(parts)
 
     def _take_next(self, parts: list[bytes]) -> bool:
@@ -267,8 +286,9 @@ class PushQueue:
                 self._memory.count_message(item, -1)
         if not isinstance(item, bytes):
             return True
-        parts.append(item)
-        self.waiting_bytes -= len(item)
+        parts.append(item[self._offset :] if self._offset else item)
+        self.waiting_bytes -= len(item) - self._offset
+        self._offset = 0
         return False
 
     def count(self) -> int:

@@ -34,7 +34,7 @@ def _route(spec: CommandSpec) -> Route:
 
 
 def _may_reply_much(spec: CommandSpec) -> bool:
-    """Return whether a command counts against the window. SET rarely has the option GET."""
+    """Return whether a command counts against the window. For SET, its options decide."""
     if not spec.is_write:
         return Trait.INDEPENDENT not in spec.traits
     returns_fields = spec.name in (b"HGETDEL", b"HGETEX")

@@ -3,9 +3,9 @@
 A connection's *backlog* is its input, its queued transaction, and the replies and messages that it
 has not read. Backlogs share a budget, which is enforced before work is done, never by an error:
 
-- A connection may always grow to `WINDOW_BYTES`, or to an equal share of half the budget.
-- Beyond that it waits until the budget has room. One connection at a time may overdraw the budget,
-  so that a request or reply of any size gets through.
+- A connection may always grow to `WINDOW_BYTES`. Beyond that it waits until the budget has room.
+- A few connections at a time get an *overdraft*, so that a request or reply of any size gets
+  through. Each class of sizes has its own, so nobody waits behind much larger backlogs.
 - Of the clients that keep a backlog without working it off, the largest are closed.
 
 Subscriptions, watched keys and prefixes are *standing state*, which is checked when it is created.
@@ -16,7 +16,7 @@ A connection is measured after some traffic, and on each poll while it changes o
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
@@ -34,14 +34,19 @@ SMALL_BYTES: Final = 64 << 10
 """A connection with a smaller backlog is never closed."""
 STANDING_BYTES_MIN: Final = 256 << 10
 """The standing state that a connection may have whatever others do."""
-BYTES_PER_SECOND: Final = 4 << 20
-"""Orders those who wait: each is due when its bytes would have passed at this rate."""
 STALL_SECONDS: Final = 2.0
-"""A client is stalled if it moves less than a quarter of its backlog in this time, and less than
-`BYTES_PER_SECOND`. Time that it waits for the server does not count."""
+"""A client is stalled if it neither sends nor reads `SMALL_BYTES` in this time. Time that it waits
+for the server does not count."""
+PATIENCE_SECONDS: Final = 5.0
+"""Once a client has waited so long, the others must move a quarter of their backlogs instead."""
+_FAST_BYTES: Final = 8 << 20
+"""To move this much is enough for any backlog."""
 _FLOOD_SECONDS: Final = 0.2
-"""The same for a subscriber, which cannot be paused, when the node holds twice its budget."""
+"""The time for a subscriber, which cannot be paused, when the node holds twice its budget."""
 _MESSAGE_BYTES: Final = 128
+
+SizeClass: TypeAlias = tuple[int, bool]
+"""The largest backlog of a class, and whether its overdrafts begin with input."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -125,10 +130,10 @@ class ClientMemory:
         """Returns the memory that the machine has for a short time, even beyond `maxmemory`."""
         self.evicted_total = 0
         self._polled: dict[MemoryHolder, None] = {}
-        self._overdrawn: MemoryHolder | None = None
-        self._waiting: dict[MemoryHolder, float] = {}  # to overdraw, and when each is due
+        self._overdrawn: dict[MemoryHolder, SizeClass] = {}
+        # For what each waits, and when it has first and last asked.
+        self._waiting: dict[MemoryHolder, tuple[SizeClass, float, float]] = {}
         self._readers: dict[int, int] = {}  # by the identity of a message
-        self._large_count = 0  # the connections that hold more than a window
         self._now_seconds = 0.0
 
     @property
@@ -148,14 +153,16 @@ class ClientMemory:
         before = _backlog_bytes(connection)
         self._count(connection, connection.measure_memory())
         size_bytes = _backlog_bytes(connection)
-        if size_bytes >= SMALL_BYTES or size_bytes != before or connection in self._waiting:
+        if size_bytes >= SMALL_BYTES or size_bytes != before:
             self._polled[connection] = None
         else:
             self._polled.pop(connection, None)
         if max(size_bytes, before) >= SMALL_BYTES:
             self.exchange()
-        if self._overdrawn is connection and size_bytes <= WINDOW_BYTES < before:
-            self._end_overdraft()
+        if size_bytes < SMALL_BYTES:
+            connection.stalled_seconds = 0.0
+        if size_bytes < before and self._is_below_class(connection):
+            self._end_overdraft(connection, is_repaid=True)
         connection.regulate()
 
     def measure_all(self) -> None:
@@ -168,11 +175,9 @@ class ClientMemory:
         self._count(connection, (0, 0, 0))
         self._polled.pop(connection, None)
         self._waiting.pop(connection, None)
-        if self._overdrawn is connection:
-            self._end_overdraft()
+        self._end_overdraft(connection, is_repaid=False)
 
     def _count(self, connection: MemoryHolder, figures: tuple[int, int, int]) -> None:
-        self._large_count += (figures[0] > WINDOW_BYTES) - (connection.counted_bytes > WINDOW_BYTES)
         self.backlog_bytes += figures[0] - connection.counted_bytes
         self.standing_bytes += figures[2] - connection.standing_bytes
         connection.counted_bytes, connection.message_bytes, connection.standing_bytes = figures
@@ -187,33 +192,56 @@ class ClientMemory:
 
     # Admitting --------------------------------------------------------------------------------
 
-    def admits(self, connection: MemoryHolder, added_bytes: int) -> bool:
-        """Return whether a backlog may grow now. If not, ask again when told to `regulate`."""
-        wanted_bytes, waiting = connection.counted_bytes + added_bytes, self._waiting
-        if wanted_bytes > WINDOW_BYTES and self._overdrawn is not connection:
-            self.exchange()
-            share_bytes = self.limit_bytes // (2 * (self._large_count + len(waiting) + 1))
-            if added_bytes >= self.free_bytes and wanted_bytes > share_bytes:
-                self.watch(connection)
-                if self._overdrawn is not None:
-                    due_seconds = self._now_seconds + wanted_bytes / BYTES_PER_SECOND
-                    waiting.setdefault(connection, due_seconds)
-                    return False
-                self._overdrawn = connection
-        waiting.pop(connection, None)
-        return True
+    def admits(self, connection: MemoryHolder, reply_bytes: int) -> bool:
+        """Return whether a backlog may grow by replies of this size, or with 0 by more input.
 
-    def _end_overdraft(self) -> None:
-        waiting, self._overdrawn = self._waiting, None
-        if waiting:
-            first = self._overdrawn = min(waiting, key=waiting.__getitem__)
-            del waiting[first]
-            first.regulate()
+        If not, keep asking, at least when told to `regulate`.
+        """
+        wanted_bytes, own = connection.counted_bytes + reply_bytes, self._overdrawn.get(connection)
+        top_bytes = WINDOW_BYTES if own is None else own[0]
+        if wanted_bytes > top_bytes:
+            self.exchange()
+        if wanted_bytes <= top_bytes or reply_bytes < self.free_bytes:
+            self._waiting.pop(connection, None)
+            return True
+        while top_bytes < wanted_bytes:
+            top_bytes *= 4
+        needed = top_bytes, not reply_bytes
+        if [*self._overdrawn.values()].count(needed) < max(1, self.limit_bytes // (4 * top_bytes)):
+            self._begin_overdraft(connection, needed)
+            return True
+        known, now_seconds = self._waiting.get(connection), self._now_seconds
+        self._waiting[connection] = needed, now_seconds if known is None else known[1], now_seconds
+        return False
+
+    def _begin_overdraft(self, connection: MemoryHolder, size_class: SizeClass) -> None:
+        self._waiting.pop(connection, None)
+        self._end_overdraft(connection, is_repaid=False)
+        self._overdrawn[connection] = size_class
+
+    def _end_overdraft(self, connection: MemoryHolder, is_repaid: bool) -> None:
+        """Pass an overdraft on, if there is one.
+
+        Clients that fail to repay tend to come in crowds, so then the newest waiter is next.
+        """
+        size_class = self._overdrawn.pop(connection, None)
+        if size_class is None:
+            return
+        for each in iter(self._waiting) if is_repaid else reversed(self._waiting):
+            if self._waiting[each][0] == size_class:
+                self._begin_overdraft(each, size_class)
+                each.regulate()
+                return
+
+    def _is_below_class(self, connection: MemoryHolder) -> bool:
+        own = self._overdrawn.get(connection)
+        return own is not None and 4 * connection.counted_bytes <= own[0]
 
     def is_over_quota(self, connection: MemoryHolder, added_bytes: int) -> bool:
         """Return whether a connection must not add this much standing state."""
         self.watch(connection)
-        if connection.standing_bytes + added_bytes <= STANDING_BYTES_MIN:
+        is_small = connection.standing_bytes + added_bytes <= STANDING_BYTES_MIN
+        if is_small or connection.state.stage is Stage.CLOSED:
             return False
         self._count(connection, connection.measure_memory())
         self.exchange()
@@ -226,32 +254,48 @@ class ClientMemory:
         """Resume what has waited, and close stalled clients. Call it ten times a second."""
         seconds = min(now_seconds - self._now_seconds, _FLOOD_SECONDS)  # unless this shard paused
         self._now_seconds = now_seconds
-        overdrawn = self._overdrawn
+        overdrawn = [*self._overdrawn]
         self.measure_all()
+        for gone in [
+            x for x, wait in self._waiting.items() if now_seconds - wait[2] > STALL_SECONDS
+        ]:
+            del self._waiting[gone]
+        is_flooded = self.free_bytes < -self.limit_bytes
+        oldest = next(iter(self._waiting.values()), None)
+        is_overdue = oldest is not None and now_seconds - oldest[1] >= PATIENCE_SECONDS
         for connection in self._polled:
-            _note_progress(connection, seconds)
-        if self.free_bytes <= 0:
-            self._evict(self.limit_bytes // (2 * shards))
-        if overdrawn is not None and overdrawn is self._overdrawn:
-            is_unused = _backlog_bytes(overdrawn) <= WINDOW_BYTES or self.free_bytes > 0
-            if is_unused or overdrawn.stalled_seconds >= STALL_SECONDS:
-                self._end_overdraft()
+            _note_progress(
+                connection, seconds, is_overdue or (is_flooded and connection.message_bytes > 0)
+            )
+        if self.free_bytes <= 0 or self._waiting:
+            self._evict(self.limit_bytes // ((8 if self._waiting else 2) * shards), is_flooded)
+        for connection in overdrawn:
+            is_stalled = connection.stalled_seconds >= STALL_SECONDS
+            if is_stalled or self._is_below_class(connection) or self.free_bytes > 0:
+                self._end_overdraft(connection, is_repaid=not is_stalled)
 
-    def _evict(self, kept_bytes: int) -> None:
+    def _evict(self, kept_bytes: int, is_flooded: bool) -> None:
         """Close the largest stalled clients until there is room, or they hold only so much."""
         stalled: list[MemoryHolder] = []
-        is_flooded = self.free_bytes < -self.limit_bytes
         for connection in self._polled:
             seconds = _FLOOD_SECONDS if is_flooded and connection.message_bytes else STALL_SECONDS
             if connection.stalled_seconds >= seconds and not connection.is_protected:
                 stalled.append(connection)
             else:
                 kept_bytes += connection.counted_bytes
+        message_bytes = 0  # of those closed: freed a little later, unless they are shared
         for connection in sorted(stalled, key=_backlog_bytes, reverse=True):
-            is_alone = self.free_bytes + _backlog_bytes(connection) > 0
-            is_spared = is_alone and not (self.is_configured or self._waiting)
-            if is_spared or self.free_bytes > 0 or self.backlog_bytes <= kept_bytes:
+            size_bytes, free_bytes = _backlog_bytes(connection), self.free_bytes
+            is_alone = free_bytes + size_bytes > 0 and not (self.is_configured or self._waiting)
+            has_room = free_bytes > (self.limit_bytes // 2 if self._waiting else 0)
+            if (
+                is_alone
+                or has_room
+                or self.backlog_bytes <= kept_bytes
+                or 2 * size_bytes < message_bytes
+            ):
                 return
+            message_bytes = max(message_bytes, connection.message_bytes)
             self.evicted_total += 1
             connection.cut_off("it has the largest backlog of the clients; see maxmemory-clients")
             self.forget(connection)
@@ -261,10 +305,13 @@ def _backlog_bytes(connection: MemoryHolder) -> int:
     return connection.counted_bytes + connection.message_bytes
 
 
-def _note_progress(connection: MemoryHolder, seconds: float) -> None:
-    size_bytes, moved_bytes = _backlog_bytes(connection), connection.moved_bytes
-    needed_bytes = min(size_bytes // 4, int(STALL_SECONDS * BYTES_PER_SECOND))
-    if size_bytes < SMALL_BYTES or moved_bytes - connection.progress_bytes >= needed_bytes:
+def _note_progress(connection: MemoryHolder, seconds: float, is_strict: bool) -> None:
+    size_bytes = _backlog_bytes(connection)
+    if size_bytes < SMALL_BYTES:
+        return
+    moved_bytes = connection.moved_bytes
+    needed_bytes = min(size_bytes // 4, _FAST_BYTES if is_strict else SMALL_BYTES)
+    if moved_bytes - connection.progress_bytes >= needed_bytes:
         connection.progress_bytes, connection.stalled_seconds = moved_bytes, 0.0
     elif not connection.waits_for_server:
         connection.stalled_seconds += seconds

@@ -25,6 +25,7 @@ class OutboundBatch:
         "deadline_seconds",
         "due_seconds",
         "epoch",
+        "final_positions",
         "first_attempt",
         "first_page_seconds",
         "granted_bytes",
@@ -108,8 +109,10 @@ class OutboundBatch:
         self.locks: list[int] = []
         self.limit: ReplyLimit | None = None
         """Set if the leader may defer some of its reads."""
+        self.final_positions: Sequence[int] = ()
+        """With a limit: the commands that cannot be repeated."""
         self.readers: set[object] | None = None
-        """The connections of those reads, once they were needed."""
+        """The connections of the other commands, once they were needed."""
         self.granted_bytes = 0
         """The size of the replies to its reads that were deferred before."""
 

@@ -174,6 +174,7 @@ class ReplySlot(Replies):
         "held_bytes",
         "is_last",
         "is_shortened",
+        "pushed_bytes",
         "ready_count",
         "replies_sent",
         "request_bytes",
@@ -199,6 +200,8 @@ class ReplySlot(Replies):
         self.is_shortened = False
         self.held_bytes = self.sent_bytes = 0
         """The size of the replies that wait to be sent, and of those that were."""
+        self.pushed_bytes = 0
+        """`PushQueue.added_bytes` when it was completed."""
         self.ready_count = 0
         """While it is incomplete: how many of its replies may be sent already."""
         self.window_count = 0

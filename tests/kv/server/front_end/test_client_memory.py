@@ -65,7 +65,7 @@ def test_many_clients_that_never_read_stay_near_the_budget_and_are_closed():
     node = Node(128 * MIB)
     clients = [Client(node).ask(30 * MIB) for _ in range(50)]
     node.run(60)
-    assert node.peak_bytes <= (128 + 30) * MIB
+    assert node.peak_bytes <= (128 + 32) * MIB
     assert sum(not each.is_closed for each in clients) <= 5
 
 
@@ -77,14 +77,31 @@ def test_clients_that_read_are_all_served_in_turn():
     assert node.peak_bytes <= (16 + 40) * MIB
 
 
-def test_a_small_reply_never_waits_and_a_smaller_one_goes_first():
+def test_no_reply_waits_behind_much_larger_ones():
     node = Node(16 * MIB)
     for _ in range(20):
         Client(node).ask(20 * MIB)
     assert not Client(node, rate=MIB).ask(MIB).wanted
-    medium = Client(node, rate=MIB).ask(3 * MIB)
+    assert not Client(node, rate=MIB).ask(3 * MIB).wanted
+
+
+def test_a_newcomer_waits_for_one_stall_however_many_came_before():
+    node = Node(16 * MIB)
+    for _ in range(100):
+        Client(node).ask(3 * MIB)
+    newcomer = Client(node, rate=MIB).ask(3 * MIB)
     node.run(3)
-    assert medium.read == 3 * MIB
+    assert newcomer.read == 3 * MIB
+
+
+def test_slow_readers_are_closed_only_when_another_has_waited_long():
+    node = Node(16 * MIB)
+    slow = [Client(node, rate=50_000).ask(size * MIB) for size in (15, 40)]
+    node.run(10)
+    assert not any(each.is_closed for each in slow)
+    fast = Client(node, rate=4 * MIB).ask(40 * MIB)
+    node.run(9)
+    assert (slow[1].is_closed, fast.read) == (True, 40 * MIB)
 
 
 def test_a_client_alone_may_exceed_the_default_budget_until_another_waits():
@@ -111,6 +128,6 @@ def test_standing_state_is_no_backlog_and_small_amounts_are_always_accepted():
     listener.standing = 16 * MIB
     reader = Client(node).ask(15 * MIB)
     node.run(10)
-    assert not (listener.is_closed or reader.is_closed or reader.wanted)
+    assert (listener.is_closed, reader.is_closed, reader.wanted) == (False, False, 0)
     assert node.memory.is_over_quota(listener, 400)
     assert not node.memory.is_over_quota(reader, 400)
