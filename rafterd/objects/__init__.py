@@ -3,7 +3,7 @@
 They use only the public interfaces of machines and groups.
 """
 
-from rafterd.objects.classes import version
+from rafterd.objects.classes import same_as, version
 from rafterd.objects.dictionary import Change, Dict, DictState, Listing, SyncDict
 from rafterd.objects.errors import HistoryLost, InvalidArgument, LeaseLost, QueueFull, Unsupported
 from rafterd.objects.locks import Lease, Locks, LocksState, SyncLocks
@@ -17,5 +17,5 @@ __all__ = [
     "Async", "Change", "Dict", "DictState", "HistoryLost", "InvalidArgument", "Lease", "LeaseLost",
     "Listing", "Locks", "LocksState", "Message", "Method", "ObjectMachine", "Queue", "QueueFull",
     "QueueSize", "QueueState", "SyncDict", "SyncLocks", "SyncQueue", "Unsupported", "command",
-    "now", "proxy", "query", "replicated", "timer", "version", "wake_at",
+    "now", "proxy", "query", "replicated", "same_as", "timer", "version", "wake_at",
 ]  # fmt: skip

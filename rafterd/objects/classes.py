@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
-from typing import Any, ClassVar, Final, NamedTuple, TypeVar, get_args, get_origin
+from collections.abc import Callable, Iterable
+from typing import Any, ClassVar, Final, NamedTuple, TypeVar, get_origin
 
-from rafterd.objects.methods import Method, type_hints
-from rafterd.objects.shapes import CODING_ERRORS, Shape, canonical, encode
+from rafterd.objects.defaults import is_mutable
+from rafterd.objects.fields import Field
+from rafterd.objects.fingerprints import TIMER, Fingerprint, Search
+from rafterd.objects.methods import Method
+from rafterd.objects.records import slot_names
+from rafterd.objects.shapes import type_hints
+from rafterd.objects.syntax import hashed
 
 C = TypeVar("C", bound=type)
 _LINEAGE: Final = "__rafter_version__"
-
-PART_BYTES: Final = 128 << 10
-PART_ITEMS_MAX: Final = 1024
+_SAME_AS: Final = "__rafter_same_as__"
+_LATER: Final = "__rafter_later__"
+"""The attributes that a ready type did not have in 0.4.0."""
 
 
 class _Lineage(NamedTuple):
@@ -40,6 +44,24 @@ def version(number: int, *, previous: type | None = None) -> Callable[[C], C]:
         upgrade = vars(cls).get("upgrade")
         lineage = _Lineage(number, previous, upgrade if inspect.isfunction(upgrade) else None)
         setattr(cls, _LINEAGE, lineage)
+        return cls
+
+    return declare
+
+
+def same_as(*edits: str) -> Callable[[C], C]:
+    """Declare that some edits of a class, or of code that it uses, change no result.
+
+    The error that refuses an edited class has the arguments. Each stands for one old and one new
+    body, so a later edit is noticed again.
+    """
+    if not all(isinstance(each, str) for each in edits):
+        raise TypeError(
+            'same_as takes the texts from the error, as in @same_as("self.pay:1a2b3c4d")'
+        )
+
+    def declare(cls: C) -> C:
+        setattr(cls, _SAME_AS, (*getattr(cls, _SAME_AS, ()), *edits))
         return cls
 
     return declare
@@ -71,7 +93,8 @@ class Version:
     """One version of a class. Raises TypeError if the class cannot be replicated."""
 
     def __init__(self, cls: type) -> None:
-        methods = methods_of(cls).values()
+        named = methods_of(cls)
+        methods = named.values()
         self.cls = cls
         self.name = cls.__name__
         self.number, previous, self._upgrade = _lineage(cls)
@@ -85,6 +108,11 @@ class Version:
             if ClassVar not in (annotation, get_origin(annotation))
         }
         self.layout = {name: field.shape.text for name, field in self.fields.items()}
+        later = getattr(cls, _LATER, ())
+        self.basic_layout = {name: text for name, text in self.layout.items() if name not in later}
+        """The layout under the rules of 0.4.0."""
+        self.is_ready_type = cls.__module__.startswith(f"{__package__}.")
+        self.harmless: tuple[str, ...] = getattr(cls, _SAME_AS, ())
         timers = [each for each in attributes.values() if hasattr(each, "is_rafter_timer")]
         if len(timers) > 1:
             raise TypeError(f"{self.name} has several timers: one can do the work of all")
@@ -99,37 +127,71 @@ class Version:
                     f"{self.name} removes or changes `{min(lost)[0]}` of {self.previous.name}: "
                     "define `upgrade(self, old)`"
                 )
-        self.new()
+        self.new(False)
+        self._find_code(named)
 
-    def new(self) -> Any:
-        """Return the initial state, which shares nothing with the class or other instances."""
+    def _find_code(self, methods: dict[str, Method[..., Any]]) -> None:
+        classes = [one for each in self.fields.values() for one in each.shape.classes]
+        first = [*self.fields, "__init__", "__post_init__", *["upgrade"] * bool(self._upgrade)]
+        self.start_parts = Search(self.cls, classes).fingerprint(first)
+        """The code of the initial state and of `upgrade`."""
+        self._fixed = self.start_parts | Search(self.cls, classes).fingerprint((), self.timer)
+        self._parts = {
+            each.key: Search(self.cls, [*classes, *each._shapes[1].classes]).fingerprint([name])
+            for name, each in methods.items()
+            if each.is_command
+        }
+        parts = [one for each in (self._fixed, *self._parts.values()) for one in each.items()]
+        self.code: Fingerprint = dict(sorted(parts))
+        self.code_hash = hashed(self.code)
+
+    def parts(self, keys: Iterable[str]) -> set[str]:
+        """Return the names of the code that the state, the timer and some commands depend on."""
+        found = (self._parts.get(self.command_key(key), {}) for key in keys)
+        return {TIMER, *self._fixed}.union(*found)
+
+    def command(self, key: str) -> Method[..., Any] | None:
+        """Return the command that has a key, or had it before fields were added to a record."""
+        return self.commands.get(key) or _formerly(key, self.commands)
+
+    def command_key(self, key: str) -> str:
+        """Return the present key of that command, or an empty string."""
+        method = self.command(key)
+        return method.key if method else ""
+
+    def query(self, key: str) -> Method[..., Any] | None:
+        """Do as `command` for a query."""
+        return self.queries.get(key) or _formerly(key, self.queries)
+
+    def new(self, keeps_kinds: bool) -> Any:
+        """Return the initial state, which shares nothing. See `Field.converted`."""
         try:
             state = self.cls()
         except TypeError as error:
             raise TypeError(f"{self.name}() must work without arguments: {error}") from error
-        return self._as_restored(state)
+        return self._converted(state, keeps_kinds)
 
-    def upgraded(self, old: object) -> Any:
+    def upgraded(self, old: object, keeps_kinds: bool) -> Any:
         """Return the state that follows one of the previous version."""
         assert self.previous is not None, "the machine has checked that"
-        state = self.new()
+        state = self.new(keeps_kinds)
         for name, _ in sorted(self.previous.layout.items() & self.layout.items()):
-            setattr(state, name, self.fields[name].restored(getattr(old, name)))
+            value = self.fields[name].converted(getattr(old, name), keeps_kinds=keeps_kinds)
+            setattr(state, name, value)
         if self._upgrade is not None:
             self._upgrade(state, old)
-        return self._as_restored(state)
+        return self._converted(state, keeps_kinds)
 
     def check_attributes(self, state: object) -> None:
         """Raise TypeError if a snapshot would lose an attribute."""
-        slots = [name for name, each in _attributes(self.cls).items() if _is_slot(name, each)]
-        self._refuse({*getattr(state, "__dict__", ()), *slots} - self.fields.keys())
+        self._refuse({*getattr(state, "__dict__", ()), *slot_names(self.cls)} - self.fields.keys())
 
-    def _as_restored(self, state: object) -> object:
+    def _converted(self, state: object, keeps_kinds: bool) -> object:
         self.check_attributes(state)
         for name, field in self.fields.items():
             if not hasattr(state, name):
                 raise TypeError(f"{self.name}.{name} has no initial value")
-            setattr(state, name, field.restored(getattr(state, name)))
+            setattr(state, name, field.converted(getattr(state, name), keeps_kinds=keeps_kinds))
         return state
 
     def _refuse(self, undeclared: Iterable[str]) -> None:
@@ -140,13 +202,13 @@ class Version:
             )
 
 
-def _is_slot(name: str, value: object) -> bool:
-    return inspect.ismemberdescriptor(value) and not name.startswith("__")
+def _formerly(key: str, methods: dict[str, Method[..., Any]]) -> Method[..., Any] | None:
+    return next((each for each in methods.values() if each._had_key(key)), None)
 
 
 def _is_data(name: str, value: object) -> bool:
     """Tell whether a class attribute looks like state, and not like a constant or a method."""
-    is_value = isinstance(value, int | float | str | bytes | list | dict | set | tuple | None)
+    is_value = isinstance(value, int | float | str | bytes | tuple | None) or is_mutable(value)
     return is_value and not (name.isupper() or name.startswith("__"))
 
 
@@ -154,87 +216,3 @@ def _is_data(name: str, value: object) -> bool:
 def version_of(cls: type) -> Version:
     """Return the description of a class. Raises TypeError."""
     return Version(cls)
-
-
-class Field:
-    """One declared attribute of a replicated class: its copies, snapshots and digests.
-
-    Dicts are never sorted: their order is state, which a restored replica must have too.
-    """
-
-    def __init__(self, annotation: Any, where: str) -> None:
-        self.shape = Shape(annotation, where)
-        self._where = where
-        origin, items = get_origin(annotation), get_args(annotation)
-        self._container = origin if origin in (dict, list, set) else None
-        self._is_flat = bool(self._container and items) and all(
-            Shape(each, where).is_immutable for each in items
-        )
-        self._is_cheap = self._is_flat or self.shape.is_immutable
-
-    def save(self, value: Any) -> Any:
-        """Return what later changes of the value do not affect, for `load`."""
-        if self.shape.is_immutable:
-            return value
-        return value.copy() if self._is_flat else encode(value)
-
-    def load(self, saved: Any) -> Any:
-        """Return the value that `save` got."""
-        return saved if self._is_cheap else self.shape.decode(saved)
-
-    def restored(self, value: Any) -> Any:
-        """Return a value as a replica has it after a snapshot. Raises TypeError."""
-        try:
-            return self.shape.decode(encode(value))
-        except CODING_ERRORS as error:
-            raise self._mismatch(error) from None
-
-    def capture(self, value: Any) -> Iterable[bytes]:
-        """Return the encoded parts of a value, which another thread may read later.
-
-        Each part is decoded once, since a snapshot that cannot be restored must not replace the
-        log. Raises TypeError, now or then.
-        """
-        if self._container is not None and type(value) is not self._container:
-            raise self._mismatch(f"it is a {type(value).__name__}")
-        return self._parts(self.save(value)) if self._is_cheap else [*self._parts(value)]
-
-    def add_part(self, value: Any, packed: bytes) -> Any:
-        """Return `value`, which is None at first, with the next part of `capture`."""
-        part = self.shape.decode(packed)
-        if value is None:
-            return part
-        if isinstance(value, list):
-            value += part
-        else:
-            value |= part
-        return value
-
-    def digest(self, value: Any) -> bytes:
-        """Return bytes that are equal on replicas with equal values."""
-        value = self.restored(value)
-        return canonical(value).encode() if self.shape.has_sets else encode(value)
-
-    def _parts(self, value: Any) -> Iterator[bytes]:
-        if self._container is None or not value:
-            yield self._checked(value)
-            return
-        items, count = iter(value.items() if self._container is dict else value), 16
-        while part := self._container(islice(items, count)):
-            packed = self._checked(part)
-            count = max(1, min(2 * count, count * PART_BYTES // len(packed), PART_ITEMS_MAX))
-            yield packed
-
-    def _checked(self, value: Any) -> bytes:
-        try:
-            packed = encode(value)
-            decoded = self.shape.decode(packed)
-        except CODING_ERRORS as error:
-            raise self._mismatch(error) from None
-        # NaN, and instances without __eq__, differ from their copies.
-        if decoded != value and canonical(decoded) != canonical(value):
-            raise self._mismatch("a snapshot would change it, such as a tuple to a list")
-        return packed
-
-    def _mismatch(self, reason: object) -> TypeError:
-        return TypeError(f"{self._where} does not match its annotation: {reason}")

@@ -17,7 +17,7 @@ from typing import Any, Final, ParamSpec, TypeAlias, TypeVar, cast
 from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
 from rafterd.library.api.socket_client import ClientGroup
 from rafterd.library.api.sync import SyncGroup
-from rafterd.objects.errors import Unsupported
+from rafterd.objects.errors import InvalidArgument, Unsupported
 from rafterd.objects.machine import TICK
 from rafterd.objects.methods import Method
 
@@ -91,8 +91,11 @@ class Link:
                 reply = await self._read(request, Deadline(self._timeout))
             try:
                 return method.decode(reply)
-            except Unsupported:
-                if deadline.left < pause:
+            except (InvalidArgument, Unsupported) as error:
+                if (adapted := method._adapted(request, reply)) != request:
+                    request = adapted
+                    continue
+                if deadline.left < pause or isinstance(error, InvalidArgument):
                     raise
             await self.sleep(pause)
             pause = min(2 * pause, RETRY_SECONDS_MAX)
@@ -102,7 +105,7 @@ class Link:
         group = self.group
         reply = await self._result(group.read(question, stale=self._stale, timeout=deadline.left))
         match reply:
-            case [_, _, float(alarm)] if not self._stale and alarm <= time.time():
+            case [_, _, float(alarm), *_] if not self._stale and alarm <= time.time():
                 with contextlib.suppress(NotExecuted, OutcomeUnknown):
                     await self._result(group.propose(TICK, timeout=deadline.left))
                     return await self._result(group.read(question, timeout=deadline.left))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 _STEP_SECONDS: Final = 0.001
@@ -17,6 +17,7 @@ class Clock:
     now: float = 0.0
     alarm: float = math.inf
     is_read_only: bool = False
+    signals: set[bytes] = field(default_factory=set)
 
 
 CLOCK: Final[ContextVar[Clock]] = ContextVar("clock")
@@ -49,3 +50,8 @@ def wake_at(seconds: float) -> None:
     if clock.is_read_only:
         raise RuntimeError("a query cannot call wake_at: use a command")
     clock.alarm = min(clock.alarm, max(float(seconds), clock.now + _STEP_SECONDS))
+
+
+def signal(topic: bytes) -> None:
+    """Wake the local callers that wait for a `signalled` query with this first argument."""
+    _clock().signals.add(topic)

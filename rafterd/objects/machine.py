@@ -1,70 +1,57 @@
-"""The state machine of a replicated class.
-
-The log decides which version is in force, and which of its commands are enabled: the leader
-proposes an *agreement* on what the programs of all members have. A replica whose program lacks
-something that the log has used raises, which stops that replica alone.
-
-A snapshot is a sequence of length-prefixed frames: a `_Header`, then `[attribute, part]`.
-"""
+"""The state machine of a replicated class: it runs commands, timers and upgrades."""
 
 from __future__ import annotations
 
 import functools
 import inspect
 import math
-import struct
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from time import perf_counter
 from typing import Any, Final, NamedTuple
 
 import msgspec
 from xxhash import xxh3_64, xxh3_64_intdigest
 
-from rafterd.library.api.machine import Capture, Result
+from rafterd.library.api.machine import Capture, Observer, Result
+from rafterd.objects.agreements import Agreement, Terms, VersionError
 from rafterd.objects.classes import Version, version_of
+from rafterd.objects.copies import Checkpoint, Steps, complete
+from rafterd.objects.corrections import Comparer
+from rafterd.objects.fields import Field
 from rafterd.objects.log_time import CLOCK, Clock
-from rafterd.objects.methods import INVALID, RAISED, RETURNED, UNSUPPORTED, Reply, failure
+from rafterd.objects.methods import Method
+from rafterd.objects.offers import read_offers
+from rafterd.objects.replies import (
+    NOT_A_CALL,
+    RAISED,
+    RETURNED,
+    UNSUPPORTED,
+    Reply,
+    failure,
+    is_ordinary,
+    raised,
+)
+from rafterd.objects.samples import Sample
 from rafterd.objects.shapes import CODING_ERRORS, canonical, encode
+from rafterd.objects.snapshots import FIRST_FORMAT, FORMAT, Header, Progress, Reader, StateCapture
+from rafterd.objects.undo import Journal
 
-FORMAT: Final = "rafter-object-1"
 TICK: Final = encode(("tick", ()))
 """A command that only advances the time."""
+RETRY_SECONDS_MAX: Final = 60.0
 
 _AGREE: Final = "agree"
 _DONE: Final = RETURNED, encode(None)
-_NOT_A_CALL: Final = failure(INVALID, "the request is not a call: use a proxy, or Method.encode")
-_LENGTH: Final = struct.Struct("<Q")
 
 
-class _Agreement(NamedTuple):
-    follows: int
-    """The number of agreements before it. One that comes late is ignored."""
-    version: int
-    layout: dict[str, str]
-    commands: list[str]
+class _Request(NamedTuple):
+    key: str
+    arguments: msgspec.Raw
+    zones: bytes = b""
 
 
-class _Header(NamedTuple):
-    format: str
-    agreement: _Agreement
-    used: list[str]
-    now: float
-    alarm: float
-
-
-class _Offer(NamedTuple):
-    """One version in a program."""
-
-    layout_hash: int
-    commands: list[str]
-
-
-_read_request: Final = msgspec.msgpack.Decoder(tuple[str, msgspec.Raw]).decode
-_read_agreement: Final = msgspec.msgpack.Decoder(_Agreement).decode
-_read_part: Final = msgspec.msgpack.Decoder(tuple[str, bytes]).decode
-
-
-class VersionError(Exception):
-    """A program cannot apply what its group has agreed on."""
+_read_request: Final = msgspec.msgpack.Decoder(_Request).decode
+_read_agreement: Final = msgspec.msgpack.Decoder(Agreement).decode
 
 
 def replicated(cls: type) -> Callable[[], ObjectMachine]:
@@ -76,282 +63,342 @@ def replicated(cls: type) -> Callable[[], ObjectMachine]:
     return functools.partial(ObjectMachine, cls)
 
 
+def _pause_seconds(failures: int) -> float:
+    return min(2.0 ** min(failures - 1, 16), RETRY_SECONDS_MAX)
+
+
 class ObjectMachine:
     """The `Machine` of a class. `state` is its instance, or None before the group has started."""
 
     def __init__(self, cls: type) -> None:
         self.state: Any = None
-        self._versions: dict[int, Version] = {}
-        each: Version | None = version_of(cls)
-        while each is not None:
-            self._versions[each.number], each = each, each.previous
-        self._offers = {
-            number: _Offer(xxh3_64_intdigest(encode(each.layout)), sorted(each.commands))
-            for number, each in self._versions.items()
-        }
-        self._active: Version | None = None
-        self._agreements = 0
-        self._enabled: set[str] = set()
-        self._used: set[str] = set()
-        """The commands of this version that were called. They stay enabled."""
+        self.observer = Observer()
+        self._cls = cls
+        self._terms = Terms(cls)
         self._clock = Clock()
+        self._progress = Progress()
+        self._journal: Journal | None = None
+        """None under the rules of 0.4.0, and for the ready types, which fail before any change."""
+        self._captured: Checkpoint | None = None
 
-    # Commands and queries ---------------------------------------------------------------------
+    # Commands ---------------------------------------------------------------------------------
 
     def set_log_time(self, seconds: float) -> None:
         """Advance the time. An imported state may be ahead of its new log."""
         self._clock.now = max(self._clock.now, seconds)
 
     def apply(self, commands: Sequence[bytes]) -> list[Reply]:
+        return complete(self.apply_in_steps(commands))
+
+    def apply_in_steps(self, commands: Sequence[bytes]) -> Steps[list[Reply]]:
+        """Do as `apply`, and yield while the state is copied."""
+        if self._captured is not None:
+            yield from self._captured.finish()
+            self._captured = None
+        replies, clock, terms = [], self._clock, self._terms
+        for request in commands:
+            if clock.alarm <= clock.now and terms.active is not None:
+                yield from self._run_timer(terms.active)
+            try:
+                key, arguments, zones = _read_request(request)
+                agreement = _read_agreement(arguments) if key == _AGREE else None
+                is_late = agreement is None or terms.is_late(agreement)
+            except CODING_ERRORS:
+                replies.append(NOT_A_CALL)
+                continue
+            if zones and terms.rules is None:
+                replies.append(NOT_A_CALL)
+            elif key in terms.enabled:
+                replies.append((yield from self._call(key, arguments, zones)))
+            else:
+                if agreement and not is_late:
+                    yield from self._agree(agreement)
+                replies.append(_DONE if agreement or request == TICK else self._unsupported(key))
+        if clock.signals:
+            self.observer.signal(sorted(clock.signals))
+            clock.signals = set()
+        return replies
+
+    def _run(self, function: Callable[..., Any], *arguments: object) -> Any:
         token = CLOCK.set(self._clock)
         try:
-            return [*map(self._execute, commands)]
+            return function(*arguments)
         finally:
             CLOCK.reset(token)
 
-    def _execute(self, request: bytes) -> Reply:
-        clock, active = self._clock, self._active
-        if active is not None and clock.alarm <= clock.now:
-            clock.alarm = math.inf
-            if active.timer is not None:
-                active.timer(self.state)
+    def _call(self, key: str, arguments: msgspec.Raw, zones: bytes) -> Steps[Reply]:
+        terms, journal = self._terms, self._journal
+        if key not in terms.used:
+            terms.use(key)
+        assert terms.active is not None, "the command is enabled"
+        method = terms.active.command(key)
+        assert method is not None, "`use` has checked that"
+        if journal is None:
+            return self._call_without_journal(terms.active, method, arguments, zones)
+        if not journal.is_ready:
+            yield from journal.prepare()
+        self._progress.calls += 1
+        alarm, began = self._clock.alarm, perf_counter()
         try:
-            key, arguments = _read_request(request)
-            agreement = _read_agreement(arguments) if key == _AGREE else None
-        except CODING_ERRORS:
-            return _NOT_A_CALL
-        if active is not None and key in self._enabled:
-            return self._call(active, key, arguments)
-        if agreement:
-            self._agree(agreement)
-        elif request != TICK:
-            return self._unsupported()
-        return _DONE
+            reply: Reply = self._run(method.run, self.state, arguments, zones)
+        except Exception as error:
+            if not is_ordinary(error):
+                raise
+            self.observer.error(method.name, error)
+            reply = raised(error, ())
+        else:
+            if reply[0] != RAISED or method.keeps_changes:
+                call, seconds = (arguments, zones), perf_counter() - began
+                journal.add(self._clock.now, method.run, call, seconds, len(arguments))
+                return reply
+        yield from self._undo(journal, alarm)
+        return reply
 
-    def _call(self, active: Version, key: str, arguments: msgspec.Raw) -> Reply:
-        if key not in self._used:
-            _require_commands(active, [key])
-            self._used.add(key)
-        method, state = active.commands[key], self.state
-        if not method.rolls_back:
-            return method.run(state, arguments)
-        alarm = self._clock.alarm
-        saved = {name: field.save(getattr(state, name)) for name, field in active.fields.items()}
-        reply = method.run(state, arguments)
-        if reply[0] == RAISED:
+    def _call_without_journal(
+        self, active: Version, method: Method[..., Any], arguments: msgspec.Raw, zones: bytes
+    ) -> Reply:
+        state, alarm = self.state, self._clock.alarm
+        fields = active.fields if method.rolls_back else {}
+        saved = {name: field.save(getattr(state, name)) for name, field in fields.items()}
+        reply: Reply = self._run(method.run, state, arguments, zones)
+        if reply[0] == RAISED and method.rolls_back:
             self._clock.alarm = alarm
-            for name, field in active.fields.items():
+            for name, field in fields.items():
                 setattr(state, name, field.load(saved[name]))
         return reply
 
+    def _undo(self, journal: Journal, alarm: float) -> Steps[None]:
+        progress = self._progress
+        progress.outcomes = xxh3_64_intdigest(b"%d" % progress.calls, progress.outcomes)
+        self._clock.alarm = alarm
+        yield from journal.undo()
+        yield
+
+    def _run_timer(self, active: Version) -> Steps[None]:
+        clock, journal, progress = self._clock, self._journal, self._progress
+        clock.alarm = math.inf
+        if active.timer is None:
+            return
+        if journal is None:
+            self._run(active.timer, self.state)
+            return
+        if not journal.is_ready:
+            yield from journal.prepare()
+        progress.calls += 1
+        began = perf_counter()
+        try:
+            self._run(active.timer, self.state)
+        except Exception as error:
+            if not is_ordinary(error):
+                raise
+            self.observer.error(active.timer.__qualname__, error)
+        else:
+            progress.timer_failures = 0
+            journal.add(clock.now, active.timer, (), perf_counter() - began, 0)
+            return
+        progress.timer_failures += 1
+        yield from self._undo(journal, clock.now + _pause_seconds(progress.timer_failures))
+
+    # Queries ----------------------------------------------------------------------------------
+
     def query(self, question: object) -> Result:
         """Answer an encoded query with its reply and the timer's time; "version" with a number."""
-        active, clock = self._active, self._clock
+        active, clock = self._terms.active, self._clock
         if question == "version":
             return 0 if active is None else active.number
         try:
-            key, arguments = _read_request(question)  # type: ignore[arg-type]
+            key, arguments, zones = _read_request(question)  # type: ignore[arg-type]
         except CODING_ERRORS:
-            return *_NOT_A_CALL, math.inf
-        if active is None or key not in active.queries:
-            return *self._unsupported(), math.inf
+            return *NOT_A_CALL, math.inf
+        if active is None or (method := active.query(key)) is None:
+            return *self._unsupported(key)[:2], math.inf
         token = CLOCK.set(Clock(clock.now, is_read_only=True))
         try:
-            return *active.queries[key].run(self.state, arguments), clock.alarm
+            status, payload, *rest = method.run(self.state, arguments, zones)
         finally:
             CLOCK.reset(token)
+        return status, payload, clock.alarm, *rest
 
-    def _unsupported(self) -> Reply:
-        if self._active is None:
+    def topic_of(self, question: object) -> Hashable:
+        """Return the signal after which the answer to a query may have changed; None for any."""
+        try:
+            key, arguments, _ = _read_request(question)  # type: ignore[arg-type]
+            method = self._terms.active.query(key) if self._terms.active else None
+            is_signalled = method is not None and hasattr(method.function, "is_rafter_signalled")
+            return msgspec.msgpack.decode(arguments)[0] if is_signalled else None
+        except CODING_ERRORS:
+            return None
+
+    def _unsupported(self, key: str) -> Reply:
+        active, name = self._terms.active, key.partition("#")[0]
+        if active is None:
             text = "the group has not started: do all members open it with the same class?"
         else:
             text = (
-                f"the group runs version {self._active.number} of its class, and has no method "
-                "with this name and these parameters. A new one works once all members are "
-                "running with it"
+                f"the group runs version {active.number} of its class, and has no method "
+                "with this name and these parameters. A new or edited one works once all members "
+                "are running with it"
             )
-        return failure(UNSUPPORTED, text)
+        others = sorted(each for each in self._terms.enabled if each.partition("#")[0] == name)
+        reply = failure(UNSUPPORTED, text)
+        return (*reply, others) if others else reply
 
     # Versions ---------------------------------------------------------------------------------
 
     def describe_program(self) -> bytes:
-        return encode(self._offers)
+        return self._terms.program
 
     def accepts_program(self, program: bytes) -> bool:
         """Tell whether a program has the version in force, and its enabled commands."""
-        active = self._active
-        if active is None:
-            return False
-        offer, own = _read_offers(program).get(active.number), self._offers[active.number]
-        if offer is None or offer.layout_hash != own.layout_hash:
-            return False
-        return self._enabled <= {*offer.commands}
+        return self._terms.accepts(program)
 
     def plan_command(self, programs: Mapping[int, bytes | None]) -> tuple[float, bytes] | None:
         """Plan an agreement if the programs allow another, and else the timer."""
-        agreement = self._next_agreement([*map(_read_offers, programs.values())])
-        if agreement is not None:
-            return 0.0, encode((_AGREE, agreement))
-        return None if self._clock.alarm == math.inf else (self._clock.alarm, TICK)
+        terms, offers = self._terms, [*map(read_offers, programs.values())]
+        if terms.active is None:
+            planned = [(0.0, terms.plan_start(offers))]
+        elif self._progress.is_unsettled:
+            planned = [(0.0, terms.current())]
+        else:
+            upgrade = self._progress.upgrade_seconds, terms.plan_upgrade(offers)
+            planned = [upgrade, (0.0, terms.plan_amendment(offers))]
+            if terms.rules is None and planned[1][1] and planned[1][1].rules:
+                del planned[0]  # an upgrade that raises is safe only under the new rules
+        plans = [(seconds, encode((_AGREE, each))) for seconds, each in planned if each]
+        plans += [(self._clock.alarm, TICK)] * (self._clock.alarm != math.inf)
+        return min(plans, key=lambda each: each[0], default=None)
 
-    def _next_agreement(self, programs: list[dict[int, _Offer]]) -> _Agreement | None:
-        def having(number: int) -> list[set[str]]:
-            own = self._offers.get(number)
-            offers = [each[number] for each in programs if number in each]
-            return [{*one.commands} for one in offers if own and one.layout_hash == own.layout_hash]
-
-        if self._active is None:
-            # A quorum suffices to start, but an absent member may lack any later version.
-            running = sum(map(bool, programs))
-            choose = max if running == len(programs) else min
-            number = choose((n for n in self._offers if len(having(n)) == running > 0), default=0)
-            return self._agreement(number, set.intersection(*having(number))) if number else None
-        number = self._active.number
-        if len(having(number + 1)) == len(programs) > 0:
-            return self._agreement(number + 1, set.intersection(*having(number + 1)))
-        known = having(number)
-        if len(known) < len(programs) or not known:
-            known.append(self._enabled)
-        commands = set.intersection(*known) | self._used
-        return None if commands == self._enabled else self._agreement(number, commands)
-
-    def _agreement(self, number: int, commands: set[str]) -> _Agreement:
-        layout = self._versions[number].layout if number else {}
-        return _Agreement(self._agreements, number, layout, sorted(commands))
-
-    def _agree(self, agreement: _Agreement) -> None:
-        if agreement.follows != self._agreements:
+    def _agree(self, agreement: Agreement) -> Steps[None]:
+        terms, progress = self._terms, self._progress
+        agreed, is_exact = terms.version_for(agreement), agreement.rules is not None
+        if progress.is_unsettled and agreed is not terms.active:
+            terms.adopt(agreement, (), terms.count)  # this explains an edit
+            raise VersionError(
+                f"`upgrade` of {agreed.name} had another outcome here than on the leader: make it "
+                "deterministic, and restart or rebuild this replica"
+            )
+        progress.is_unsettled, progress.outcomes = False, 0
+        if agreed is terms.active:
+            had_rules = terms.rules is not None
+            terms.adopt(agreement, terms.used, terms.count + 1)
+            if not had_rules:
+                self._begin(self.state)
             return
-        agreed = self._require_version(agreement)
-        if agreed is not self._active:
-            self.state = agreed.new() if self._active is None else agreed.upgraded(self.state)
-            self._active, self._used = agreed, set()
-        self._agreements += 1
-        self._enabled = {*agreement.commands, *self._used}
+        if terms.active is None:
+            state = self._run(agreed.new, is_exact)
+        elif self._journal is None:
+            state = self._run(agreed.upgraded, self.state, is_exact)
+        elif (state := (yield from self._upgraded(agreed, agreement, self._journal))) is None:
+            progress.upgrade_failures += 1
+            progress.upgrade_seconds = self._clock.now + _pause_seconds(progress.upgrade_failures)
+            terms.count += 1
+            return
+        terms.adopt(agreement, (), terms.count + 1)
+        progress.upgrade_failures, progress.upgrade_seconds = 0, 0.0
+        self._begin(state)
 
-    def _require_version(self, agreement: _Agreement) -> Version:
-        number, own = agreement.version, self._versions.get(agreement.version)
-        if own is None:
-            advice = "upgrade it" if number > max(self._versions) else "keep that as `previous`"
-            raise VersionError(
-                f"the group's data has version {number} of its class, and this program has "
-                f"{sorted(self._versions)}: {advice}"
-            )
-        if differing := own.layout.items() ^ agreement.layout.items():
-            name = min(differing)[0]
-            raise VersionError(
-                f"`{name}` is {agreement.layout.get(name, 'absent')} in version {number} of the "
-                f"group's data, and {own.layout.get(name, 'absent')} in {own.name}: keep the old "
-                f"class, and declare the new one with @version({number + 1}, previous=...)"
-            )
-        return own
+    def _upgraded(self, agreed: Version, agreement: Agreement, journal: Journal) -> Steps[Any]:
+        """Return the state of the next version, or None if `upgrade` has failed.
+
+        If it was edited since, it is taken to have failed, which is why it was edited. The next
+        agreement names the leader's outcome, and stops a replica that had another.
+        """
+        self._progress.is_unsettled = True
+        if agreement.rules is None or not self._terms.has_same_start(agreed, agreement.rules):
+            return None
+        if not journal.is_ready:
+            yield from journal.prepare()
+        alarm = self._clock.alarm
+        try:
+            return self._run(agreed.upgraded, self.state, True)
+        except Exception as error:
+            if not is_ordinary(error):
+                raise
+            self.observer.error(f"{agreed.name}.upgrade", error)
+        self._clock.alarm = alarm
+        yield from journal.undo()
+        return None
+
+    def _begin(self, state: object) -> None:
+        active = self._terms.active
+        is_undone = (
+            active is not None and self._terms.rules is not None and not active.is_ready_type
+        )
+        self.state, self._captured = state, None
+        self._journal = Journal(state) if is_undone else None
 
     # Snapshots and digests --------------------------------------------------------------------
 
-    def _header(self) -> _Header:
-        agreement = self._agreement(self._active.number if self._active else 0, self._enabled)
-        return _Header(FORMAT, agreement, sorted(self._used), self._clock.now, self._clock.alarm)
+    def _header(self) -> Header:
+        terms, clock = self._terms, self._clock
+        name, progress = (FORMAT, self._progress) if terms.rules else (FIRST_FORMAT, None)
+        return Header(name, terms.current(), sorted(terms.used), clock.now, clock.alarm, progress)
+
+    def _fields(self) -> dict[str, Field]:
+        """Return the attributes in the agreed layout. Further ones have their initial values."""
+        active = self._terms.active
+        return {name: active.fields[name] for name in self._terms.layout} if active else {}
 
     def snapshot(self) -> Capture:
-        """Capture the state. Raises TypeError if it differs from its declaration."""
-        parts = {}
-        if self._active is not None:
-            self._active.check_attributes(self.state)
-            for name, field in self._active.fields.items():
-                parts[name] = field.capture(getattr(self.state, name))
-        return _Capture(encode(self._header()), parts)
+        """Capture the state. It raises TypeError, now or later, if it cannot be restored."""
+        active, fields, journal = self._terms.active, self._fields(), self._journal
+        if active is None:
+            return StateCapture(self._header(), fields, None, None)
+        active.check_attributes(self.state)
+        if journal is not None:
+            return StateCapture(self._header(), fields, journal.freeze(), Comparer())
+        flat = [name for name, field in fields.items() if field.is_flat and active.is_ready_type]
+        self._captured = self._captured or Checkpoint(self.state, flat)
+        return StateCapture(self._header(), fields, self._captured, None)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state. Raises VersionError if this program would misread it."""
-        frames = _frames(chunks)
-        try:
-            header = msgspec.msgpack.decode(next(frames, b""), type=_Header)
-            if header.format != FORMAT:
-                raise ValueError(f"it has the format {header.format}")
-        except CODING_ERRORS as error:
-            raise VersionError(f"the snapshot is not that of a replicated class: {error}") from None
-        active, state = None, None
-        values: dict[str, Any] = {}
+        reader, terms = Reader(chunks), Terms(self._cls)
+        header, state = reader.header, None
         if header.agreement.version:
-            active = self._require_version(header.agreement)
-            _require_commands(active, header.used)
-            for name, part in map(_read_part, frames):
-                values[name] = active.fields[name].add_part(values.get(name), part)
-            state = active.new()
-            for name in active.fields:
-                setattr(state, name, values[name])
-        for _ in frames:
-            raise VersionError("the snapshot has a state, but no version")
-        self._active, self.state, self._agreements = active, state, header.agreement.follows
-        self._enabled, self._used = {*header.agreement.commands}, {*header.used}
+            terms.adopt(header.agreement, header.used, header.agreement.follows)
+        if terms.active is not None:
+            state = terms.active.new(terms.rules is not None)
+        fields = {name: terms.active.fields[name] for name in terms.layout} if terms.active else {}
+        for name, value in reader.values(fields).items():
+            setattr(state, name, value)
+        self._terms, self._progress = terms, header.progress or Progress()
         self._clock = Clock(header.now, header.alarm)
+        self._begin(state)
 
     def digest(self) -> int:
-        """Return a hash of the state, or of what the class's own plain `digest` method returns."""
-        found = xxh3_64(encode(self._header()))
+        """Hash a sample of the state, or what the class's own plain `digest` method returns."""
+        header, calls = self._header(), self._progress.calls
+        found = xxh3_64(header._replace(progress=Progress(calls)).packed())
         if inspect.isfunction(getattr(type(self.state), "digest", None)):
             found.update(encode(self.state.digest()))
-        elif self._active is not None:
-            for name, field in self._active.fields.items():
-                found.update(field.digest(getattr(self.state, name)))
+            return int(found.intdigest())
+        seed = found.intdigest()
+        for name, field in self._fields().items():
+            value = getattr(self.state, name)
+            if self._terms.rules is None:
+                found.update(field.digest(value))
+            else:
+                found.update(Sample(seed, self._terms.added).digest(value))
         return int(found.intdigest())
+
+    def outcomes(self) -> int | None:
+        """Return a hash of which calls were undone. None while members may have other code."""
+        return self._progress.outcomes if self._terms.runs_agreed_program() else None
 
     def comparable(self) -> object:
         """Return the state for `simulate`. Raises if a snapshot would lose or change something."""
-        for _ in self.snapshot().chunks():
-            pass
-        fields = {} if self._active is None else self._active.fields
+        fields = self._fields()
         values = {name: getattr(self.state, name) for name in fields}
         try:
             canonical(values, set())
         except ValueError as error:
             raise ValueError(f"{error}, and a snapshot would separate them: copy it") from None
-        texts = {name: canonical(fields[name].restored(value)) for name, value in values.items()}
+        if self._terms.active is not None:
+            self._terms.active.check_attributes(self.state)
+        comparer, texts = Comparer() if self._journal else None, {}
+        for name, value in values.items():
+            for _ in fields[name].parts(value, comparer):
+                pass
+            texts[name] = canonical(fields[name].converted(value, keeps_kinds=bool(comparer)))
         return texts, self._header()
-
-
-class _Capture:
-    def __init__(self, header: bytes, parts: dict[str, Iterable[bytes]]) -> None:
-        self._header = header
-        self._parts = parts
-
-    def chunks(self) -> Iterator[bytes]:
-        yield _LENGTH.pack(len(self._header)) + self._header
-        for name, parts in self._parts.items():
-            for part in parts:
-                frame = encode((name, part))
-                yield _LENGTH.pack(len(frame)) + frame
-
-    def close(self) -> None:
-        self._parts = {}
-
-
-def _frames(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    buffer = bytearray()
-    for chunk in chunks:
-        buffer += chunk
-        while len(buffer) >= _LENGTH.size:
-            end = _LENGTH.size + _LENGTH.unpack_from(buffer)[0]
-            if len(buffer) < end:
-                break
-            yield bytes(buffer[_LENGTH.size : end])
-            del buffer[:end]
-    if buffer:
-        raise ValueError("it ends within a frame")
-
-
-def _read_offers(program: bytes | None) -> dict[int, _Offer]:
-    """Return no versions for a member that is down, or runs another kind of machine."""
-    try:
-        return msgspec.msgpack.decode(program or b"", type=dict[int, _Offer])
-    except CODING_ERRORS:
-        return {}
-
-
-def _require_commands(active: Version, keys: Iterable[str]) -> None:
-    if missing := sorted({*keys} - active.commands.keys()):
-        raise VersionError(
-            f"the group has executed `{missing[0].partition('#')[0]}`, which {active.name} lacks "
-            "or has with other parameters: run a program that has it. To remove or change a "
-            f"command, keep the old class and add @version({active.number + 1}, previous=...)"
-        )

@@ -1,7 +1,7 @@
-"""Commands and queries: how they are declared, and how their calls and replies are encoded.
+"""Commands and queries: how they are declared, and how their calls are encoded.
 
-A request is `[key, arguments]`. The key is the method's name and a hash of its parameters, so a
-replica never misreads arguments. A reply is `[status, payload]`.
+A request is `[key, arguments]`, followed by the time zones of the arguments if they have any. The
+key is the method's name and a hash of its parameters, so a replica never misreads arguments.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from typing import (
     TypeAlias,
     TypeVar,
     cast,
-    get_type_hints,
     overload,
 )
 
@@ -31,36 +30,42 @@ import msgspec
 from xxhash import xxh32_hexdigest
 
 from rafterd.library.api.errors import GroupError
+from rafterd.objects.copies import Copier, complete
+from rafterd.objects.corrections import ZONE, Comparer, corrected
+from rafterd.objects.defaults import separate_instances
 from rafterd.objects.errors import InvalidArgument, Unsupported
-from rafterd.objects.shapes import CODING_ERRORS, Shape, encode
+from rafterd.objects.replies import (
+    INVALID,
+    NOT_A_CALL,
+    RAISED,
+    RETURNED,
+    UNSENDABLE,
+    UNSUPPORTED,
+    Reply,
+    error_in,
+    failure,
+    raised,
+)
+from rafterd.objects.shapes import CODING_ERRORS, Added, Shape, encode, type_hints
+from rafterd.objects.syntax import remember_source
 
 P = ParamSpec("P")
 R = TypeVar("R")
 F = TypeVar("F", bound=Callable[[Any], None])
 
-Reply: TypeAlias = tuple[int, bytes]
 Raises: TypeAlias = type[Exception] | tuple[type[Exception], ...]
-
-RETURNED: Final = 0
-RAISED: Final = 1
-INVALID: Final = 2
-UNSUPPORTED: Final = 3
-UNSENDABLE: Final = 4
 
 _NAMED: Final = inspect.Parameter.KEYWORD_ONLY
 _VARIADIC: Final = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
-_encode_sorted: Final = msgspec.msgpack.Encoder(order="deterministic").encode
+_TIMESTAMP: Final = re.compile(rb"\xd6\xff|\xd7\xff|\xc7\x0c\xff")
+"""How msgpack begins a datetime with a zone."""
+_find_zones: Final = Comparer(ZONE).find
 
 
 class Async:
     """Tells type checkers that a proxy's calls are awaited: `class AsyncBank(Bank, Async): ...`."""
 
     __slots__ = ()
-
-
-def failure(status: int, text: str) -> Reply:
-    """Return a reply with a message."""
-    return status, text.encode(errors="backslashreplace")
 
 
 class Method(Generic[P, R]):
@@ -74,8 +79,10 @@ class Method(Generic[P, R]):
         self.raises = raises if isinstance(raises, tuple) else (raises,)
         self.is_command = is_command
         self.rolls_back = rollback and bool(self.raises)
+        self.keeps_changes = is_command and not rollback and bool(self.raises)
         self.__doc__ = function.__doc__
         _check_plain(function)
+        remember_source(function.__code__.co_filename, function.__globals__)
         parameters = [*inspect.signature(function).parameters.values()]
         if not parameters or any(each.kind in _VARIADIC for each in parameters):
             raise TypeError(f"{self.name} needs `self`, and cannot have *args or **kwargs")
@@ -84,6 +91,9 @@ class Method(Generic[P, R]):
         self._signature = inspect.Signature(parameters[1:])
         self._names = [each.name for each in parameters[1:]]
         self._named = [each.name for each in parameters if each.kind is _NAMED]
+
+    def __set_name__(self, owner: type, _name: str) -> None:
+        separate_instances(owner)
 
     @overload
     def __get__(self, instance: None, owner: type, /) -> Self: ...
@@ -101,8 +111,19 @@ class Method(Generic[P, R]):
         types = tuple(hints.get(name, Any) for name in self._names)
         arguments = Shape(GenericAlias(tuple, types), f"an argument of {self.name}")
         result = Shape(hints.get("return", Any), f"the result of {self.name}")
-        digest = xxh32_hexdigest(f"{','.join(self._names)}:{arguments.text}".encode())
-        return f"{self.function.__name__}#{digest}", arguments, result
+        return self._key_for(arguments.text), arguments, result
+
+    def _key_for(self, text: str) -> str:
+        digest = xxh32_hexdigest(f"{','.join(self._names)}:{text}".encode())
+        return f"{self.function.__name__}#{digest}"
+
+    @cached_property
+    def _earlier_keys(self) -> dict[str, Added]:
+        return {self._key_for(text): each for text, each in self._shapes[1].earlier.items()}
+
+    def _had_key(self, key: str) -> bool:
+        """Tell whether it had a key before fields were added to the records in its arguments."""
+        return key.partition("#")[0] == self.function.__name__ and key in self._earlier_keys
 
     @property
     def key(self) -> str:
@@ -124,57 +145,59 @@ class Method(Generic[P, R]):
                 bound.apply_defaults()
                 values = [*bound.arguments.values()]
             packed = encode(values)
-            shape.decode(packed)
+            decoded = shape.decode(packed)
+            zones = _zones(values, decoded) if shape.has_times and _TIMESTAMP.search(packed) else ()
         except CODING_ERRORS as error:
             text = re.sub(r"`\$\[(\d+)\]", lambda at: f"`{self._names[int(at[1])]}", str(error))
             raise InvalidArgument(f"{self.name}(): {text}") from None
-        return encode((key, msgspec.Raw(packed)))
+        return encode((key, msgspec.Raw(packed), *zones))
+
+    def _adapted(self, request: bytes, reply: Any) -> bytes:
+        """Return a refused request in a form that a group within an upgrade accepts, if any."""
+        key, packed, *zones = msgspec.msgpack.decode(request, type=list[msgspec.Raw])
+        if tuple(reply[:2]) == NOT_A_CALL:
+            return encode((key, packed))  # the rules of 0.4.0 have no zones
+        if reply[0] == UNSUPPORTED and isinstance(reply[-1], list | tuple):
+            shape = self._shapes[1]
+            for each in filter(self._had_key, reply[-1]):
+                if shape.has_defaults(shape.decode(packed), self._earlier_keys[each]):
+                    return encode((each, packed, *zones))
+        return request
 
     def decode(self, reply: Any) -> R:
         """Return the value in the group's reply to `encode`, or raise its exception."""
         match reply:
-            case [int(status), bytes(payload), *_]:
+            case [int(status), bytes(payload), *rest]:
                 pass
             case _:
                 raise GroupError(f"{self.name}: the group's machine is not a replicated class")
         if status == RETURNED:
             try:
-                return cast("R", self._shapes[2].decode(payload))
+                value = self._shapes[2].decode(payload)
+                if rest and isinstance(rest[-1], bytes):
+                    value = corrected(value, msgspec.msgpack.decode(rest[-1]))
+                return cast("R", value)
             except CODING_ERRORS as error:
                 raise GroupError(
                     f"{self.name} was executed, but its result does not match its annotation: "
                     f"{error}"
                 ) from None
         if status == RAISED:
-            raise self._unpack_error(*msgspec.msgpack.decode(payload))
+            raise error_in(payload, self.raises, self.name)
         kind = {INVALID: InvalidArgument, UNSUPPORTED: Unsupported}.get(status, GroupError)
         raise kind(f"{self.name}: {payload.decode()}")
 
-    def _unpack_error(self, name: str, args: list[Any], attributes: dict[str, Any]) -> Exception:
-        cls = next((each for each in self.raises if each.__name__ == name), None)
-        if cls is None:
-            return GroupError(f"{self.name} raised {name}{tuple(args)}, which is not declared here")
-        error = cls.__new__(cls)  # its __init__ may take other arguments than `args`
-        base: Any = next(each for each in cls.__mro__ if each.__module__ == "builtins")
-        error.args = tuple(args)
-        with contextlib.suppress(TypeError):
-            base.__init__(error, *args)
-        vars(error).update(attributes)
-        with contextlib.suppress(*CODING_ERRORS):
-            for each, annotation in type_hints(cls).items():
-                if each in attributes:
-                    vars(error)[each] = msgspec.convert(attributes[each], annotation)
-        return error
-
     # The replica ------------------------------------------------------------------------------
 
-    def run(self, state: object, packed: msgspec.Raw) -> Reply:
+    def run(self, state: object, packed: msgspec.Raw, zones: bytes = b"") -> Reply:
         """Call the method, and encode its outcome before the state can change again."""
         _, arguments, shape = self._shapes
         try:
             values = arguments.decode(packed)
         except CODING_ERRORS:
             return failure(INVALID, "the arguments do not match the annotations")
+        if zones:
+            values = corrected(values, msgspec.msgpack.decode(zones))
         try:
             if self._named:
                 named = dict(zip(self._named, values[-len(self._named) :], strict=True))
@@ -182,43 +205,27 @@ class Method(Generic[P, R]):
             else:
                 result = self.function(state, *values)
         except self.raises as error:
-            return RAISED, self._pack_error(error)
-        if shape.has_sets:
-            with contextlib.suppress(*CODING_ERRORS):
-                return RETURNED, _encode_sorted(result)
+            return raised(error, self.raises)
         try:
-            return RETURNED, encode(result)
+            # Sorted sets make the reply equal on all replicas.
+            payload = encode(complete(Copier(encode).copy(result)) if shape.has_sets else result)
         except CODING_ERRORS as error:
             return failure(UNSENDABLE, f"it was executed, but its result cannot be sent: {error}")
+        if shape.has_times and _TIMESTAMP.search(payload):
+            with contextlib.suppress(*CODING_ERRORS):
+                return RETURNED, payload, *_zones(result, shape.decode(payload))
+        return RETURNED, payload
 
-    def _pack_error(self, error: Exception) -> bytes:
-        name = next(each.__name__ for each in type(error).__mro__ if each in self.raises)
-        attributes = {key: _sendable(value) for key, value in vars(error).items()}
-        return encode((name, [*map(_sendable, error.args)], attributes))
 
-
-def _sendable(value: object) -> object:
-    try:
-        return msgspec.Raw(encode(value))
-    except CODING_ERRORS:
-        return ascii(value)
+def _zones(value: object, decoded: object) -> tuple[bytes, ...]:
+    correction = _find_zones(value, decoded)
+    return () if correction is None else (encode(correction),)
 
 
 def _check_plain(function: Callable[..., Any]) -> None:
     kinds = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
     if not inspect.isfunction(function) or any(is_kind(function) for is_kind in kinds):
         raise TypeError(f"{function!r} must be a plain method, without `async` or `yield`")
-
-
-def type_hints(owner: Any) -> dict[str, Any]:
-    """Return the annotations of a class or function. Raises TypeError."""
-    try:
-        return get_type_hints(owner, include_extras=True)
-    except NameError as error:
-        raise TypeError(
-            f"cannot resolve the annotations of {owner.__qualname__}: {error}. Define or import "
-            "the type at module level"
-        ) from None
 
 
 class _Decorator(Protocol):
@@ -232,9 +239,9 @@ def command(*, raises: Raises = (), rollback: bool = True) -> _Decorator: ...
 def command(function: Any = None, /, *, raises: Raises = (), rollback: bool = True) -> Any:
     """Mark a method that changes the state. Every replica executes each call exactly once.
 
-    An exception in `raises` reaches the caller, and undoes the command's changes. For that the
-    state is copied before each call; `rollback=False` saves the copy, for a method that raises only
-    before it changes anything. Any other exception stops the group.
+    An exception undoes the command's changes, at the cost of one copy of the state, and reaches
+    the caller. One in `raises` is expected: it keeps its class, and is not reported as a bug. With
+    `rollback=False` these undo nothing, which suits a method that raises before any change.
     """
 
     def mark(function: Any) -> Any:
@@ -269,4 +276,10 @@ def timer(function: F) -> F:
     """Mark the method that runs at the time given to `wake_at`, as a command does."""
     _check_plain(function)
     vars(function)["is_rafter_timer"] = True
+    return function
+
+
+def signalled(function: Callable[P, R]) -> Callable[P, R]:
+    """Mark a query whose waiting callers are woken by a `signal` with its first argument."""
+    vars(function)["is_rafter_signalled"] = True
     return function

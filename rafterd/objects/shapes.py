@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
-from typing import Annotated, Any, Final, Generic, TypeAlias, TypeVar, cast
+import copy
+import functools
+from collections.abc import Iterator
+from itertools import islice, takewhile
+from typing import Annotated, Any, Final, Generic, TypeAlias, TypeVar, cast, get_type_hints
 
 import msgspec
 import msgspec.inspect as kinds
@@ -11,8 +14,9 @@ from msgspec import Meta
 
 from rafterd.library.api.errors import GroupError
 from rafterd.objects.errors import InvalidArgument
+from rafterd.objects.records import field_names, is_frozen, is_record
 
-CODING_ERRORS: Final = (TypeError, ValueError, OverflowError, msgspec.MsgspecError)
+CODING_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 """What msgspec raises for a value that it cannot encode or decode."""
 encode: Final = msgspec.msgpack.Encoder().encode
 
@@ -27,8 +31,24 @@ _MUTABLE: Final = (
 
 V = TypeVar("V")
 
+Added: TypeAlias = frozenset[tuple[type, str]]
+"""Fields of record classes that an earlier program lacked."""
+EARLIER_MAX: Final = 4096
+"""How many earlier forms of a type are considered, those with the fewest added fields first."""
+
 VALUE_BYTES_MAX: Final = 1 << 20
 Value: TypeAlias = Annotated[bytes, Meta(max_length=VALUE_BYTES_MAX)]
+
+
+def type_hints(owner: Any) -> dict[str, Any]:
+    """Return the annotations of a class or function. Raises TypeError."""
+    try:
+        return get_type_hints(owner, include_extras=True)
+    except NameError as error:
+        raise TypeError(
+            f"cannot resolve the annotations of {owner.__qualname__}: {error}. Define or import "
+            "the type at module level"
+        ) from None
 
 
 class Shape:
@@ -41,11 +61,45 @@ class Shape:
     def __init__(self, annotation: Any, where: str) -> None:
         self.is_immutable = True
         self.has_sets = False
+        self.has_times = False
+        self.classes: dict[type, Any] = {}
+        """Its record and enum classes, with their descriptions."""
+        self._omitted: Added = frozenset()
         try:
-            self.text = self._describe(kinds.type_info(annotation), ())
+            self._kind = kinds.type_info(annotation)
+            self.text = self._describe(self._kind, ())
             self.decode = msgspec.msgpack.Decoder(annotation).decode
         except (TypeError, NameError) as error:
             raise TypeError(f"{where} cannot be encoded: {error}") from None
+
+    @functools.cached_property
+    def earlier(self) -> dict[str, Added]:
+        """The texts that it had before fields with defaults were added at the end of records."""
+        optional = [_optional(cls, kind) for cls, kind in self.classes.items()]
+        counts = range(1, sum(map(len, optional)) + 1)
+        forms = (each for count in counts for each in _endings(optional, count))
+        shape = copy.copy(self)
+        found: dict[str, Added] = {}
+        for each in islice(forms, EARLIER_MAX):
+            shape._omitted = each
+            found.setdefault(shape._describe(self._kind, ()), each)
+        return found
+
+    def added_since(self, text: str) -> Added | None:
+        """Return the fields that it has beyond another text; None if it differs otherwise."""
+        return frozenset() if text == self.text else self.earlier.get(text)
+
+    def has_defaults(self, value: Any, added: Added) -> bool:
+        """Tell whether the added fields have their defaults in all records of a value."""
+        cls = type(value)
+        if is_record(cls):
+            for each in self.classes[cls].fields if cls in self.classes else ():
+                if (cls, each.name) in added and getattr(value, each.name) != _default(each):
+                    return False
+            value = [getattr(value, name) for name in field_names(cls)]
+        items = [*value, *value.values()] if isinstance(value, dict) else value
+        is_container = isinstance(items, list | tuple | set | frozenset)
+        return not is_container or all(self.has_defaults(each, added) for each in items)
 
     def _describe(self, kind: Any, within: tuple[type, ...]) -> str:
         if isinstance(kind, kinds.Metadata):
@@ -61,6 +115,10 @@ class Shape:
             self.is_immutable = False
         if isinstance(kind, kinds.SetType | kinds.FrozenSetType):
             self.has_sets = True
+        if isinstance(kind, kinds.DateTimeType | kinds.AnyType):
+            self.has_times = True
+        if isinstance(kind, (*_RECORDS, kinds.EnumType)):
+            self.classes[kind.cls] = kind
         name = type(kind).__name__.removesuffix("Type").lower()
         if isinstance(kind, _RECORDS):
             if kind.cls in within:
@@ -81,17 +139,36 @@ class Shape:
         return f"{name}[{','.join(parts)}]" if parts else name
 
     def _describe_record(self, kind: Any, within: tuple[type, ...]) -> tuple[str, list[str]]:
-        if not (isinstance(kind, kinds.NamedTupleType) or _is_frozen(kind.cls)):
+        if not (isinstance(kind, kinds.NamedTupleType) or is_frozen(kind.cls)):
             self.is_immutable = False
-        parts = [f"{each.encode_name}:{self._describe(each.type, within)}" for each in kind.fields]
+        fields = [each for each in kind.fields if (kind.cls, each.name) not in self._omitted]
+        parts = [f"{each.encode_name}:{self._describe(each.type, within)}" for each in fields]
         if isinstance(kind, kinds.NamedTupleType) or getattr(kind, "array_like", False):
             return "row", parts
         return "record", sorted(parts)
 
 
-def _is_frozen(cls: type) -> bool:
-    options = getattr(cls, "__struct_config__", None) or getattr(cls, "__dataclass_params__", None)
-    return options is not None and options.frozen
+def _optional(cls: type, kind: Any) -> list[tuple[type, str]]:
+    """Return the fields with defaults that an older class would skip, from the last one on."""
+    is_strict = getattr(kind, "array_like", False) or getattr(kind, "forbid_unknown_fields", False)
+    if not is_record(cls) or is_strict:
+        return []
+    optional = {each.name for each in kind.fields if not each.required}
+    return [(cls, name) for name in takewhile(optional.__contains__, field_names(cls)[::-1])]
+
+
+def _endings(optional: list[list[tuple[type, str]]], count: int) -> Iterator[Added]:
+    """Yield all ways to take `count` items in total from the beginnings of some lists."""
+    if not count:
+        yield frozenset()
+    elif count <= sum(map(len, optional)):
+        for taken in range(min(count, len(optional[0])) + 1):
+            for rest in _endings(optional[1:], count - taken):
+                yield rest.union(optional[0][:taken])
+
+
+def _default(field: Any) -> Any:
+    return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
 
 
 def canonical(value: Any, seen: set[int] | None = None) -> str:
@@ -100,19 +177,15 @@ def canonical(value: Any, seen: set[int] | None = None) -> str:
     With `seen`, raises ValueError if a mutable object occurs twice.
     """
     cls = type(value)
-    if isinstance(value, msgspec.Struct):
-        parts: Any = msgspec.structs.astuple(value)
-    elif dataclasses.is_dataclass(value):
-        parts = [getattr(value, each.name) for each in dataclasses.fields(value)]
-    elif hasattr(cls, "__attrs_attrs__"):
-        parts = [getattr(value, each.name) for each in cls.__attrs_attrs__]
+    if is_record(cls):
+        parts: Any = [getattr(value, name) for name in field_names(cls)]
     elif isinstance(value, dict):
         parts = value.items()
     elif isinstance(value, list | tuple | set | frozenset):
         parts = value
     else:
         return repr(bytes(value) if isinstance(value, memoryview) else value)
-    if seen is not None and not (isinstance(value, tuple | frozenset) or _is_frozen(cls)):
+    if seen is not None and not (isinstance(value, tuple | frozenset) or is_frozen(cls)):
         if id(value) in seen:
             raise ValueError(f"one {cls.__name__} is in two places of the state")
         seen.add(id(value))

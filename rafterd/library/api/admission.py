@@ -174,8 +174,13 @@ class Admission:
             elif better is not None:
                 cause = "have another group with this number, which is older or was recovered"
             reason = f"other nodes {cause}; rebuild_group({group}) replaces its data with theirs"
-        self._change(group, partial(self._stop, group, reason))
+        self.stop_soon(group, reason)
         return True
+
+    def stop_soon(self, group: int, reason: str) -> None:
+        """Take a replica out of service, unless it is about to change anyway."""
+        if group not in self._tasks:
+            self._change(group, partial(self._stop, group, reason))
 
     def _admit(self, replica: Replica, record: GroupRecord, same: dict[int, GroupRecord]) -> None:
         gossip, group = self._gossip, replica.group

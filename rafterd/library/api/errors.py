@@ -19,3 +19,7 @@ class GroupFailed(NotExecuted):
 
 class NodeClosed(NotExecuted):
     """The node was closed, or has failed."""
+
+
+class ProgramRefused(Exception):
+    """A machine raises this if its program cannot apply the log. Opening the group then fails."""

@@ -192,6 +192,9 @@ class Group:
         if isinstance(machine, ThreadedMachine):
             async with in_time(timeout, NotExecuted("the machine has not answered in time")):
                 (answer,) = await machine.lookup_later(([[QUERY, packed]], 0))
+        elif machine.is_within_entry:
+            async with in_time(timeout, NotExecuted("the machine has not answered in time")):
+                answer = await _answer_after_entry(replica, machine, packed)
         else:
             answer = machine.answer(packed)
         result: Result = value_of(answer)
@@ -202,7 +205,7 @@ class Group:
     ) -> Result:
         """Wait until this replica's answer to `question` meets `condition`, and return the answer.
 
-        The machine is asked at once, then every two ticks if it has applied commands, so
+        The machine is asked at once, and again when it has applied commands, often several, so
         intermediate states can be missed. Without a replica that is a member, the leader is asked
         every two ticks. Raises NotExecuted after `timeout` seconds.
         """
@@ -217,13 +220,17 @@ class Group:
     async def _next_answer(self, question: object, seen: int, timeout: float) -> tuple[int, Result]:
         """Return the applied index and the local answer, once that index is not `seen`."""
         async with in_time(timeout, NotExecuted("the condition was not met in time")):
-            if seen >= 0:
-                await self._node.next_look()
             runtime = self._node.runtime
             while (replica := self._replica_if_any()) and not runtime.is_removed(self.number):
-                applied = replica.node.applied
-                if applied != seen and runtime.admission.is_current(replica):
-                    return applied, await self.read(question, stale=True, timeout=timeout)
+                if not runtime.admission.is_current(replica):
+                    await self._node.next_look()
+                    continue
+                machine = self._machine()
+                observer, topic = machine.observer, machine.topic_of(question)
+                if observer.has_news(topic, seen):
+                    return observer.applied, await self.read(question, stale=True, timeout=timeout)
+                await observer.wait(topic, seen)
+            if seen >= 0:
                 await self._node.next_look()
             return 0, await self.read(question, timeout=timeout)
 
@@ -501,6 +508,21 @@ class Group:
         is_unknown = is_write and status_of(answer) is Status.UNKNOWN
         error = OutcomeUnknown if is_unknown else NotExecuted
         raise error(f"{reason}: {warning}" if warning else reason)
+
+
+async def _answer_after_entry(replica: Replica, machine: SessionMachine, packed: bytes) -> object:
+    answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+
+    def read() -> None:
+        if answer.done():
+            return
+        if replica.is_condemned or machine.is_within_entry:
+            answer.set_exception(GroupFailed(f"group {replica.group}: the replica has stopped"))
+        else:
+            answer.set_result(machine.answer(packed))
+
+    replica.call_between_entries(read)
+    return await answer
 
 
 def check_command(command: bytes) -> bytes:

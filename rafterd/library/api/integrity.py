@@ -47,6 +47,28 @@ class Integrity:
         digests = {node: digest for node, (at, digest) in found.items() if at == index > 0}
         return Comparison(index, partition(digests), sorted({*replica.members} - digests.keys()))
 
+    def _compare_outcomes(self, replica: Replica, index: int) -> list[list[int]]:
+        """Return the sets of nodes on which the same calls were undone, up to a check."""
+        gossip, group, members = self._gossip, replica.group, replica.node.membership.nodes
+        found = {
+            node: each.outcomes
+            for node, each in gossip.reports(group).items()
+            if each.record.replica in members and each.digest[0] == index
+        }
+        if gossip.digests.get(group, (0, 0))[0] == index:
+            found[self._node] = gossip.outcomes.get(group)
+        return partition({node: each for node, each in found.items() if each is not None})
+
+    def is_outvoted(self, replica: Replica) -> bool:
+        """Tell whether other calls have raised here than on a majority of the voters."""
+        if self._gossip.outcomes.get(replica.group) is None:
+            return False
+        sets = self._compare_outcomes(replica, self._gossip.digests[replica.group][0])
+        voters = {*replica.voters}
+        return any(
+            self._node not in each and 2 * len(voters & {*each}) > len(voters) for each in sets
+        )
+
     def review(self, replica: Replica, now_seconds: float) -> None:
         """Report a difference. It stands until a check finds all members equal."""
         group = replica.group
@@ -54,6 +76,8 @@ class Integrity:
         if group not in self.differences and not any(each.digest[0] for each in reports):
             return
         index, equal, missing = self.compare(replica)
+        if len(equal) < 2:
+            equal = max(equal, self._compare_outcomes(replica, index), key=len)
         if len(equal) > 1:
             _, detail, faulty = judge(
                 equal, (), members=replica.members, voters=replica.voters, leader=equal[0][0]

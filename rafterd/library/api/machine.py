@@ -7,7 +7,7 @@ environment or set iteration order.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, runtime_checkable
 
 if TYPE_CHECKING:
@@ -122,6 +122,16 @@ class PlanningMachine(Protocol):
 
         Optional. Called on the leader's event loop, even while a threaded machine is applying.
         """
+
+
+class Observer:
+    """Hears from a machine of `rafterd.objects`. The node replaces its attribute `observer`."""
+
+    def error(self, where: str, error: Exception) -> None:
+        """Report an unexpected exception of the application, whose changes are undone."""
+
+    def signal(self, topics: Collection[Hashable]) -> None:
+        """Wake the callers that wait for queries with these topics."""
 
 
 MakeMachine: TypeAlias = Callable[[], Machine | DurableMachine]

@@ -378,6 +378,7 @@ class Node:
         found["groups"] = len(replicas)
         found["groups_led"] = sum(replica.is_leader for replica in replicas)
         found["calls_waiting"] = len(runtime.calls)
+        found["undeclared_exceptions_total"] = runtime.errors_total
         return found
 
 

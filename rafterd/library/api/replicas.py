@@ -14,9 +14,10 @@ from msgspec.structs import replace
 
 from rafter_storage.errors import SnapshotRefused
 from rafterd.library.api.errors import GroupFailed
-from rafterd.library.api.machine import DurableMachine, MakeMachine
+from rafterd.library.api.machine import DurableMachine, MakeMachine, Observer
 from rafterd.library.api.machine_thread import MachineThread, ThreadedMachine
 from rafterd.library.api.session_machine import SessionMachine, Wanted, contained
+from rafterd.library.api.stepped_machine import SteppedMachine
 from rafterd.library.api.targets import Lives, Targets
 from rafterd.library.catalog.gossip import Gossip
 from rafterd.library.catalog.records import GroupRecord
@@ -44,7 +45,8 @@ class Opening:
 class Replicas:
     """Use it on the node's loop. Change a group only within `changing`.
 
-    `on_wanted(group, node, wanted)` and `on_digest(group, index, digest)` hear from the machines.
+    `on_wanted(group, node, wanted)`, `on_digest(group, index, digest, outcomes)` and
+    `on_error(group)` hear from the machines.
     """
 
     def __init__(
@@ -54,7 +56,8 @@ class Replicas:
         lives: Lives,
         random_bits: Callable[[int], int],
         on_wanted: Callable[[int, int, Wanted], None],
-        on_digest: Callable[[int, int, int], None],
+        on_digest: Callable[[int, int, int, int | None], None],
+        on_error: Callable[[int], None],
     ) -> None:
         self.openings: dict[int, Opening] = {}
         self.failures: dict[int, str] = {}
@@ -68,6 +71,7 @@ class Replicas:
         self._random_bits = random_bits
         self._on_wanted = on_wanted
         self._on_digest = on_digest
+        self._on_error = on_error
         self._loop = asyncio.get_running_loop()
         self._locks: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._replaced: dict[int, Replica] = {}
@@ -126,7 +130,7 @@ class Replicas:
                 gossip.put(group, record)
                 await gossip.save()
             self.failures.pop(group, None)
-            await host.groups.open_beside(
+            _, opened, _ = await host.groups.open_beside(
                 group,
                 lambda: made.pop() if made else self._make(group, record),
                 record.identity.first_membership,
@@ -138,6 +142,8 @@ class Replicas:
         finally:
             for machine in made:
                 machine.close()
+        if opened.refusal:
+            raise GroupFailed(f"group {group}: {opened.refusal}")
         if group in host.engine.replicas:
             gossip.put(group, record)
             gossip.open_groups.add(group)
@@ -164,6 +170,7 @@ class Replicas:
         if group in self._gossip.open_groups:
             self._gossip.open_groups.remove(group)
             self._gossip.digests.pop(group, None)
+            self._gossip.outcomes.pop(group, None)
             self._gossip.programs.pop(group, None)
             self._gossip.announce([group])
 
@@ -200,8 +207,12 @@ class Replicas:
             if record.is_new and isinstance(inner, DurableMachine):
                 _require_empty(inner, may_reset=record.is_discarding)
             on_wanted = partial(soon, self._on_wanted, group)
+            if kind is SessionMachine and type(getattr(inner, "observer", None)) is Observer:
+                kind = SteppedMachine
             machine = kind(group, inner, record.identity.members, on_wanted)
         machine.on_digest = partial(soon, self._on_digest, group)
+        machine.observer.call_soon = soon
+        machine.observer.on_error = partial(self._on_error, group)
         return machine
 
 

@@ -52,6 +52,10 @@ TICKS_BEHIND_MAX = 2
 HANDOVER_SECONDS = 2.0
 """How long a closing node waits for others to take over its leaderships."""
 ITEMS_VERSION = 4
+OUTVOTED = (
+    "a command has raised here and not on the majority, or the reverse: make it deterministic, and "
+    "call rebuild_group({})"
+)
 
 
 class _Host(GroupHost):
@@ -103,6 +107,9 @@ class Runtime:
         self._failure: BaseException | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._ticks = 0
+        self.errors_total = 0
+        self._suspects: set[int] = set()
+        """The groups in which a call has raised since their last check."""
         self._news: dict[int, asyncio.Future[None]] = {}
         self._next_tick_seconds = self._next_housekeeping_seconds = loop.time()
         self._next_check_seconds = loop.time() + config.check_seconds
@@ -115,7 +122,13 @@ class Runtime:
         )
         self.gossip = gossip = Gossip(host, hello, storage.directory, storage.catalog, self.review)
         self.replicas = Replicas(
-            host, gossip, lives, environment.random_bits, self._take_wanted, self._take_digest
+            host,
+            gossip,
+            lives,
+            environment.random_bits,
+            self._take_wanted,
+            self._take_digest,
+            self._take_error,
         )
         host.is_meant = self.replicas.targets.is_meant
         self.admission = Admission(
@@ -229,6 +242,8 @@ class Runtime:
                 self._settler.add(group)
                 self._planner.review(replica)
                 self.integrity.review(replica, self.loop.time())
+                if self.integrity.is_outvoted(replica):
+                    self.admission.stop_soon(group, OUTVOTED.format(group))
             if (record := self.gossip.catalog.groups.get(group)) and record.ending:
                 self.integrity.forget(group)
 
@@ -270,6 +285,11 @@ class Runtime:
             f"node {node} has lost its data: call replace_node({node})"
             for node in filter(self.gossip.has_other_disk, replica.members)
         ]
+        machine = replica.machine
+        assert isinstance(machine, SessionMachine), "a node has no others"
+        warnings.append(machine.observer.warning(self.environment.wall_seconds()))
+        if machine.snapshot_failure:
+            warnings.append(f"snapshots fail, so the log grows: {machine.snapshot_failure}")
         if self.is_removed(group):
             warnings.append(f"this replica was removed: drop_replica({group}) frees its space")
         status = status_of_replica(replica, members, "; ".join(filter(None, warnings)))
@@ -296,10 +316,15 @@ class Runtime:
         self._settler.add(group)
         self._planner.mark(group)
 
-    def _take_digest(self, group: int, index: int, digest: int) -> None:
+    def _take_digest(self, group: int, index: int, digest: int, outcomes: int | None) -> None:
+        self.gossip.outcomes[group] = outcomes
         self.gossip.digests[group] = index, digest
         self.gossip.announce([group])
         self.review([group])
+
+    def _take_error(self, group: int) -> None:
+        self.errors_total += 1
+        self._suspects.add(group)
 
     # The owner of the host --------------------------------------------------------------------
 
@@ -359,6 +384,7 @@ class Runtime:
                 self._next_housekeeping_seconds = now_seconds + HOUSEKEEP_SECONDS
                 self.host.housekeep()
                 self.host.store.shrink_tails(self.config.cache_bytes)
+                self._check_suspects()
             if self.config.check_seconds and now_seconds >= self._next_check_seconds:
                 self._next_check_seconds = now_seconds + self.config.check_seconds
                 self._start_checks()
@@ -382,6 +408,15 @@ class Runtime:
         if host.groups.is_replayed():
             host.engine.release_sleeping()
         host.engine.schedule()
+
+    def _check_suspects(self) -> None:
+        """Find out whether all replicas have raised the exceptions that this one has."""
+        for group in sorted(self._suspects):
+            if group in self.gossip.open_groups and self.leader_of(group):
+                self._submit_own(group, [*CHECK])
+                self._suspects.remove(group)
+            elif group not in self.host.engine.replicas:
+                self._suspects.remove(group)
 
     def _start_checks(self) -> None:
         """Have the replicas compared in the led groups that have changed."""

@@ -18,10 +18,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgpack
 from xxhash import xxh3_64_intdigest
@@ -38,7 +38,9 @@ from rafter_core.sessions.served_machine import ServedMachine, SnapshotError
 from rafter_core.sessions.session import BatchStatus, Session, Sessions
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError, Damage
-from rafterd.library.api.machine import Capture, DurableMachine, Machine, is_capture
+from rafterd.library.api.errors import ProgramRefused
+from rafterd.library.api.machine import Capture, DurableMachine, Machine, Observer, is_capture
+from rafterd.library.api.observer import MachineObserver
 from rafterd.library.api.values import ValueRefused, pack_value, unpack_value
 from rafterd.multiraft.reconciler import NOTHING, VOTER
 
@@ -62,6 +64,8 @@ _READS: Final = {QUERY: 2, WANTED: 1, ROLE: 2}
 FORMAT: Final = "rafter-library"
 FORMAT_VERSION: Final = 1
 _LENGTH_BYTES: Final = 8
+_Place: TypeAlias = tuple[list[Any], int]
+"""The results of a batch, and a position in them."""
 _EXITS: Final = (SystemExit, asyncio.CancelledError)
 _ERRORS: Final = (Exception, *_EXITS)
 """The exceptions of a machine that do not stop the node."""
@@ -156,7 +160,17 @@ class SessionMachine(ServedMachine):
         self._on_wanted = on_wanted
         self.read_members: Callable[[], list[Any]] = list
         """Returns the members as of the applied index, for WANTED."""
-        self.on_digest: Callable[[int, int], object] = lambda _index, _digest: None
+        self.on_digest: Callable[[int, int, int | None], object] = lambda *_: None
+        """Takes the index, the digest and, if the machine has one, the hash of its outcomes."""
+        self.observer = MachineObserver(group, lambda: (self._index, self._timestamp_ms / 1000))
+        self.is_observed = type(getattr(machine, "observer", None)) is Observer
+        """Whether it is a machine of `rafterd.objects`."""
+        if self.is_observed:
+            vars(machine)["observer"] = self.observer
+        self.refusal = ""
+        """Why the program cannot apply the log, if that has stopped the machine."""
+        self.is_within_entry = False
+        """Whether the machine has paused within an entry, so that it must not be read."""
         self.has_digest = callable(getattr(machine, "digest", None))
         self.program: bytes | None = None
         """What a `PlanningMachine` says about its program; None for other machines."""
@@ -188,15 +202,28 @@ class SessionMachine(ServedMachine):
         return [self._apply(update) for update in updates]
 
     def _apply(self, update: Update) -> list[BatchOutcome]:
+        outcomes, commands, places = self._admit(update)
+        if commands:
+            with self._guarded():
+                machine: Any = self.machine
+                if self._durable is not None:
+                    results = [*machine.apply_at(self._index, commands)]
+                else:
+                    results = [*machine.apply(commands)]
+            self._keep(results, places)
+        return self._finish(update, outcomes)
+
+    def _admit(self, update: Update) -> tuple[list[BatchOutcome], list[bytes], list[_Place]]:
+        """Return the outcomes of an entry, and the commands whose results these still lack."""
         self._index = update.index
         if not update.payload:
-            return []
+            return [], [], []
         timestamp_ms, items = unpack_payload(update.payload)[:2]
         self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
         self._sessions.evict(self._timestamp_ms)
         outcomes: list[BatchOutcome] = []
         commands: list[bytes] = []
-        places: list[tuple[list[Any], int]] = []
+        places: list[_Place] = []
         for at in range(0, len(items), 4):
             identity, sequence, acknowledged_below, blob = items[at : at + 4]
             status, session = self._sessions.admit(
@@ -218,37 +245,41 @@ class SessionMachine(ServedMachine):
                         self._manage(command)
                         results[position] = pack_value(None)
             outcomes.append(BatchOutcome(status, session.results[sequence]))
-        if commands and update.index > self._stored_index:
-            for (results, position), result in zip(places, self._run(commands), strict=True):
-                results[position] = _packed_result(result)
-        if self._check_index == update.index >= self._stored_index and self.has_digest:
-            self._compute_digest()
-        batches: Any = update.context
-        if batches is None:
-            return outcomes
-        return [self._with_reads(*pair) for pair in zip(batches, outcomes, strict=True)]
+        return outcomes, commands if update.index > self._stored_index else [], places
 
-    def _run(self, commands: list[bytes]) -> Sequence[Any]:
-        """Execute the commands of one entry."""
-        machine: Any = self.machine
+    @contextlib.contextmanager
+    def _guarded(self) -> Iterator[None]:
+        """Surround the execution of the commands of one entry."""
         try:
             if self._set_log_time is not None:
                 self._set_log_time(self._timestamp_ms / 1000)
-            if self._durable is not None:
-                results = [*machine.apply_at(self._index, commands)]
-            else:
-                results = [*machine.apply(commands)]
+            yield
+        except ProgramRefused as error:
+            self.refusal = str(error)
+            raise MachineError(self.group, self.refusal) from error
         except _ERRORS as error:
             logger.exception(LogEvent("state machine failed", group=self.group, index=self._index))
             raise MachineError(self.group, f"it raised {error!r} at entry {self._index}") from error
-        if len(results) != len(commands):
+
+    def _keep(self, results: Sequence[Any], places: list[_Place]) -> None:
+        if len(results) != len(places):
             raise MachineError(
                 self.group,
-                f"it returned {len(results)} results for {len(commands)} commands at entry "
+                f"it returned {len(results)} results for {len(places)} commands at entry "
                 f"{self._index}",
             )
+        for (kept, position), result in zip(places, results, strict=True):
+            kept[position] = _packed_result(result)
         self.on_commands()
-        return results
+
+    def _finish(self, update: Update, outcomes: list[BatchOutcome]) -> list[BatchOutcome]:
+        self.observer.finished(update.index)
+        if self._check_index == update.index >= self._stored_index and self.has_digest:
+            self._compute_digest()
+        batches: Any = update.context
+        if batches is None or not update.payload:
+            return outcomes
+        return [self._with_reads(*pair) for pair in zip(batches, outcomes, strict=True)]
 
     def plan(self, programs: dict[int, bytes | None]) -> tuple[float, bytes] | None:
         """Return the command that a `PlanningMachine` wants, and its time."""
@@ -279,7 +310,8 @@ class SessionMachine(ServedMachine):
         except _ERRORS:
             logger.exception(LogEvent("digest not computed", group=self.group, index=self._index))
         else:
-            self.on_digest(self._index, xxh3_64_intdigest(packed))
+            outcomes = machine.outcomes() if self.is_observed else None
+            self.on_digest(self._index, xxh3_64_intdigest(packed), outcomes)
 
     def _manage(self, command: tuple[bytes, ...]) -> None:
         """Apply an internal command, which the user's machine does not see."""
@@ -337,6 +369,11 @@ class SessionMachine(ServedMachine):
                 results[position] = pack_value([role, self.read_members()])
         return results
 
+    def topic_of(self, question: object) -> Hashable:
+        """Return the topic of the signals that concern a query, or None if any entry does."""
+        machine: Any = self.machine
+        return machine.topic_of(question) if self.is_observed else None
+
     def answer(self, question: bytes) -> bytes | str:
         """Answer a packed query by a packed value, or by the text of an error."""
         try:
@@ -390,7 +427,6 @@ class SessionMachine(ServedMachine):
                 wanted, sessions, forgotten,
             ]
         )  # fmt: skip
-        self.snapshot_failure = ""
         try:
             with contained():
                 state = self.machine.snapshot()
@@ -413,6 +449,7 @@ class SessionMachine(ServedMachine):
         except Exception as error:
             self.snapshot_failure = _reason(error)
             raise
+        self.snapshot_failure = ""
 
     def recover_from_snapshot(self, chunks: Iterable[bytes]) -> None:
         """Replace the state. An on-disk machine is replaced only by a newer snapshot."""
@@ -429,6 +466,7 @@ class SessionMachine(ServedMachine):
             for _ in rest:
                 pass  # its checksums are still to be seen
         self._index, self._timestamp_ms, self.initial_members = index, timestamp_ms, initial_members
+        self.observer.restored(index)
         self._sessions = Sessions()
         for identity, last_sequence, acknowledged_below, last_timestamp_ms, results in sessions:
             session = Session(last_sequence - len(results), acknowledged_below, last_timestamp_ms)

@@ -41,6 +41,8 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a `PlanningMachine` says about its program."""
     leading_term: int = 0
     """The term in which the node leads the group, or 0."""
+    outcomes: int | None = None
+    """At the index of `digest`: a hash of which calls of a replicated class were undone."""
 
 
 class _News(msgspec.Struct):
@@ -71,6 +73,7 @@ class Gossip:
         self.catalog = catalog
         self.open_groups: set[int] = set()
         self.digests: dict[int, tuple[int, int]] = {}
+        self.outcomes: dict[int, int | None] = {}
         self.programs: dict[int, bytes] = {}
         self._leading: dict[int, int] = {}
         self._host = host
@@ -322,5 +325,6 @@ class Gossip:
                     self.digests.get(group, (0, 0)),
                     self.programs.get(group),
                     self._leading.get(group, 0),
+                    self.outcomes.get(group),
                 )
         return reports

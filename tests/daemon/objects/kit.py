@@ -3,10 +3,17 @@
 # ruff: noqa: RUF012
 
 import asyncio
+import importlib.util
+import sys
+import textwrap
 from dataclasses import dataclass
 from decimal import Decimal
 
-from rafterd.objects import Async, ObjectMachine, command, query, version
+import msgspec
+
+from rafterd.objects import Async, Method, ObjectMachine, command, query, replicated, version
+
+PRELUDE = "from dataclasses import dataclass, field\nfrom rafterd.objects import *\n"
 
 
 class Overdrawn(Exception):
@@ -73,21 +80,59 @@ class Bank2(Bank):
 
 
 class Replica:
-    """A machine that has started, with a clock that the test sets."""
+    """A machine that has started, with a clock that the test sets, and its log."""
 
-    def __init__(self, cls):
-        self.cls, self.machine, self.now = cls, ObjectMachine(cls), 1000.0
-        agree(self.machine)
+    def __init__(self, cls, *, beside_old_release=False):
+        self.cls, self.machine, self.now, self.log = cls, ObjectMachine(cls), 1000.0, []
+        self.settle(*[without_details(self.machine)] * beside_old_release)
 
     def __call__(self, method, *args, **kwargs):
         request = method.encode(*args, **kwargs)
-        if not method.is_command:
-            return method.decode(self.machine.query(request))
-        self.machine.set_log_time(self.now)
-        return method.decode(self.machine.apply([request])[0])
+        return method.decode(
+            self.apply(request) if method.is_command else self.machine.query(request)
+        )
 
-    def restart(self):
+    def apply(self, request):
+        self.log.append((self.now, request))
+        self.machine.set_log_time(self.now)
+        return self.machine.apply([request])[0]
+
+    def settle(self, *other_programs):
+        """Apply what the machine plans up to now."""
+        programs = dict(enumerate([self.machine.describe_program(), *other_programs]))
+        while (plan := self.machine.plan_command(programs)) and plan[0] <= self.now:
+            self.apply(plan[1])
+
+    def restart(self, cls=None):
+        self.cls = cls or self.cls
         self.machine = restored(self.machine, self.cls)
+
+    def replay(self, cls):
+        """Restart from the log alone."""
+        machine = ObjectMachine(cls)
+        for seconds, request in self.log:
+            machine.set_log_time(seconds)
+            machine.apply([request])
+        self.cls, self.machine = cls, machine
+
+
+def without_details(machine):
+    """Return a machine's program as rafter 0.4.0 describes it."""
+    offers = msgspec.msgpack.decode(machine.describe_program())
+    return msgspec.msgpack.encode({number: each for number, each in offers.items() if number > 0})
+
+
+def module_of(text, directory):
+    """Import a program from a new file. It takes the place of the one before."""
+    path = directory / f"program{len([*directory.glob('program*.py')])}.py"
+    path.write_text(PRELUDE + textwrap.dedent(text), "utf-8")
+    spec = importlib.util.spec_from_file_location("edited_program", path)
+    module = sys.modules["edited_program"] = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    for each in [*vars(module).values()]:
+        if isinstance(each, type) and any(isinstance(one, Method) for one in vars(each).values()):
+            replicated(each)
+    return module
 
 
 def agree(*machines, absent=0):

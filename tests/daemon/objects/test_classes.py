@@ -3,8 +3,10 @@
 # ruff: noqa: RUF012
 
 import collections
+import logging
+import re
 from decimal import Decimal
-from typing import Any
+from typing import Any, ClassVar
 
 import pytest
 
@@ -19,7 +21,7 @@ from rafterd.objects import (
     replicated,
     version,
 )
-from rafterd.objects.machine import VersionError
+from rafterd.objects.agreements import VersionError
 from tests.daemon.objects.kit import (
     Account,
     Bank,
@@ -48,11 +50,6 @@ def test_a_declared_exception_reaches_the_caller_and_undoes_the_command():
     with pytest.raises(KeyError, match="b"):
         bank(Bank.balance, "b")
     assert vars(bank.machine.state) == {"accounts": {"a": Account(5, {"x"})}, "journal": ["a"]}
-
-
-def test_an_undeclared_exception_stops_the_machine():
-    with pytest.raises(KeyError):
-        Replica(BankWithClose).machine.apply([CLOSE])
 
 
 def test_wrong_arguments_and_requests_are_refused():
@@ -88,7 +85,14 @@ class Loose:
 
 @pytest.mark.parametrize(
     ("name", "value"),
-    [("count", None), ("extra", {"a": (1, 2)}), ("extra", collections.Counter()), ("other", 1)],
+    [
+        ("count", None),
+        ("extra", {"a": (1, 2)}),
+        ("extra", collections.OrderedDict()),
+        ("extra", {"a": collections.defaultdict(lambda: 1)}),
+        ("lists", [[1]] * 2),
+        ("other", 1),
+    ],
 )
 def test_no_snapshot_is_taken_of_a_state_that_it_would_lose_or_change(name, value):
     machine = Replica(Loose).machine
@@ -114,6 +118,8 @@ def test_a_wrong_result_says_that_the_command_was_executed(is_encodable):
     ("body", "message"),
     [
         ({"total": 0}, "total is not declared"),
+        ({"waiting": collections.deque()}, "waiting is not declared"),
+        ({"owner": Account(0, set())}, "owner is not declared"),
         ({"__init__": lambda self: setattr(self, "cache", {})}, "cache is not declared"),
         ({"__annotations__": {"total": int}}, "no initial value"),
         ({"__annotations__": {"line": collections.deque[int]}}, "line cannot be encoded"),
@@ -124,6 +130,23 @@ def test_a_wrong_result_says_that_the_command_was_executed(is_encodable):
 def test_a_class_that_cannot_be_replicated_is_refused_at_once(body, message):
     with pytest.raises(TypeError, match=message):
         replicated(type("Faulty", (Bank,), body))
+
+
+def test_a_class_may_have_a_logger_and_a_pattern():
+    body = {"log": logging.getLogger(__name__), "word": re.compile("a")}
+    assert Replica(type("Noisy", (Bank,), body))(Bank.deposit, "a").balance == 1
+
+
+def test_plain_instances_share_no_state_with_each_other_or_with_a_group():
+    class Child(Bank):
+        limits: dict[str, list[int]] = {"a": []}
+        SHARED: ClassVar[list[int]] = []
+
+    one = Child()
+    one.deposit("a")
+    one.limits["a"].append(1)
+    assert vars(Child()) == {"accounts": {}, "journal": [], "limits": {"a": []}}
+    assert Replica(Bank)(Bank.names) == []
 
 
 def test_methods_must_be_plain_and_time_needs_a_group():

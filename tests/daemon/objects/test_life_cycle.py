@@ -23,7 +23,7 @@ async def test_a_group_that_is_created_during_an_upgrade_starts_with_the_common_
 
     async def slowly(*arguments):
         await asyncio.sleep(0.5)
-        await open_beside(*arguments)
+        return await open_beside(*arguments)
 
     groups.open_beside = slowly
     two = await old.join_group(1, replicated(Bank))

@@ -1,0 +1,173 @@
+"""Copies a state exactly, as `copy.deepcopy` does, but faster and in short steps."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import threading
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Generator, Iterable
+from datetime import date, datetime, timedelta
+from datetime import time as time_of_day
+from decimal import Decimal
+from enum import Enum
+from typing import Any, Final, TypeAlias, TypeVar, cast
+from uuid import UUID
+
+from rafterd.objects.records import attributes_of, is_record, set_attribute, shallow_copy
+
+T = TypeVar("T")
+Steps: TypeAlias = Generator[None, None, T]
+"""Long work that yields after about a millisecond."""
+
+ATOMS: Final = frozenset(
+    {
+        type(None),
+        bool,
+        int,
+        float,
+        str,
+        bytes,
+        Decimal,
+        UUID,
+        datetime,
+        date,
+        time_of_day,
+        timedelta,
+    }
+)
+DICTS: Final = frozenset({dict, defaultdict, Counter})
+STEP_ITEMS: Final = 256
+
+_are_atoms: Final = ATOMS.issuperset
+
+
+def complete(steps: Steps[T]) -> T:
+    """Do long work at once."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        return cast("T", end.value)
+
+
+class Copier:
+    """Makes one copy. Types, order and shared objects are kept.
+
+    Each mutable object is first copied shallowly, and its items are replaced later, so neither the
+    size nor the depth of the state makes a step long. With `order`, sets become tuples
+    that are sorted by that key.
+    """
+
+    def __init__(self, order: Callable[[Any], bytes] | None = None) -> None:
+        self._order = order
+        self.made: dict[int, Any] = {}
+        """The copies so far, by the `id` of the original."""
+        self._shallow: list[Any] = []
+
+    def copy(self, value: T) -> Steps[T]:
+        """Return a copy of a value, which must not change meanwhile."""
+        result: T = self._begin(value)
+        shallow, begin, count = self._shallow, self._begin, 0
+        while shallow:
+            made = shallow.pop()
+            cls = type(made)
+            if cls is list or cls is set or cls in DICTS:
+                items, values = [*made], [*made.values()] if cls in DICTS else []
+                made.clear()
+                for at in range(0, len(items), STEP_ITEMS):
+                    if at:
+                        yield
+                    part = map(begin, items[at : at + STEP_ITEMS])
+                    if values:
+                        pairs = zip(part, map(begin, values[at : at + STEP_ITEMS]), strict=True)
+                        dict.update(made, pairs)
+                    else:
+                        (made.extend if cls is list else made.update)(part)
+                count += len(items)
+            else:
+                for name, each in attributes_of(made).items():
+                    if type(each) not in ATOMS:
+                        set_attribute(made, name, begin(each))
+                count += 2
+            if count >= STEP_ITEMS:
+                count = 0
+                yield
+        return result
+
+    def _begin(self, value: Any) -> Any:
+        cls = type(value)
+        if cls in ATOMS:
+            return value
+        made = self.made.get(id(value))
+        if made is not None:
+            return made
+        if self._order and (cls is set or cls is frozenset):
+            made = tuple(sorted(map(self._begin, value), key=self._order))
+        elif cls is list or cls is set or cls in DICTS:
+            made = value.copy()
+            is_flat = len(made) <= STEP_ITEMS and _are_atoms(map(type, made))
+            if not is_flat or (cls in DICTS and not _are_atoms(map(type, made.values()))):
+                self._shallow.append(made)
+        elif cls is tuple or cls is frozenset or _is_named_tuple(value):
+            if _are_atoms(map(type, value)):
+                return value
+            made = getattr(cls, "_make", cls)([*map(self._begin, value)])
+        elif is_record(cls):
+            made = shallow_copy(value)
+            if not _are_atoms(map(type, attributes_of(made).values())):
+                self._shallow.append(made)
+        elif isinstance(value, Enum):
+            return value
+        else:
+            made = value  # what cannot be copied, such as a lock, is no state
+            with contextlib.suppress(TypeError, copy.Error):
+                made = copy.deepcopy(value, self.made)
+        self.made[id(value)] = made
+        return made
+
+
+def _is_named_tuple(value: object) -> bool:
+    return isinstance(value, tuple) and hasattr(value, "_make") and not hasattr(value, "__dict__")
+
+
+class Checkpoint:
+    """A copy of the attributes of a state, which never changes once it is complete.
+
+    The state must not change before `finish` has ended. Several threads may run that together.
+    The attributes in `flat` are containers that are known to have only immutable items.
+    """
+
+    def __init__(self, state: object, flat: Iterable[str] = ()) -> None:
+        copier, attributes = Copier(), {**attributes_of(state)}
+        copier.made.update({id(attributes[name]): attributes[name].copy() for name in flat})
+        self.seconds = 0.0
+        """How long the copying has taken."""
+        self.is_complete = False
+        self.values: dict[str, Any] = {}
+        self._steps = copier.copy(attributes)
+        self._lock = threading.Lock()
+        self._error: BaseException | None = None
+
+    def finish(self) -> Steps[dict[str, Any]]:
+        """Complete the copy, and return it."""
+        while not self._step():
+            yield
+        return self.values
+
+    def _step(self) -> bool:
+        with self._lock:
+            if self._error is not None:
+                raise self._error
+            if not self.is_complete:
+                began = time.perf_counter()
+                try:
+                    next(self._steps)
+                except StopIteration as end:
+                    self.values, self.is_complete = end.value, True
+                except BaseException as error:
+                    self._error = error
+                    raise
+                self.seconds += time.perf_counter() - began
+            return self.is_complete

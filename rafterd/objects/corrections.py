@@ -1,0 +1,199 @@
+"""What encoding loses of a value, and how to put it back.
+
+A correction is `[kind, detail, corrections of the items]`. It is stored in logs and snapshots.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from datetime import UTC, datetime, time, timedelta, timezone
+from decimal import Decimal
+from typing import Any, Final, TypeAlias
+from zoneinfo import ZoneInfo
+
+from rafterd.objects.copies import ATOMS, DICTS
+from rafterd.objects.records import attributes_of, is_frozen, is_record, set_attribute
+from rafterd.objects.shapes import canonical
+
+Correction: TypeAlias = list[Any]
+
+ITEMS: Final = "items"
+NUMBER: Final = "number"
+ZONE: Final = "zone"
+COUNTER: Final = "counter"
+DEFAULT: Final = "default"
+
+_FACTORIES: Final[dict[str, Any]] = {
+    each.__name__: each
+    for each in (int, float, bool, str, bytes, list, dict, set, tuple, frozenset, Counter, Decimal)
+} | {"": None}
+_FACTORY_NAMES: Final = {each: name for name, each in _FACTORIES.items()}
+_PLAIN: Final = frozenset({type(None), bool, int, str, bytes})
+
+
+class Comparer:
+    """Compares values with their decoded copies.
+
+    With `kinds`, it finds only these corrections and ignores other differences. Otherwise it raises
+    ValueError for a difference that it cannot correct, and for a mutable object that it meets
+    twice. The values must then stay alive as long as it does.
+    """
+
+    def __init__(self, *kinds: str) -> None:
+        self._kinds = kinds
+        self._seen: set[int] = set()
+
+    def find(self, value: Any, decoded: Any, *, is_temporary: bool = False) -> Correction | None:
+        """Return what turns `decoded` into `value`, or None if they are the same."""
+        cls = type(value)
+        if cls is type(decoded) and cls in _PLAIN and value == decoded:
+            return None
+        if cls is datetime or cls is time:
+            return self._find_zone(value, decoded)
+        if cls in (int, float) and type(decoded) in (float, Decimal) and cls is not type(decoded):
+            return self._own(NUMBER, value)
+        if cls in DICTS and type(decoded) is dict:
+            if not is_temporary:
+                self.meet(value)
+            return self._find_in_dict(value, decoded)
+        if cls is not type(decoded) and not (self._kinds and _are_alike(value, decoded)):
+            return self._differ(f"a {cls.__name__} would become a {type(decoded).__name__}")
+        if cls in ATOMS:
+            is_same = repr(value) == repr(decoded)
+            return None if is_same else self._differ(f"{value!r} would become {decoded!r}")
+        if not (is_temporary or isinstance(value, tuple | frozenset) or is_frozen(cls)):
+            self.meet(value)
+        if isinstance(value, list | tuple):
+            items = self._find_each(value, decoded)
+        elif isinstance(value, set | frozenset):
+            items = self._find_in_set(value, decoded)
+        elif is_record(cls):
+            items = self._find_in_record(value, decoded)
+        else:
+            return None if value == decoded else self._differ(f"a {cls.__name__} would change")
+        return [ITEMS, None, items] if items else None
+
+    def meet(self, value: object) -> None:
+        """Note a mutable object."""
+        cls = type(value)
+        if not self._kinds and (cls in DICTS or cls in (list, set, bytearray) or is_record(cls)):
+            if id(value) in self._seen:
+                self._differ(f"one {cls.__name__} is in two places of the state; copy it")
+            self._seen.add(id(value))
+
+    def _differ(self, reason: str) -> Correction | None:
+        if not self._kinds:
+            raise ValueError(reason)
+        return None
+
+    def _own(self, kind: str, detail: object) -> Correction | None:
+        return [kind, detail, {}] if kind in self._kinds or not self._kinds else None
+
+    def _find_each(self, values: Any, decoded: Any) -> dict[Any, Correction]:
+        if len(values) != len(decoded):
+            self._differ("items would be lost")
+            return {}
+        found = map(self.find, values, decoded)
+        return {at: each for at, each in enumerate(found) if each is not None}
+
+    def _find_in_dict(self, value: Any, decoded: dict[Any, Any]) -> Correction | None:
+        own = None
+        if type(value) is Counter:
+            own = self._own(COUNTER, None)
+        elif type(value) is defaultdict:
+            if value.default_factory in _FACTORY_NAMES:
+                own = self._own(DEFAULT, _FACTORY_NAMES[value.default_factory])
+            else:
+                self._differ("the factory of a defaultdict must be a built-in type")
+        items = self._find_each([*value, *value.values()], [*decoded, *decoded.values()])
+        return [*(own or [ITEMS, None])[:2], items] if own or items else None
+
+    def _find_in_set(self, value: Any, decoded: Any) -> dict[Any, Correction]:
+        types = {*map(type, value)}
+        if (
+            len(types) < 2
+            and types <= _PLAIN
+            and value == decoded
+            and {*map(type, decoded)} == types
+        ):
+            return {}
+        twins, found = {each: each for each in decoded}, {}
+        for each in value:
+            twin = each.astimezone(UTC) if type(each) is datetime and each.tzinfo else each
+            if twin not in twins:
+                self._differ("a member of a set would change")
+            elif correction := self.find(each, twins[twin]):
+                found[canonical(twins[twin])] = correction
+        return found
+
+    def _find_in_record(self, value: Any, decoded: Any) -> dict[Any, Correction]:
+        own, other, found = attributes_of(value), attributes_of(decoded), {}
+        if own.keys() != other.keys():
+            name = min(own.keys() ^ other.keys())
+            self._differ(f"`{name}` of a {type(value).__name__} is not a field")
+        for name, each in own.items():
+            try:
+                if name in other and (correction := self.find(each, other[name])):
+                    found[name] = correction
+            except ValueError as error:
+                raise ValueError(f"{error}, in `{name}` of a {type(value).__name__}") from None
+        return found
+
+    def _find_zone(self, value: datetime | time, decoded: Any) -> Correction | None:
+        zone: Any = value.tzinfo
+        if type(decoded) is not type(value) or (zone is None) != (decoded.tzinfo is None):
+            self._differ(f"a {type(value).__name__} would become {decoded!r}")
+            return None
+        if zone is decoded.tzinfo and value.fold == decoded.fold and value == decoded:
+            return None
+        if type(zone) is ZoneInfo and zone.key:
+            name: object = zone.key
+        elif type(zone) is timezone:
+            offset, label = zone.utcoffset(None), zone.tzname(None)
+            is_named = label != timezone(offset).tzname(None)
+            name = [offset // timedelta(microseconds=1), *[label] * is_named]
+        elif zone is None:
+            name = None
+        else:
+            self._differ(f"a {type(zone).__name__} would be lost; use ZoneInfo or timezone")
+            return None
+        return self._own(ZONE, [name, value.replace(tzinfo=None).isoformat(), value.fold])
+
+
+def _are_alike(value: object, decoded: object) -> bool:
+    """Tell whether two values of different types have corresponding items."""
+    if is_record(type(value)):
+        return is_record(type(decoded))
+    kinds = list | tuple, set | frozenset
+    return any(isinstance(value, each) and isinstance(decoded, each) for each in kinds)
+
+
+def corrected(value: Any, correction: Correction | None) -> Any:
+    """Return a freshly decoded value with its correction. The value may be changed."""
+    if correction is None:
+        return value
+    kind, detail, items = correction
+    cls: Any = type(value)
+    if kind == NUMBER:
+        return detail
+    if kind == ZONE:
+        name, text, fold = detail
+        zone: Any = ZoneInfo(name) if isinstance(name, str) else None
+        if isinstance(name, list):
+            zone = timezone(timedelta(microseconds=name[0]), *name[1:])
+        return cls.fromisoformat(text).replace(tzinfo=zone, fold=fold)
+    if is_record(cls):
+        for name in items.keys() & attributes_of(value).keys():
+            set_attribute(value, name, corrected(getattr(value, name), items[name]))
+        return value
+    if isinstance(value, set | frozenset):
+        return cls(corrected(each, items.get(canonical(each))) for each in value)
+    parts = [*value, *value.values()] if cls is dict else [*value]
+    for at, each in items.items():
+        parts[at] = corrected(parts[at], each)
+    if cls is not dict:
+        return getattr(cls, "_make", cls)(parts)
+    value = dict(zip(parts[: len(value)], parts[len(value) :], strict=True))
+    if kind == DEFAULT:
+        return defaultdict(_FACTORIES[detail], value)
+    return Counter(value) if kind == COUNTER else value

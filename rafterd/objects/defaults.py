@@ -1,0 +1,36 @@
+"""Gives each plain instance of a replicated class its own copy of the initial values."""
+
+from __future__ import annotations
+
+import copy
+import inspect
+from collections.abc import MutableMapping, MutableSequence, MutableSet
+from typing import Any
+
+from rafterd.objects.records import is_frozen, is_record
+
+
+def is_mutable(value: object) -> bool:
+    """Tell whether a value is a container or a record that can change."""
+    is_container = isinstance(value, MutableMapping | MutableSequence | MutableSet)
+    return is_container or (is_record(type(value)) and not is_frozen(type(value)))
+
+
+def separate_instances(owner: Any) -> None:
+    """Have new instances of a class and its subclasses copy the values of annotated attributes."""
+    if owner.__new__ is not object.__new__:
+        return
+
+    def new(cls: type, /, *_args: object, **_kwargs: object) -> object:
+        instance = super(owner, cls).__new__(cls)
+        annotations: dict[str, object] = {}
+        for base in cls.__mro__[-2::-1]:
+            annotations |= inspect.get_annotations(base)
+        for name, annotation in annotations.items():
+            value = inspect.getattr_static(cls, name, None)
+            is_shared = "ClassVar" in str(annotation) or not hasattr(instance, "__dict__")
+            if not is_shared and (is_mutable(value) or isinstance(value, tuple)):
+                vars(instance)[name] = copy.deepcopy(value)
+        return instance
+
+    owner.__new__ = staticmethod(new)

@@ -1,0 +1,113 @@
+"""One declared attribute of a replicated class: how it is written to snapshots, and read."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any, Final, get_args, get_origin
+
+from rafterd.objects.copies import DICTS
+from rafterd.objects.corrections import COUNTER, DEFAULT, ZONE, Comparer, Correction, corrected
+from rafterd.objects.shapes import CODING_ERRORS, Shape, canonical, encode
+
+PART_BYTES: Final = 128 << 10
+PART_ITEMS_MAX: Final = 512
+
+
+class Field:
+    """An attribute with its annotation. Dicts are never sorted, since their order is state."""
+
+    def __init__(self, annotation: Any, where: str) -> None:
+        self.shape = Shape(annotation, where)
+        self._where = where
+        origin, items = get_origin(annotation), get_args(annotation)
+        self._container = origin if origin in (dict, list, set) else None
+        self.is_flat = bool(self._container and items) and all(
+            Shape(each, where).is_immutable for each in items
+        )
+        """Whether it is declared as a container of immutable items."""
+
+    def converted(self, value: Any, *, keeps_kinds: bool) -> Any:
+        """Return a copy of a value with the declared types. Raises TypeError.
+
+        With `keeps_kinds`, time zones, counters and default dicts stay as they are.
+        """
+        try:
+            decoded = self.shape.decode(encode(value))
+        except CODING_ERRORS as error:
+            raise self._mismatch(error) from None
+        if not keeps_kinds:
+            return decoded
+        return corrected(decoded, Comparer(ZONE, COUNTER, DEFAULT).find(value, decoded))
+
+    def parts(
+        self, value: Any, comparer: Comparer | None
+    ) -> Iterator[tuple[bytes, Correction | None]]:
+        """Yield the encoded parts of a value with their corrections. Raises TypeError.
+
+        Each part is decoded once, since a snapshot that cannot be restored must not replace the
+        log. Without a `comparer`, it only has to equal the original.
+        """
+        cls = type(value)
+        is_dict = self._container is dict and cls in DICTS and comparer is not None
+        if self._container not in (None, cls) and not is_dict:
+            raise self._mismatch(f"it is a {cls.__name__}")
+        try:
+            if self._container is None or not value:
+                yield self._checked(value, comparer, is_temporary=False)
+                return
+            if comparer is not None:
+                comparer.meet(value)
+            items, count = iter(value.items() if cls in DICTS else value), 16
+            while part := self._container(islice(items, count)):
+                if cls is not self._container:
+                    part = cls(value.default_factory, part) if cls is defaultdict else cls(part)
+                packed, correction = self._checked(part, comparer, is_temporary=True)
+                count = max(1, min(2 * count, count * PART_BYTES // len(packed), PART_ITEMS_MAX))
+                yield packed, correction
+        except CODING_ERRORS as error:
+            raise self._mismatch(error) from None
+
+    def add_part(self, value: Any, packed: bytes, correction: Correction | None) -> Any:
+        """Return `value`, which is None at first, with the next of its `parts`."""
+        part = corrected(self.shape.decode(packed), correction)
+        if value is None:
+            return part
+        if isinstance(value, list):
+            value += part
+        else:
+            (dict if isinstance(value, dict) else set).update(value, part)
+        return value
+
+    def _checked(
+        self, value: Any, comparer: Comparer | None, *, is_temporary: bool
+    ) -> tuple[bytes, Correction | None]:
+        packed = encode(value)
+        decoded = self.shape.decode(packed)
+        if comparer is not None:
+            return packed, comparer.find(value, decoded, is_temporary=is_temporary)
+        # NaN, and instances without __eq__, differ from their copies.
+        if decoded != value and canonical(decoded) != canonical(value):
+            raise ValueError("a snapshot would change it, such as a tuple to a list")
+        return packed, None
+
+    def _mismatch(self, reason: object) -> TypeError:
+        return TypeError(f"{self._where} cannot be stored as it is annotated: {reason}")
+
+    # The rules of 0.4.0 -----------------------------------------------------------------------
+
+    def save(self, value: Any) -> Any:
+        """Return what later changes of the value do not affect, for `load`."""
+        if self.shape.is_immutable:
+            return value
+        return value.copy() if self.is_flat else encode(value)
+
+    def load(self, saved: Any) -> Any:
+        """Return the value that `save` got, with the declared types."""
+        return saved if self.is_flat or self.shape.is_immutable else self.shape.decode(saved)
+
+    def digest(self, value: Any) -> bytes:
+        """Return bytes that are equal on replicas with equal values."""
+        value = self.converted(value, keeps_kinds=False)
+        return canonical(value).encode() if self.shape.has_sets else encode(value)

@@ -1,0 +1,80 @@
+"""Reads and writes the attributes of dataclasses, attrs classes and structs."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import functools
+import inspect
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import msgspec
+
+T = TypeVar("T")
+
+
+def _cached(function: Callable[[type], T]) -> Callable[[type], T]:
+    return functools.cache(function)
+
+
+@_cached
+def is_record(cls: type) -> bool:
+    """Tell whether a class is a dataclass, an attrs class or a struct."""
+    is_declared = dataclasses.is_dataclass(cls) or hasattr(cls, "__attrs_attrs__")
+    return is_declared or issubclass(cls, msgspec.Struct)
+
+
+@_cached
+def is_frozen(cls: type) -> bool:
+    """Tell whether a record class refuses changes."""
+    options = getattr(cls, "__struct_config__", None) or getattr(cls, "__dataclass_params__", None)
+    return options is not None and bool(options.frozen)
+
+
+@_cached
+def field_names(cls: type) -> tuple[str, ...]:
+    """Return the declared fields of a record class."""
+    if issubclass(cls, msgspec.Struct):
+        return cls.__struct_fields__
+    fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
+    return tuple(each.name for each in getattr(cls, "__attrs_attrs__", fields))
+
+
+@_cached
+def slot_names(cls: type) -> tuple[str, ...]:
+    """Return the attributes that instances keep outside their `__dict__`."""
+    members = {name: each for base in cls.__mro__[-2::-1] for name, each in vars(base).items()}
+    return tuple(
+        name
+        for name, each in members.items()
+        if inspect.ismemberdescriptor(each) and not name.startswith("__")
+    )
+
+
+def attributes_of(instance: object) -> dict[str, Any]:
+    """Return all attributes of an instance, declared or not. Do not change the result."""
+    found: dict[str, Any] = getattr(instance, "__dict__", {})
+    if slots := slot_names(type(instance)):
+        return {name: getattr(instance, name) for name in slots if hasattr(instance, name)} | found
+    return found
+
+
+def set_attribute(instance: object, name: str, value: object) -> None:
+    """Set an attribute, even of a frozen record."""
+    if not isinstance(instance, msgspec.Struct):
+        object.__setattr__(instance, name, value)
+    elif name in instance.__struct_fields__:
+        msgspec.structs.force_setattr(instance, name, value)
+    else:
+        vars(instance)[name] = value
+
+
+def shallow_copy(record: Any) -> Any:
+    """Copy a record without running its constructor."""
+    cls: Any = type(record)
+    is_plain = cls.__new__ is object.__new__ and not isinstance(record, msgspec.Struct)
+    made = object.__new__(cls) if is_plain else copy.copy(record)
+    for name, value in attributes_of(record).items():
+        set_attribute(made, name, value)
+    return made

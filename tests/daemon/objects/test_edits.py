@@ -1,0 +1,209 @@
+"""Which edits of a class its group accepts."""
+
+import re
+import subprocess
+import sys
+
+import pytest
+
+from rafterd import GroupFailed
+from rafterd.objects import Unsupported, proxy, replicated
+from rafterd.objects.classes import version_of
+from rafterd.objects.agreements import VersionError
+from tests.daemon.library.api.kit import with_nodes
+from tests.daemon.objects.kit import PRELUDE, Replica, create, module_of
+
+TILL = """
+import functools
+FEE = 1
+LIMIT = FEE * 1000
+
+def rounded(amount, step=1):
+    return amount // step * step
+
+def checked(function):
+    @functools.wraps(function)
+    def call(self, amount):
+        return function(self, abs(amount))
+    return call
+
+@dataclass
+class Entry:
+    amount: int
+    count: int = 1
+
+    def total(self):
+        return self.amount * self.count
+
+class Till:
+    BONUS = 0
+    entries: list[Entry] = []
+    total: int = 0
+
+    @command
+    def pay(self, amount: int) -> int:
+        self.entries.append(Entry(rounded(min(amount, LIMIT)) - FEE))
+        self.book(self.entries[-1].total())
+        return {"sum": self.current()}.get("sum")
+
+    @checked
+    def book(self, amount):
+        self.total += amount + Till.BONUS
+
+    @command
+    def add(self, entry: Entry) -> None:
+        self.entries.append(entry)
+
+    @query
+    def current(self) -> int:
+        return self.total
+
+    @query
+    def get(self) -> str:
+        return f"{self.total:>{3}} in all"
+
+    @timer
+    def close(self):
+        self.entries.clear()
+"""
+
+
+@pytest.fixture
+def edited(tmp_path):
+    def edit(*pairs, name="Till"):
+        text = TILL
+        for old, new in pairs:
+            assert old in text
+            text = text.replace(old, new, 1)
+        return getattr(module_of(text, tmp_path), name)
+
+    return edit
+
+
+@pytest.fixture
+def till(edited):
+    call = Replica(edited())
+    assert call(call.cls.pay, 100) == 99
+    return call
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "part"),
+    [
+        ("- FEE", "- 5", "self.pay"),
+        ("FEE = 1", "FEE = 5", "FEE"),
+        ("1000", "10", "LIMIT"),
+        ("step=1", "step=10", "rounded"),
+        ("abs(amount)", "-amount", "self.book"),
+        ("self.total +=", "self.total -=", "self.book"),
+        ("BONUS = 0", "BONUS = 1", "self.BONUS"),
+        ("count: int = 1", "count: int = 2", "Entry.count"),
+        ("amount * self", "amount + self", "Entry.total"),
+        ("total: int = 0", "total: int = 7", "self.total"),
+        ("return self.total", "return -self.total", "self.current"),
+        (".clear()", ".pop()", "@timer"),
+        ("@timer", "", "@timer"),
+    ],
+)
+def test_an_edit_of_code_that_the_group_has_used_is_refused(till, edited, old, new, part):
+    for restart in (till.replay, till.restart):
+        with pytest.raises(VersionError, match=rf"edited in `{part}` since.*@version\(2.*@same_as"):
+            restart(edited((old, new)))
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("-> int:\n", '-> int:\n        """Pay."""\n\n        # a comment\n'),
+        ('{"sum": self.current()}', "({\n'sum' : (self.current()),\n})"),
+        ("book(self, amount)", "book(self, amount: int) -> None"),
+        ("@command", "@command(raises=KeyError)"),
+        ("in all", "so far"),
+        ("self.entries.append(entry)", "self.entries.insert(0, entry)"),
+        ("def close", "def finish"),
+        ("import functools", "import functools\nUNUSED = 3"),
+    ],
+)
+def test_other_edits_are_free(till, edited, old, new):
+    for restart in (till.replay, till.restart):
+        restart(edited((old, new)))
+        till.settle()
+    assert till(till.cls.pay, 2) == 100
+
+
+def test_the_error_has_what_declares_one_edit_harmless(till, edited):
+    edit, original = ("- FEE", "+ -FEE"), till.cls
+    with pytest.raises(VersionError) as refused:
+        till.replay(edited(edit))
+    mark = "class Till", re.search(r"@same_as\(.*\)", str(refused.value))[0] + "\nclass Till"
+    till.replay(edited(edit, mark))
+    till.settle()
+    assert till(till.cls.pay, 2) == 100
+    with pytest.raises(VersionError, match=r"self\.pay"):
+        till.restart(edited(("- FEE", "- 5"), mark))
+    till.restart(original)
+
+
+def test_an_unused_command_is_disabled_while_the_members_differ_in_it(till, edited):
+    other = Replica(edited(("append(entry)", "insert(0, entry)")))
+    till.settle(other.machine.describe_program())
+    with pytest.raises(Unsupported):
+        till(till.cls.add, {"amount": 1})
+    assert not till.machine.accepts_program(
+        Replica(edited(("- FEE", "- 5"))).machine.describe_program()
+    )
+    till.replay(other.cls)
+    till.settle()
+    till(till.cls.add, {"amount": 1})
+    assert till.machine.state.entries[0].amount == 1
+
+
+def test_an_upgrade_that_raises_leaves_the_old_version_until_it_is_mended(till, edited):
+    def upgrade(body):
+        text = f"""self.entries.clear()
+@version(2, previous=Till)
+class Next(Till):
+    def upgrade(self, old):
+        old.total = 0
+        self.total = {body}
+"""
+        return edited(("self.entries.clear()", text), name="Next")
+
+    till.replay(upgrade("1 // 0"))
+    till.settle()
+    assert (till.machine.query("version"), till(till.cls.pay, 2)) == (1, 100)
+    till.replay(upgrade("len(old.entries)"))
+    till.now += 1
+    till.settle()
+    till.replay(till.cls)
+    assert (till.machine.query("version"), till(till.cls.current)) == (2, 2)
+    with pytest.raises(VersionError, match=r"edited in `self\.upgrade`"):
+        till.replay(upgrade("5"))
+
+
+def test_the_stored_hashes_of_code_do_not_change(edited):
+    assert version_of(edited()).code_hash == "0838830d"
+
+
+@pytest.mark.slow
+def test_a_program_without_source_is_compared_by_its_bytecode():
+    def code(text):
+        program = f"{PRELUDE}{text}\nfrom rafterd.objects.classes import version_of as v"
+        command = [sys.executable, "-c", f"{program}\nprint(v(Till).code)"]
+        return subprocess.run(command, capture_output=True, check=True).stdout
+
+    assert code(TILL) == code(TILL.replace("\n\n", "\n")) != code(TILL.replace("- FEE", "- 5"))
+
+
+@with_nodes
+async def test_an_edited_node_refuses_to_open_the_group(nodes, edited):
+    cls = edited()
+    (group,) = await create(nodes, replicated(cls), (1,))
+    for _ in range(2):
+        await proxy(cls, group, timeout=30).pay(100)
+    await nodes.stop(1)
+    with pytest.raises(GroupFailed, match=r"^group 1: Till was edited in `FEE`"):
+        await create(nodes, replicated(edited(("FEE = 1", "FEE = 5"))), (1,))
+    await nodes.stop(1)
+    (group,) = await create(nodes, replicated(cls), (1,))
+    assert await proxy(cls, group, timeout=30).current() == 198

@@ -1,0 +1,223 @@
+"""A replicated instance has the values, types and order that a plain one has."""
+
+import contextlib
+import copy
+import dataclasses
+import enum
+import random
+from collections import Counter, defaultdict
+from dataclasses import dataclass, field
+from datetime import datetime, time, timedelta, timezone
+from decimal import Decimal
+from heapq import heappush
+from typing import Any, NamedTuple
+from zoneinfo import ZoneInfo
+
+import msgspec
+import pytest
+
+from rafterd.objects import InvalidArgument, ObjectMachine, command, fields, query, undo
+from tests.daemon.objects.kit import Replica
+from tests.support.scale import scaled
+
+ZONES = [timezone(timedelta(hours=9)), timezone(timedelta(0), "Z"), ZoneInfo("Europe/Oslo"), None]
+
+
+class Color(enum.Enum):
+    RED = 1
+    BLUE = 2
+
+
+class Pair(NamedTuple):
+    weight: float
+    items: list[int]
+
+
+@dataclass
+class Job:
+    due: datetime
+    cost: float = 0
+    counts: dict[str, int] = field(default_factory=lambda: defaultdict(int))
+    tags: set[str] = field(default_factory=set)
+
+
+@dataclass(frozen=True, slots=True)
+class Frozen:
+    share: float
+    items: list[int]
+
+
+class Packed(msgspec.Struct):
+    color: Color
+    items: list[float]
+
+
+def moment(n):
+    return datetime(
+        2030, 10, 26 + n % 2, 2, 30, tzinfo=ZONES[n % 4], fold=n % 3 == 0 and n % 4 == 2
+    )
+
+
+def update_job(jobs, n):
+    job = jobs.setdefault(str(n % 5), Job(moment(n)))
+    job.counts[str(n % 3)] += 1
+    job.tags.add(str(n))
+    job.cost += n / 2 if n % 7 == 0 else n
+
+
+def move_to_end(numbers, n):
+    numbers[n % 30] = numbers.pop(n % 30, 0) + 1
+
+
+def grow_last(make):
+    return lambda rows, n: rows[-1].items.append(n) if rows and n % 2 else rows.append(make(n))
+
+
+# The annotation, the initial value, and a change that mutates a value or returns a new one.
+KINDS = [
+    (int, 0, lambda value, n: value + n),
+    (float, 0.0, lambda _, n: n if n % 2 else n / 4),
+    (Decimal, Decimal("1.10"), lambda value, n: value + n if n % 3 else n),
+    (datetime | None, None, lambda _, n: moment(n)),
+    (time, time(1), lambda _, n: time(n % 24, tzinfo=ZONES[n % 2])),
+    (bytearray, bytearray(), lambda value, n: value.append(n)),
+    (list[tuple[float, str]], [], lambda heap, n: heappush(heap, (n, "x"))),
+    (dict[int, int], {}, move_to_end),
+    (dict[str, Job], {}, update_job),
+    (dict[str, int], Counter(), lambda value, n: value.update([str(n % 40)])),
+    (dict[int, list[int]], defaultdict(list), lambda value, n: value[n % 40].append(n)),
+    (dict[datetime, float], {}, lambda value, n: value.update({moment(n - n % 4): n})),
+    (set[float], set(), lambda value, n: value.add(n if n % 2 else n + 0.5)),
+    (set[tuple[float, datetime]], set(), lambda value, n: value.add((n, moment(n % 2)))),
+    (dict[str, Any], {}, lambda value, n: value.setdefault("a", {}).update({n: [n, None, "b"]})),
+    (list[Pair], [], grow_last(lambda n: Pair(n, []))),
+    (list[Frozen], [], grow_last(lambda n: Frozen(n, []))),
+    (list[Packed], [], grow_last(lambda n: Packed(Color.RED, []))),
+]
+
+
+def exact(value):
+    """Describe all that a program could tell apart, except the order of a set."""
+    if isinstance(value, dict):
+        parts = [getattr(value, "default_factory", None), *map(exact, value.items())]
+    elif isinstance(value, set):
+        parts = sorted(map(repr, value))
+    elif isinstance(value, list | tuple):
+        parts = [*map(exact, value)]
+    elif dataclasses.is_dataclass(value):
+        parts = [exact(getattr(value, each.name)) for each in dataclasses.fields(value)]
+    else:
+        parts = repr(value)
+    return type(value), parts
+
+
+def random_command(draw, changes, name):
+    steps = draw.choices([*changes.items()], k=draw.randint(1, 4))
+
+    def run(self, n: int, fails_after: int) -> None:
+        for count, (attribute, change) in enumerate(steps):
+            if count == fails_after:
+                setattr(self, attribute, "what no annotation allows")
+                raise (KeyError, ValueError)[n % 2](count)
+            if (value := change(getattr(self, attribute), n + count)) is not None:
+                setattr(self, attribute, value)
+
+    run.__name__ = name
+    return command(raises=draw.choice([(), KeyError]))(run)
+
+
+def random_class(draw):
+    kinds = {f"field{n}": each for n, each in enumerate(draw.sample(KINDS, draw.randint(2, 6)))}
+    changes = {name: each[2] for name, each in kinds.items()}
+    commands = {name: random_command(draw, changes, name) for name in ("one", "two", "three")}
+    annotations = {name: each[0] for name, each in kinds.items()}
+    body = {name: each[1] for name, each in kinds.items()} | {"__annotations__": annotations}
+    return type("Random", (), body | commands), [*commands.values()]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(scaled(25, 500)))
+def test_a_random_class_equals_a_plain_instance_through_failures_and_restarts(seed, monkeypatch):
+    draw = random.Random(seed)
+    monkeypatch.setattr(undo, "JOURNAL_BYTES_MIN", draw.choice([0, 2000, 1 << 20]))
+    monkeypatch.setattr(fields, "PART_ITEMS_MAX", 3)
+    cls, commands = random_class(draw)
+    call, plain = Replica(cls), cls()
+    capture, call.log = call.machine.snapshot(), []
+    for _ in range(80):
+        method, arguments = draw.choice(commands), (draw.randrange(200), draw.randrange(8))
+        before, expected = copy.deepcopy(plain), contextlib.nullcontext()
+        try:
+            method.function(plain, *arguments)
+        except (KeyError, ValueError) as error:
+            plain, expected = before, pytest.raises(type(error))
+        with expected:
+            call(method, *arguments)
+        if draw.random() < 0.1:
+            capture, call.log = call.machine.snapshot(), []  # it is written after later commands
+        elif draw.random() < 0.1:
+            digest, call.machine = call.machine.digest(), ObjectMachine(cls)
+            call.machine.restore(capture.chunks())
+            call.machine.apply([request for _, request in call.log])
+            assert call.machine.digest() == digest
+            capture, call.log = call.machine.snapshot(), []
+        for name in cls.__annotations__:
+            assert exact(getattr(call.machine.state, name)) == exact(getattr(plain, name))
+
+
+@dataclass
+class Noted:
+    name: str
+
+    def __post_init__(self):
+        self.notes = []
+
+
+class Calendar:
+    due: dict[str, datetime] = {}  # noqa: RUF012
+    noted: Noted = Noted("a")
+
+    @command
+    def plan(self, jobs: list[Job]) -> str:
+        self.due["first"] = jobs[0].due
+        return repr(jobs[0].due)
+
+    @query
+    def get(self) -> dict[str, datetime]:
+        return self.due
+
+    @query
+    def echo(self, value: dict[str, set[int]]) -> dict[str, set[int]]:
+        return value
+
+
+@pytest.mark.parametrize("n", [0, 1, 2, 3, 6])
+def test_arguments_and_results_keep_their_time_zones(n):
+    call = Replica(Calendar)
+    assert call(Calendar.plan, [Job(moment(n))]) == repr(moment(n))
+    assert repr(call(Calendar.get)) == repr({"first": moment(n)})
+
+
+def test_a_zone_is_left_out_while_a_member_runs_the_old_release():
+    call, request = (
+        Replica(Calendar, beside_old_release=True),
+        Calendar.plan.encode([Job(moment(0))]),
+    )
+    with pytest.raises(InvalidArgument):
+        Calendar.plan.decode(reply := call.apply(request))
+    assert "utc" in Calendar.plan.decode(call.apply(Calendar.plan._adapted(request, reply)))
+
+
+def test_a_result_with_sets_keeps_the_order_of_its_dicts():
+    assert [*Replica(Calendar)(Calendar.echo, {"b": {1}, "a": {3, 2}}).items()] == [
+        ("b", {1}),
+        ("a", {2, 3}),
+    ]
+
+
+def test_a_snapshot_fails_for_data_that_is_not_in_a_field():
+    call = Replica(Calendar)
+    call.restart()
+    call.machine.state.noted.notes.append("new")
+    with pytest.raises(TypeError, match=r"Calendar.noted .* in `notes` of a Noted"):
+        call.restart()

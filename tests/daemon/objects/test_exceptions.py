@@ -1,0 +1,236 @@
+"""What an exception in a command, a timer or an upgrade costs."""
+
+# ruff: noqa: RUF012
+
+import asyncio
+import errno
+import gc
+import itertools
+from typing import ClassVar
+
+import pytest
+
+from rafterd import GroupError
+from rafterd.objects import command, now, proxy, query, replicated, timer, undo, wake_at
+from rafterd.objects.machine import TICK
+from tests.daemon.library.api.kit import with_nodes
+from tests.daemon.objects.kit import Account, Bank, BankWithClose, Replica, create
+from tests.support.waiting import until
+
+
+class Own(Exception): ...
+
+
+class Faulty:
+    ERRORS: ClassVar[list[BaseException]] = []
+    RUNS: ClassVar[list[str]] = []
+    items: list[str] = []
+
+    @command
+    def add(self, item: str) -> None:
+        self.RUNS.append(item)
+        self.items.append(item)
+        wake_at(now() + 5)
+        if self.ERRORS:
+            self.extra = 1
+            raise self.ERRORS.pop()
+
+    @command(raises=Own, rollback=False)
+    def keep(self, item: str) -> None:
+        self.items.append(item)
+        raise Own
+
+    @query
+    def get(self) -> list[str]:
+        return self.items
+
+    @timer
+    def ring(self) -> None:
+        self.add("ring")
+
+
+@pytest.fixture(autouse=True)
+def _no_errors():
+    Faulty.ERRORS.clear()
+    Faulty.RUNS.clear()
+
+
+@pytest.mark.parametrize(
+    ("error", "arrives", "text"),
+    [
+        (KeyError("k"), KeyError, "^'k'$"),
+        (PermissionError("not yours"), PermissionError, "^not yours$"),
+        (RecursionError("deep"), RecursionError, "deep"),
+        (ValueError(object()), ValueError, "<object"),
+        (Own("why"), GroupError, "^Faulty.add raised Own: why$"),
+        (StopIteration(), GroupError, "raised StopIteration"),
+        (ExceptionGroup("both", [KeyError()]), GroupError, "raised ExceptionGroup: both"),
+    ],
+)
+def test_an_undeclared_exception_reaches_the_caller_and_is_undone(error, arrives, text):
+    call = Replica(Faulty)
+    with pytest.raises(Own):
+        call(Faulty.keep, "kept")
+    Faulty.ERRORS.append(error)
+    with pytest.raises(arrives, match=text):
+        call(Faulty.add, "lost")
+    assert vars(call.machine.state) == {"items": ["kept"]}
+    call.now += 10
+    call.settle()
+    assert call(Faulty.get) == ["kept"]
+
+
+@pytest.mark.parametrize(
+    "error",
+    [MemoryError(), ImportError(), UserWarning(), OSError(errno.ENOSPC, "full"), SystemExit()],
+)
+def test_a_failure_of_the_machine_stops_the_replica(error):
+    Faulty.ERRORS.append(error)
+    with pytest.raises(type(error)):
+        Replica(Faulty)(Faulty.add, "a")
+
+
+def test_an_exception_stops_the_replica_while_a_member_runs_the_old_release():
+    call = Replica(BankWithClose, beside_old_release=True)
+    request = BankWithClose.close.encode("a")
+    with pytest.raises(KeyError):
+        call.apply(request)
+    call.settle()
+    assert call.apply(request)
+
+
+def test_a_timer_that_raises_is_undone_and_retried_ever_later():
+    call, times = Replica(Faulty), []
+    call(Faulty.add, "a")
+    Faulty.ERRORS += [KeyError()] * 8
+    for _ in range(9):
+        assert call(Faulty.get) == ["a"]
+        call.restart()
+        call.now, _ = call.machine.plan_command({})
+        times.append(call.now)
+        call.apply(TICK)
+    assert [b - a for a, b in itertools.pairwise(times)] == [1, 2, 4, 8, 16, 32, 60, 60]
+    assert call(Faulty.get) == ["a", "ring"]
+
+
+def test_a_command_runs_once_unless_another_fails():
+    call = Replica(Faulty)
+    for item in "abc":
+        call(Faulty.add, item)
+    assert Faulty.RUNS == ["a", "b", "c"]
+
+
+def large_bank(count):
+    call = Replica(Bank)
+    call.machine.state.accounts.update({str(n): Account(1, {"a"}) for n in range(count)})
+    call(Bank.deposit, "0")
+    return call
+
+
+def count_steps(call, request):
+    return sum(1 for _ in call.machine.apply_in_steps([request]))
+
+
+def test_success_copies_nothing_and_an_undo_takes_short_steps(monkeypatch):
+    monkeypatch.setattr(undo, "JOURNAL_SECONDS_MIN", 60)
+    call = large_bank(10_000)
+    assert [count_steps(call, Bank.transfer.encode(str(n), "0", 1)) for n in range(9)] == [0] * 9
+    assert count_steps(call, Bank.transfer.encode("1", "0", 5)) > 50
+    assert call(Bank.balance, "0") == 10
+    capture = call.machine.snapshot()
+    assert count_steps(call, Bank.deposit.encode("0")) > 50
+    call.machine.restore(capture.chunks())
+    assert call(Bank.balance, "0") == 10
+
+
+def test_the_record_of_commands_is_bounded():
+    call = Replica(Bank)
+    call.machine.apply([Bank.deposit.encode("a")])
+    before = len(gc.get_objects())
+    call.machine.apply([Bank.deposit.encode("a")] * 10_000)
+    assert len(gc.get_objects()) - before < 5000
+
+
+def test_comparisons_of_a_large_state_take_samples_that_move():
+    one, other = large_bank(3000), large_bank(3000)
+    other.machine.state.accounts["1500"].balance = 2
+    one.machine.state.accounts["7"].balance = 1.0
+    found = set()
+    for _ in range(25):
+        found.add(one.machine.digest() == other.machine.digest())
+        for each in (one, other):
+            each(Bank.deposit, "0")
+    assert found == {True, False}
+
+
+@with_nodes
+async def test_an_exception_shows_in_the_log_the_status_and_a_metric(nodes, caplog):
+    groups = await create(nodes, replicated(BankWithClose))
+    bank = proxy(BankWithClose, groups[0], timeout=30)
+    with pytest.raises(KeyError, match="nobody"):
+        await bank.close("nobody")
+    assert (await bank.deposit("a")).balance == 1
+    await until(lambda: all(nodes[n].metrics()["undeclared_exceptions_total"] for n in (1, 2, 3)))
+    assert len((await groups[0].check()).equal) == 1
+    for group in groups:
+        assert "BankWithClose.close raised \"KeyError: 'nobody'\"" in group.status().warning
+    assert "undeclared exception group=1" in caplog.text
+    assert "self.accounts.pop(name)" in caplog.text
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_a_replica_that_alone_raises_stops(nodes):
+    groups = await create(nodes, replicated(Faulty))
+    await proxy(Faulty, groups[0], timeout=30).get()
+    Faulty.ERRORS.append(KeyError())
+    await groups[0].propose(Faulty.add.encode("a"), timeout=30)
+    await until(lambda: any("not on the majority" in each.status().failure for each in groups))
+    (stopped,) = [n for n, each in enumerate(groups, 1) if each.status().failure]
+    assert nodes[stopped].metrics()["undeclared_exceptions_total"] == 1
+    rebuilt = await nodes[stopped].rebuild_group(1)
+    assert (await proxy(Faulty, rebuilt, timeout=30).get())[0] == "a"
+
+
+class Large:
+    rows: list[list[int]] = []
+
+    @command
+    def grow(self, count: int) -> None:
+        self.rows += [[n] for n in range(count)]
+
+    @command
+    def fail(self) -> None:
+        self.rows.clear()
+        raise KeyError
+
+    @command
+    def share(self) -> None:
+        self.rows.append(self.rows[0])
+
+    @query
+    def size(self) -> int:
+        return len(self.rows)
+
+
+@with_nodes
+async def test_no_read_sees_a_command_that_is_being_undone(nodes):
+    (group,) = await create(nodes, replicated(Large), (1,))
+    large, local = (proxy(Large, group, timeout=30, stale=each) for each in (False, True))
+    await large.grow(20_000)
+    await group.snapshot()
+    failing = asyncio.gather(large.fail(), large.fail(), return_exceptions=True)
+    while not failing.done():
+        assert await asyncio.gather(local.size(), large.size()) == [20_000] * 2
+    assert [*map(type, await failing)] == [KeyError] * 2
+
+
+@with_nodes
+async def test_a_snapshot_that_fails_names_the_attribute_in_the_status(nodes):
+    (group,) = await create(nodes, replicated(Large), (1,))
+    large = proxy(Large, group, timeout=30)
+    await large.grow(1)
+    await large.share()
+    with pytest.raises(GroupError, match="two places"):
+        await group.snapshot()
+    assert "Large.rows cannot be stored" in group.status().warning
