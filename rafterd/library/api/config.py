@@ -20,10 +20,12 @@ from rafterd.multiraft.settings import (
     PeerSection,
     RaftSection,
     SnapshotSection,
+    StorageSection,
 )
 
 NODE_ID_MAX = 65535
 GROUPS_MAX = 65535
+SEGMENT_BYTES = 8 << 20
 
 
 class _Settings(HostConfig, frozen=True, kw_only=True):
@@ -55,7 +57,7 @@ class NodeConfig:
     Nodes detect a failed leader after 12 to 24 `tick_seconds`. A group takes a snapshot and
     compacts its log after `snapshot_after_bytes` of commands. Pending commands use at most
     `pending_bytes`; further calls wait for space. All groups together keep about `cache_bytes` of
-    recent log entries in memory.
+    recent log entries in memory. Their log grows by preallocated files of `segment_bytes`.
 
     `socket` is where the node listens for `NodeClient` and `rafterd library`. Replicas of machines
     with a `digest` method are compared every `check_seconds`, or never if that is 0.
@@ -74,6 +76,7 @@ class NodeConfig:
     socket: Path | None = None
     check_seconds: float = 60.0
     cache_bytes: int = 64 << 20
+    segment_bytes: int = SEGMENT_BYTES
 
     def __post_init__(self) -> None:
         """Raise ValueError for an invalid setting."""
@@ -94,6 +97,8 @@ class NodeConfig:
             raise ValueError(f"tick_seconds = {self.tick_seconds}: must be from 0.005 to 10")
         if self.cache_bytes < 0:
             raise ValueError(f"cache_bytes = {self.cache_bytes}: must be 0 or more")
+        if not SEGMENT_BYTES <= self.segment_bytes <= 1 << 30:
+            raise ValueError(f"segment_bytes = {self.segment_bytes}: must be from 8 MiB to 1 GiB")
         if not self.check_seconds >= 0:
             raise ValueError(f"check_seconds = {self.check_seconds}: must be 0 or more")
 
@@ -132,6 +137,7 @@ class NodeConfig:
                 initial=[f"{node}@{address}" for node, address in sorted(self.peers.items())],
             ),
             raft=RaftSection(tick_milliseconds=round(1000 * self.tick_seconds)),
+            storage=StorageSection(segment_bytes=self.segment_bytes),
             snapshot=SnapshotSection(log_bytes=self.snapshot_after_bytes),
         )
 

@@ -26,12 +26,11 @@ from rafter_storage.layout_writer import GroupCopy, LayoutWriter, group_copy
 from rafter_storage.runs import begin_run
 from rafter_storage.salvage import Salvaged, salvage
 from rafter_storage.segment import draw_seed
-from rafter_storage.segment_manager import SEGMENT_BYTES
 from rafter_storage.shard_count import remove_other_layouts
 from rafter_storage.snapshot_files import read_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
 from rafter_storage.snapshot_store import SnapshotStore
-from rafterd.library.api.config import NodeConfig, check_group, initial_members
+from rafterd.library.api.config import SEGMENT_BYTES, NodeConfig, check_group, initial_members
 from rafterd.library.api.session_machine import first_header, split_header
 from rafterd.library.api.storage import library_cluster_id, load_catalog, open_storage
 from rafterd.library.catalog.records import GroupRecord, Source, View, founded_record
@@ -127,7 +126,7 @@ class StoppedNode:
             found.append(RecoveredGroup(group, kept.last_term, *indexes, others, damage))
             proposals = without_others(members, record.replica)
             changed[group] = rewritten(kept, record.replica, proposals)
-            source = None if is_outdated else _source(record, kept, is_alone=not others)
+            source = _source(record, kept, is_alone=not others)
             self.catalog.groups[group] = _recovered(record, source, indexes[0] + len(proposals))
         if changed and not dry_run:
             self.rewrite(changed)
@@ -176,6 +175,8 @@ def _source(record: GroupRecord, kept: Salvaged, *, is_alone: bool) -> Source:
     if record.source is not None and is_alone:  # a repeated recovery
         return record.source
     view = record.view
+    if view and record.is_removed:
+        return Source(record.replica, record.identity.epoch, view.index - 1)
     index = view.index if view and view.has(record.replica) else kept.log.last_index()
     return Source(record.replica, record.identity.epoch, index)
 
