@@ -5,6 +5,8 @@
 
 # ruff: noqa: PLC0414
 
+from rafterd.library.api.async_client import AsyncClientGroup as AsyncClientGroup
+from rafterd.library.api.async_client import AsyncNodeClient as AsyncNodeClient
 from rafterd.library.api.config import NodeConfig as NodeConfig
 from rafterd.library.api.config import Tls as Tls
 from rafterd.library.api.errors import GroupError as GroupError

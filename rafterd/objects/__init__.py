@@ -1,11 +1,15 @@
-"""Replicated objects: your own classes, and a dict, locks and a queue. See docs/guides/objects.md.
-
-They use only the public interfaces of machines and groups.
-"""
+"""Replicated classes, and a ready dict, locks and a queue. See docs/guides/objects.md."""
 
 from rafterd.objects.classes import same_as, version
 from rafterd.objects.dictionary import Change, Dict, DictState, Listing, SyncDict
-from rafterd.objects.errors import HistoryLost, InvalidArgument, LeaseLost, QueueFull, Unsupported
+from rafterd.objects.errors import (
+    HistoryLost,
+    InvalidArgument,
+    LeaseLost,
+    QueueFull,
+    UndecodableValue,
+    Unsupported,
+)
 from rafterd.objects.locks import Lease, Locks, LocksState, SyncLocks
 from rafterd.objects.log_time import now, wake_at
 from rafterd.objects.machine import ObjectMachine, replicated
@@ -16,6 +20,7 @@ from rafterd.objects.queues import Message, Queue, QueueSize, QueueState, SyncQu
 __all__ = [
     "Async", "Change", "Dict", "DictState", "HistoryLost", "InvalidArgument", "Lease", "LeaseLost",
     "Listing", "Locks", "LocksState", "Message", "Method", "ObjectMachine", "Queue", "QueueFull",
-    "QueueSize", "QueueState", "SyncDict", "SyncLocks", "SyncQueue", "Unsupported", "command",
-    "now", "proxy", "query", "replicated", "same_as", "timer", "version", "wake_at",
+    "QueueSize", "QueueState", "SyncDict", "SyncLocks", "SyncQueue",
+    "UndecodableValue", "Unsupported", "command", "now", "proxy", "query", "replicated",
+    "same_as", "timer", "version", "wake_at",
 ]  # fmt: skip

@@ -128,9 +128,12 @@ class Comparer:
 
     def _find_in_record(self, value: Any, decoded: Any) -> dict[Any, Correction]:
         own, other, found = attributes_of(value), attributes_of(decoded), {}
-        if own.keys() != other.keys():
-            name = min(own.keys() ^ other.keys())
-            self._differ(f"`{name}` of a {type(value).__name__} is not a field")
+        if own.keys() != other.keys():  # a default or a cached property may make up for it
+            names = sorted(each for each in own.keys() | other.keys() if each[:2] != "__")
+            own = {name: getattr(value, name) for name in names if hasattr(value, name)}
+            other = {name: getattr(decoded, name) for name in names if hasattr(decoded, name)}
+            for name in sorted(own.keys() ^ other.keys()):
+                self._differ(f"`{name}` of a {type(value).__name__} is not a field")
         for name, each in own.items():
             try:
                 if name in other and (correction := self.find(each, other[name])):
@@ -146,6 +149,8 @@ class Comparer:
             return None
         if zone is decoded.tzinfo and value.fold == decoded.fold and value == decoded:
             return None
+        if self._kinds and type(zone) not in (ZoneInfo, timezone, type(None)):
+            zone = timezone(value.utcoffset() or timedelta())  # another library's keeps its offset
         if type(zone) is ZoneInfo and zone.key:
             name: object = zone.key
         elif type(zone) is timezone:

@@ -9,7 +9,7 @@ from msgspec import Meta
 
 from rafterd.objects.log_time import now, wake_at
 
-K = TypeVar("K", str, int)
+K = TypeVar("K", str, int, tuple[str, bytes])
 
 Seconds: TypeAlias = Annotated[float, Meta(gt=0, le=1_000_000_000)]
 Name: TypeAlias = Annotated[str, Meta(max_length=4096)]

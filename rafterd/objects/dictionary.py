@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import bisect
+import logging
 import math
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from typing import Final, Generic, TypeAlias, TypeVar
 
 import rafterd.objects.deadlines as deadlines
+from rafter_core.log_event import LogEvent
 from rafterd.library.api.errors import GroupError
-from rafterd.library.api.group import Group
 from rafterd.objects.deadlines import Name, Seconds
-from rafterd.objects.errors import HistoryLost, InvalidArgument
-from rafterd.objects.link import Blocking, Link, finish, is_transient
+from rafterd.objects.errors import HistoryLost, InvalidArgument, UndecodableValue
+from rafterd.objects.link import RETRY_SECONDS, Awaited, Blocking, Link, finish
 from rafterd.objects.log_time import now
 from rafterd.objects.machine import replicated
 from rafterd.objects.methods import command, query, timer
 from rafterd.objects.shapes import Value, Values
+
+logger = logging.getLogger(f"rafter.{__name__}")
 
 V = TypeVar("V")
 _Event: TypeAlias = tuple[str, bytes | None, bool]
@@ -179,18 +182,24 @@ class DictState:
 
 @dataclass(frozen=True)
 class Change(Generic[V]):
-    """One change of a dict. `value` is None if the key was deleted or has expired."""
+    """One change of a dict. `value` is None if the key was deleted or has expired.
+
+    It is also None if the new value has another type. `undecodable` is then its encoding.
+    """
 
     revision: int
     key: str
     value: V | None
     is_expired: bool = False
+    undecodable: bytes | None = None
 
 
 class Listing(dict[str, V]):
     """The entries of a dict at one `revision`, sorted by key."""
 
     revision: int
+    undecodable: dict[str, bytes]
+    """The entries that are left out because they have another type, with their encodings."""
 
 
 class _Client(Generic[V]):
@@ -240,11 +249,33 @@ class _Client(Generic[V]):
         for position in sorted({*positions} - {positions[-1]}):  # no recovery has come between
             await self.link.call(DictState.position, *position)
         listing: Listing[V] = Listing()
-        listing.revision = revision
+        listing.revision, listing.undecodable = revision, {}
         for key in sorted(found):
             if (packed := found[key]) is not None:
-                listing[key] = self._values.unpack(packed, key)
+                try:
+                    listing[key] = self._values.unpack(packed, key)
+                except UndecodableValue as error:
+                    if not listing.undecodable:
+                        logger.warning(LogEvent("value not decoded", error=error))
+                    listing.undecodable[key] = packed
         return listing
+
+    def _change(self, revision: int, event: _Event) -> Change[V]:
+        key, packed, is_expired = event
+        try:
+            return Change(revision, key, self._unpack(key, packed), is_expired)
+        except UndecodableValue as error:
+            logger.warning(LogEvent("value not decoded", error=error))
+            return Change(revision, key, None, undecodable=packed)
+
+    async def first_position(self, revision: int) -> _Position:
+        while True:
+            try:
+                return await self.link.call(DictState.position, revision)
+            except GroupError as error:
+                if not self.link.is_restart(error):
+                    raise
+            await self.link.sleep(RETRY_SECONDS)
 
     async def next_changes(
         self, prefix: str, after: _Position
@@ -262,13 +293,10 @@ class _Client(Generic[V]):
             try:
                 await self.link.call(DictState.position, *after)
             except GroupError as error:
-                if not is_transient(error):
+                if not self.link.may_pass(error):
                     raise
         reached, events = answer or (after, {})
-        return reached, (
-            Change(revision, key, self._unpack(key, value), is_expired)
-            for revision, (key, value, is_expired) in events.items()
-        )
+        return reached, (self._change(*each) for each in events.items())
 
 
 class Dict(Generic[V]):
@@ -279,7 +307,7 @@ class Dict(Generic[V]):
 
     machine = staticmethod(replicated(DictState))
 
-    def __init__(self, group: Group, values: type[V], *, timeout: float = 5.0) -> None:
+    def __init__(self, group: Awaited, values: type[V], *, timeout: float = 5.0) -> None:
         self._client = _Client(Link(group, timeout, must_block=False), values)
 
     async def get(self, key: str) -> V | None:
@@ -314,7 +342,7 @@ class Dict(Generic[V]):
 
     async def watch(self, prefix: str = "", *, after: int) -> AsyncIterator[Change[V]]:
         """Yield every change after a revision, once and in order, or raise HistoryLost."""
-        position = await self._client.link.call(DictState.position, after)
+        position = await self._client.first_position(after)
         while True:
             position, changes = await self._client.next_changes(prefix, position)
             for change in changes:
@@ -353,7 +381,7 @@ class SyncDict(Generic[V]):
         return finish(self._client.link.call(DictState.revision))
 
     def watch(self, prefix: str = "", *, after: int) -> Iterator[Change[V]]:
-        position = finish(self._client.link.call(DictState.position, after))
+        position = finish(self._client.first_position(after))
         while True:
             position, changes = finish(self._client.next_changes(prefix, position))
             yield from changes

@@ -1,6 +1,8 @@
 """The errors of replicated objects, besides those of groups."""
 
-from rafterd.library.api.errors import NotExecuted
+from typing import Any
+
+from rafterd.library.api.errors import GroupError, NotExecuted
 
 
 class InvalidArgument(TypeError, ValueError):
@@ -21,3 +23,13 @@ class LeaseLost(Exception):
 
 class QueueFull(Exception):
     """A queue has reached its capacity. The value was not added."""
+
+
+class UndecodableValue(GroupError):
+    """A stored value does not have the client's type. `packed` is its msgpack encoding.
+
+    From a queue, `message` is its delivery, with `packed` as the value, for `ack` or `nack`.
+    """
+
+    packed: bytes = b""
+    message: Any = None

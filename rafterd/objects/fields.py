@@ -20,6 +20,11 @@ class Field:
 
     def __init__(self, annotation: Any, where: str) -> None:
         self.shape = Shape(annotation, where)
+        if self.shape.has_models:
+            raise TypeError(
+                f"{where} has a pydantic model, which a snapshot cannot restore exactly: keep its "
+                "data in a dataclass. Arguments and results may be models"
+            )
         self._where = where
         origin, items = get_origin(annotation), get_args(annotation)
         self._container = origin if origin in (dict, list, set) else None

@@ -124,6 +124,8 @@ class Search:
         ):
             return
         value, source = namespace[name], source_of(namespace)
+        if any("__class__" in vars(base) for base in type(value).__mro__[:-1]):
+            value = object()  # a lazy proxy, which even `isinstance` would evaluate
         if self._add_owner(value):
             return
         self._add_owner(type(value))

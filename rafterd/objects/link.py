@@ -14,7 +14,10 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, ParamSpec, TypeAlias, TypeVar, cast
 
+from rafterd.library.api.async_client import AsyncClientGroup
 from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
+from rafterd.library.api.group import Group
+from rafterd.library.api.socket_calls import RemoteGroup
 from rafterd.library.api.socket_client import ClientGroup
 from rafterd.library.api.sync import SyncGroup
 from rafterd.objects.errors import InvalidArgument, Unsupported
@@ -25,6 +28,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 Blocking: TypeAlias = SyncGroup | ClientGroup
+Awaited: TypeAlias = Group | AsyncClientGroup
 
 RETRY_SECONDS: Final = 0.02
 RETRY_SECONDS_MAX: Final = 0.5
@@ -39,11 +43,6 @@ def finish(coroutine: Coroutine[Any, Any, R]) -> R:
     except StopIteration as end:
         return cast("R", end.value)
     raise AssertionError("a blocking link never suspends")
-
-
-def is_transient(error: GroupError) -> bool:
-    """Tell whether a call has only lacked an answer, and the group is still open."""
-    return type(error) in (NotExecuted, OutcomeUnknown)
 
 
 class Deadline:
@@ -76,6 +75,19 @@ class Link:
         self._timeout = timeout
         self._stale = stale
 
+    def may_pass(self, error: GroupError) -> bool:
+        """Tell whether a call has only lacked an answer, so that a wait should continue."""
+        return self.is_restart(error) or type(error) in (NotExecuted, OutcomeUnknown)
+
+    def is_restart(self, error: GroupError) -> bool:
+        """Tell whether a call has failed because the node behind a client is restarting."""
+        return isinstance(self.group, RemoteGroup) and self.group._is_restart(error)
+
+    async def call_once(self, method: Method[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call a command, and raise Unsupported at once."""
+        proposal = self.group.propose(method.encode(*args, **kwargs), timeout=self._timeout)
+        return method.decode(await self.result(proposal))
+
     async def call(self, method: Method[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call a command or query. While the group refuses the method, retry until the timeout.
 
@@ -103,12 +115,12 @@ class Link:
     async def _read(self, question: bytes, deadline: Deadline) -> Any:
         """Read, after the timer if that seems overdue. Time passes only through the log."""
         group = self.group
-        reply = await self._result(group.read(question, stale=self._stale, timeout=deadline.left))
+        reply = await self.result(group.read(question, stale=self._stale, timeout=deadline.left))
         match reply:
             case [_, _, float(alarm), *_] if not self._stale and alarm <= time.time():
                 with contextlib.suppress(NotExecuted, OutcomeUnknown):
-                    await self._result(group.propose(TICK, timeout=deadline.left))
-                    return await self._result(group.read(question, timeout=deadline.left))
+                    await self.result(group.propose(TICK, timeout=deadline.left))
+                    return await self.result(group.read(question, timeout=deadline.left))
         return reply
 
     async def wait(
@@ -129,44 +141,18 @@ class Link:
 
         group, seconds = self.group, min(seconds, WAIT_SECONDS_MAX)
         try:
-            if group.status().role != "non-member":
-                reply = await self._result(group.wait_for(question, condition, timeout=seconds))
-            elif not condition(reply := await self._result(group.read(question, timeout=seconds))):
+            status = group.status()
+            if (await status if inspect.isawaitable(status) else status).role != "non-member":
+                reply = await self.result(group.wait_for(question, condition, timeout=seconds))
+            elif not condition(reply := await self.result(group.read(question, timeout=seconds))):
                 await self.sleep(min(POLL_SECONDS, seconds))
                 return None
-        except NotExecuted as error:
-            if not is_transient(error):
+        except GroupError as error:
+            if not self.may_pass(error):
                 raise
             await self.sleep(RETRY_SECONDS)
             return None
         return method.decode(reply)
-
-    async def retry(
-        self,
-        attempt: Callable[[], Coroutine[Any, Any, R | None]],
-        is_worthwhile: Method[..., bool],
-        question: bytes,
-        timeout: float | None,
-    ) -> R | None:
-        """Repeat an attempt until it has a result, whenever a local query says that it may.
-
-        Returns None after `timeout`, or raises if the last attempt has had no answer.
-        """
-        deadline = Deadline(timeout)
-        while True:
-            try:
-                if (result := await attempt()) is not None:
-                    return result
-            except GroupError as error:
-                if not (is_transient(error) and deadline.left):
-                    raise
-            await self.sleep(min(RETRY_SECONDS, deadline.left))
-            while deadline.left and not await self.wait(
-                is_worthwhile, question, bool, deadline.left
-            ):
-                pass
-            if not deadline.left:
-                return None
 
     async def sleep(self, seconds: float) -> None:
         if self.is_blocking:
@@ -174,5 +160,6 @@ class Link:
         else:
             await asyncio.sleep(seconds)
 
-    async def _result(self, returned: Any) -> Any:
+    async def result(self, returned: Any) -> Any:
+        """Return the result of a call of the group."""
         return returned if self.is_blocking else await returned

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import threading
 from collections.abc import AsyncIterator, Iterator
 from typing import Final
@@ -12,13 +11,14 @@ from typing import Final
 import rafterd.objects.deadlines as deadlines
 from rafter_storage.portable import elapsed_seconds
 from rafterd.library.api.errors import GroupError
-from rafterd.library.api.group import Group
 from rafterd.objects.deadlines import Name, Seconds
 from rafterd.objects.errors import LeaseLost
-from rafterd.objects.link import RETRY_SECONDS, Blocking, Link, finish
+from rafterd.objects.lines import Lines, Waiter
+from rafterd.objects.link import RETRY_SECONDS, Awaited, Blocking, Link, finish
 from rafterd.objects.log_time import now
 from rafterd.objects.machine import replicated
-from rafterd.objects.methods import command, query, timer
+from rafterd.objects.methods import Method, command, query, signalled, timer
+from rafterd.objects.waiting import Turn
 
 TRUSTED_SHARE: Final = 0.98
 """The part of a lease on which its holder relies, since the log's time may run 1% fast."""
@@ -31,16 +31,37 @@ class LocksState:
     """By name: the token, the owner and the deadline."""
     expiring: list[tuple[float, str]] = []
     last_token: int = 0
+    _lines: Lines = Lines()
+    __rafter_later__ = ("_lines",)
 
     @command
     def acquire(self, name: Name, owner: bytes, ttl: Seconds) -> int | None:
-        """Return a token, or None if another owner has the lock. A repetition renews it."""
+        """Return a token, or None if another owner has the lock or is next. A repetition renews."""
         if (token := self.holder(name)) is not None:
             return token if self.held[name][1] == owner and self.renew(name, token, ttl) else None
+        if not self._lines.admits(name, owner, 1):
+            return None
+        self._lines.leave(name, owner)
         # With the time in it, tokens also rise after a restore from a backup.
         self.last_token = max(self.last_token + 1, int(now() * 1e6))
         self._hold(name, self.last_token, owner, now() + ttl)
         return self.last_token
+
+    @command
+    def acquire_or_wait(self, name: Name, owner: Waiter, ttl: Seconds) -> tuple[int | None, float]:
+        """Do as `acquire`, or else take a place in the line. Also return the time."""
+        if (token := self.acquire(name, owner, ttl)) is None:
+            self._lines.join(name, owner)
+        return token, now()
+
+    @command
+    def withdraw(self, name: Name, owner: Waiter) -> None:
+        """Leave the line, or release a lease of which the owner has not heard."""
+        self._lines.leave(name, owner)
+        if (token := self.holder(name)) is None:
+            self._lines.call(name, 1)
+        elif self.held[name][1] == owner:
+            self.release(name, token)
 
     @command
     def renew(self, name: Name, token: int, ttl: Seconds) -> bool:
@@ -57,6 +78,7 @@ class LocksState:
         if self.holder(name) != token:
             return False
         deadlines.discard(self.expiring, (self.held.pop(name)[2], name))
+        self._lines.call(name, 1)
         return True
 
     @query
@@ -68,7 +90,15 @@ class LocksState:
     @query
     def is_available(self, name: Name, owner: bytes) -> bool:
         """Tell whether `acquire` would succeed."""
-        return self.holder(name) is None or self.held[name][1] == owner
+        if self.holder(name) is None:
+            return self._lines.admits(name, owner, 1)
+        return self.held[name][1] == owner
+
+    @query
+    @signalled
+    def is_called(self, owner: Waiter, name: Name, since: float) -> bool:
+        """Tell whether a waiter should repeat `acquire_or_wait`."""
+        return self._lines.is_called(name, owner, since)
 
     def digest(self) -> tuple[int, ...]:
         """Return counters, since hashing many locks would pause the node."""
@@ -78,6 +108,8 @@ class LocksState:
     def _expire(self) -> None:
         for name in deadlines.take_due(self.expiring):
             del self.held[name]
+            self._lines.call(name, 1)
+        self._lines.expire()
 
     def _hold(self, name: str, token: int, owner: bytes, deadline: float) -> None:
         if name in self.held:
@@ -115,17 +147,37 @@ def _lost(lease: Lease) -> LeaseLost:
     return LeaseLost(f"the lease of {lease.name!r} with token {lease.token} has ended")
 
 
-async def _acquire(link: Link, name: str, ttl: float, timeout: float | None) -> Lease:
-    owner = os.urandom(16)
+class _Acquisition(Turn[Lease]):
+    def __init__(self, link: Link, name: str, ttl: float) -> None:
+        super().__init__(link)
+        self._name = name
+        self._ttl = ttl
 
-    async def attempt() -> Lease | None:
+    async def attempt(self) -> Lease | None:
         asked_seconds = elapsed_seconds()
-        token = await link.call(LocksState.acquire, name, owner, ttl)
-        lease = None if token is None else Lease(name, token, ttl, asked_seconds)
+        token = await self.link.call(LocksState.acquire, self._name, self.waiter, self._ttl)
+        return self._lease(token, asked_seconds)
+
+    async def join(self) -> tuple[Lease | None, float | None]:
+        asked_seconds, method = elapsed_seconds(), LocksState.acquire_or_wait
+        token, since = await self.link.call_once(method, self._name, self.waiter, self._ttl)
+        return self._lease(token, asked_seconds), since if token is None else None
+
+    def question(self, since: float | None) -> tuple[Method[..., bool], bytes]:
+        if since is None:
+            return LocksState.is_available, LocksState.is_available.encode(self._name, self.waiter)
+        return LocksState.is_called, LocksState.is_called.encode(self.waiter, self._name, since)
+
+    def farewell(self) -> bytes:
+        return LocksState.withdraw.encode(self._name, self.waiter)
+
+    def _lease(self, token: int | None, asked_seconds: float) -> Lease | None:
+        lease = None if token is None else Lease(self._name, token, self._ttl, asked_seconds)
         return lease if lease is not None and lease.is_held else None
 
-    available = LocksState.is_available
-    lease = await link.retry(attempt, available, available.encode(name, owner), timeout)
+
+async def _acquire(link: Link, name: str, ttl: float, timeout: float | None) -> Lease:
+    lease = await _Acquisition(link, name, ttl).wait(timeout)
     if lease is None:
         raise TimeoutError(f"the lock {name!r} was not acquired within {timeout} s")
     return lease
@@ -159,18 +211,18 @@ def _renewal_seconds(lease: Lease) -> float:
 class Locks:
     """Any number of named locks, in a group that was opened with `Locks.machine`.
 
-    They are not reentrant, and waiters are not served in order.
+    They are not reentrant, and waiters are served in order.
     """
 
     machine = staticmethod(replicated(LocksState))
 
-    def __init__(self, group: Group, *, timeout: float = 5.0) -> None:
+    def __init__(self, group: Awaited, *, timeout: float = 5.0) -> None:
         self._link = Link(group, timeout, must_block=False)
 
     async def acquire(self, name: str, *, ttl: float = 10.0, timeout: float | None = None) -> Lease:
         """Wait for a lock, and hold it for `ttl` seconds. Raises TimeoutError; 0 tries once.
 
-        After a cancellation or OutcomeUnknown, the lock may stay taken for `ttl` seconds.
+        After OutcomeUnknown, the lock may stay taken for `ttl` seconds.
         """
         return await _acquire(self._link, name, ttl, timeout)
 

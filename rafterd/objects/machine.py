@@ -73,6 +73,7 @@ class ObjectMachine:
     def __init__(self, cls: type) -> None:
         self.state: Any = None
         self.observer = Observer()
+        self.has_waiters = version_of(cls).is_ready_type
         self._cls = cls
         self._terms = Terms(cls)
         self._clock = Clock()
@@ -113,7 +114,9 @@ class ObjectMachine:
             else:
                 if agreement and not is_late:
                     yield from self._agree(agreement)
-                replies.append(_DONE if agreement or request == TICK else self._unsupported(key))
+                replies.append(
+                    _DONE if agreement or request == TICK else self._unsupported(key, terms.enabled)
+                )
         if clock.signals:
             self.observer.signal(sorted(clock.signals))
             clock.signals = set()
@@ -211,7 +214,8 @@ class ObjectMachine:
         except CODING_ERRORS:
             return *NOT_A_CALL, math.inf
         if active is None or (method := active.query(key)) is None:
-            return *self._unsupported(key)[:2], math.inf
+            status, payload, *rest = self._unsupported(key, active.queries if active else ())
+            return status, payload, math.inf, *rest
         token = CLOCK.set(Clock(clock.now, is_read_only=True))
         try:
             status, payload, *rest = method.run(self.state, arguments, zones)
@@ -229,7 +233,7 @@ class ObjectMachine:
         except CODING_ERRORS:
             return None
 
-    def _unsupported(self, key: str) -> Reply:
+    def _unsupported(self, key: str, known: Iterable[str]) -> Reply:
         active, name = self._terms.active, key.partition("#")[0]
         if active is None:
             text = "the group has not started: do all members open it with the same class?"
@@ -239,7 +243,7 @@ class ObjectMachine:
                 "with this name and these parameters. A new or edited one works once all members "
                 "are running with it"
             )
-        others = sorted(each for each in self._terms.enabled if each.partition("#")[0] == name)
+        others = sorted(each for each in known if each.partition("#")[0] == name)
         reply = failure(UNSUPPORTED, text)
         return (*reply, others) if others else reply
 

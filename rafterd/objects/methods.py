@@ -144,7 +144,7 @@ class Method(Generic[P, R]):
                 bound = self._signature.bind(*args, **kwargs)
                 bound.apply_defaults()
                 values = [*bound.arguments.values()]
-            packed = encode(values)
+            packed = shape.encode(values)
             decoded = shape.decode(packed)
             zones = _zones(values, decoded) if shape.has_times and _TIMESTAMP.search(packed) else ()
         except CODING_ERRORS as error:
@@ -208,7 +208,9 @@ class Method(Generic[P, R]):
             return raised(error, self.raises)
         try:
             # Sorted sets make the reply equal on all replicas.
-            payload = encode(complete(Copier(encode).copy(result)) if shape.has_sets else result)
+            payload = shape.encode(
+                complete(Copier(encode).copy(result)) if shape.has_sets else result
+            )
         except CODING_ERRORS as error:
             return failure(UNSENDABLE, f"it was executed, but its result cannot be sent: {error}")
         if shape.has_times and _TIMESTAMP.search(payload):

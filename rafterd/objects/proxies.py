@@ -5,9 +5,8 @@ from __future__ import annotations
 import functools
 from typing import Any, NoReturn, TypeVar, overload
 
-from rafterd.library.api.group import Group
 from rafterd.objects.classes import methods_of
-from rafterd.objects.link import Blocking, Link, finish
+from rafterd.objects.link import Awaited, Blocking, Link, finish
 from rafterd.objects.methods import Async, Method
 
 T = TypeVar("T")
@@ -17,14 +16,14 @@ A = TypeVar("A", bound=Async)
 @overload
 def proxy(cls: type[T], group: Blocking, *, timeout: float = 5.0, stale: bool = False) -> T: ...
 @overload
-def proxy(cls: type[A], group: Group, *, timeout: float = 5.0, stale: bool = False) -> A: ...
+def proxy(cls: type[A], group: Awaited, *, timeout: float = 5.0, stale: bool = False) -> A: ...
 @overload
-def proxy(cls: type, group: Group, *, timeout: float = 5.0, stale: bool = False) -> Any: ...
+def proxy(cls: type, group: Awaited, *, timeout: float = 5.0, stale: bool = False) -> Any: ...
 def proxy(cls: type, group: object, *, timeout: float = 5.0, stale: bool = False) -> Any:
     """Return an object with the commands and queries of a class, which calls them in a group.
 
-    The calls of a `Group` are awaited; the others block. They raise what `propose` and `read` do,
-    the declared exceptions, InvalidArgument and Unsupported. Queries are linearizable, or with
+    The calls are awaited if those of the group are. They raise what `propose` and `read` do, the
+    method's exceptions, InvalidArgument and Unsupported. Queries are linearizable, or with
     `stale` answered by the local replica. See `Async` for the types of awaited calls.
     """
     return _Proxy(cls, Link(group, timeout, stale=stale))

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import bisect
 from dataclasses import dataclass
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 import rafterd.objects.deadlines as deadlines
-from rafterd.library.api.group import Group
 from rafterd.objects.deadlines import Seconds
-from rafterd.objects.errors import QueueFull
-from rafterd.objects.link import Blocking, Link, finish
+from rafterd.objects.errors import QueueFull, UndecodableValue
+from rafterd.objects.lines import Lines, Waiter
+from rafterd.objects.link import Awaited, Blocking, Link, finish
 from rafterd.objects.log_time import now
 from rafterd.objects.machine import replicated
-from rafterd.objects.methods import command, query, timer
+from rafterd.objects.methods import Method, command, query, signalled, timer
 from rafterd.objects.shapes import Value, Values
+from rafterd.objects.waiting import Turn
 
 V = TypeVar("V")
+_Delivery: TypeAlias = tuple[int, int, bytes]
+"""The ID of a message, its attempt and its value."""
 
 CAPACITY: Final = 100_000
 
@@ -38,6 +41,8 @@ class QueueState:
     returned: list[int] = []
     delivered: dict[int, float] = {}
     expiring: list[tuple[float, int]] = []
+    _lines: Lines = Lines()
+    __rafter_later__ = ("_lines",)
 
     @command(raises=QueueFull, rollback=False)
     def put(self, value: Value, capacity: int = CAPACITY) -> int:
@@ -48,20 +53,26 @@ class QueueState:
             )
         self.last_put += 1
         self.values[self.last_put] = value
+        self._call_consumers()
         return self.last_put
 
     @command
-    def take(self, ack_within: Seconds) -> tuple[int, int, bytes] | None:
-        """Deliver the oldest waiting message: its ID, attempt and value."""
-        if self.returned:
-            number = self.returned.pop(0)
-        elif self.last_taken < self.last_put:
-            number = self.last_taken = self.last_taken + 1
-        else:
-            return None
-        self.attempts[number] = self.attempts.get(number, 0) + 1
-        self._deliver(number, ack_within)
-        return number, self.attempts[number], self.values[number]
+    def take(self, ack_within: Seconds) -> _Delivery | None:
+        """Deliver the oldest waiting message, unless all are for consumers in the line."""
+        return self._take(b"", ack_within)
+
+    @command
+    def take_or_wait(self, consumer: Waiter, ack_within: Seconds) -> tuple[_Delivery | None, float]:
+        """Do as `take`, or else take a place in the line. Also return the time."""
+        if (taken := self._take(consumer, ack_within)) is None:
+            self._lines.join("", consumer)
+        return taken, now()
+
+    @command
+    def withdraw(self, consumer: Waiter) -> None:
+        """Leave the line."""
+        self._lines.leave("", consumer)
+        self._call_consumers()
 
     @command
     def ack(self, number: int, attempt: int) -> bool:
@@ -73,6 +84,7 @@ class QueueState:
     def nack(self, number: int, attempt: int) -> bool:
         if is_current := self._end_delivery(number, attempt):
             bisect.insort(self.returned, number)
+            self._call_consumers()
         return is_current
 
     @command
@@ -88,7 +100,13 @@ class QueueState:
 
     @query
     def has_waiting(self) -> bool:
-        return len(self.values) > len(self.delivered)
+        return self._lines.admits("", b"", len(self.values) - len(self.delivered))
+
+    @query
+    @signalled
+    def is_called(self, consumer: Waiter, since: float) -> bool:
+        """Tell whether a consumer should repeat `take_or_wait`."""
+        return self._lines.is_called("", consumer, since)
 
     def digest(self) -> tuple[int, ...]:
         """Return counters, since hashing a long queue would pause the node."""
@@ -99,6 +117,24 @@ class QueueState:
         for number in deadlines.take_due(self.expiring):
             del self.delivered[number]
             bisect.insort(self.returned, number)
+        self._lines.expire()
+        self._call_consumers()
+
+    def _take(self, consumer: bytes, ack_within: float) -> _Delivery | None:
+        if not self._lines.admits("", consumer, len(self.values) - len(self.delivered)):
+            return None
+        if self.returned:
+            number = self.returned.pop(0)
+        else:
+            number = self.last_taken = self.last_taken + 1
+        self.attempts[number] = self.attempts.get(number, 0) + 1
+        self._deliver(number, ack_within)
+        self._lines.leave("", consumer)
+        self._call_consumers()
+        return number, self.attempts[number], self.values[number]
+
+    def _call_consumers(self) -> None:
+        self._lines.call("", len(self.values) - len(self.delivered))
 
     def _deliver(self, number: int, seconds: float) -> None:
         self.delivered[number] = now() + seconds
@@ -120,17 +156,39 @@ class Message(Generic[V]):
     value: V
 
 
+class _Reception(Turn[_Delivery]):
+    def __init__(self, link: Link, ack_within: float) -> None:
+        super().__init__(link)
+        self._ack_within = ack_within
+
+    async def attempt(self) -> _Delivery | None:
+        return await self.link.call(QueueState.take, self._ack_within)
+
+    async def join(self) -> tuple[_Delivery | None, float | None]:
+        return await self.link.call_once(QueueState.take_or_wait, self.waiter, self._ack_within)
+
+    def question(self, since: float | None) -> tuple[Method[..., bool], bytes]:
+        if since is None:
+            return QueueState.has_waiting, QueueState.has_waiting.encode()
+        return QueueState.is_called, QueueState.is_called.encode(self.waiter, since)
+
+    def farewell(self) -> bytes:
+        return QueueState.withdraw.encode(self.waiter)
+
+
 async def _get(
     link: Link, values: Values[V], ack_within: float, timeout: float | None
 ) -> Message[V]:
-    waiting = QueueState.has_waiting
-    taken = await link.retry(
-        lambda: link.call(QueueState.take, ack_within), waiting, waiting.encode(), timeout
-    )
+    taken = await _Reception(link, ack_within).wait(timeout)
     if taken is None:
         raise TimeoutError(f"no message within {timeout} s")
     number, attempt, packed = taken
-    return Message(number, attempt, values.unpack(packed, f"message {number}"))
+    try:
+        return Message(number, attempt, values.unpack(packed, f"message {number}"))
+    except UndecodableValue as error:
+        error.message = Message(number, attempt, packed)
+        error.add_note("It returns to the queue unless you call ack(error.message).")
+        raise
 
 
 class Queue(Generic[V]):
@@ -142,7 +200,7 @@ class Queue(Generic[V]):
     machine = staticmethod(replicated(QueueState))
 
     def __init__(
-        self, group: Group, values: type[V], *, capacity: int = CAPACITY, timeout: float = 5.0
+        self, group: Awaited, values: type[V], *, capacity: int = CAPACITY, timeout: float = 5.0
     ) -> None:
         self._link = Link(group, timeout, must_block=False)
         self._values = Values(values)
@@ -155,7 +213,8 @@ class Queue(Generic[V]):
     async def get(self, *, ack_within: float = 30.0, timeout: float | None = None) -> Message[V]:
         """Wait for the oldest message. Raises TimeoutError; 0 tries once.
 
-        Unless it is acknowledged within `ack_within` seconds, it returns to its place.
+        Unless it is acknowledged within `ack_within` seconds, it returns to its place. So does one
+        that raises UndecodableValue, which has the `message`.
         """
         return await _get(self._link, self._values, ack_within, timeout)
 

@@ -12,8 +12,7 @@ import msgspec
 import msgspec.inspect as kinds
 from msgspec import Meta
 
-from rafterd.library.api.errors import GroupError
-from rafterd.objects.errors import InvalidArgument
+from rafterd.objects.errors import InvalidArgument, UndecodableValue
 from rafterd.objects.records import field_names, is_frozen, is_record
 
 CODING_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
@@ -40,6 +39,19 @@ VALUE_BYTES_MAX: Final = 1 << 20
 Value: TypeAlias = Annotated[bytes, Meta(max_length=VALUE_BYTES_MAX)]
 
 
+def _encode_model(value: Any) -> Any:
+    if not hasattr(value, "model_dump_json"):
+        raise TypeError(f"a {type(value).__name__} cannot be encoded")
+    return value.model_dump_json(by_alias=True, round_trip=True)
+
+
+def _decode_model(cls: Any, value: Any) -> Any:
+    return value if cls is object else cls.model_validate_json(value)
+
+
+_encode_with_models: Final = msgspec.msgpack.Encoder(enc_hook=_encode_model).encode
+
+
 def type_hints(owner: Any) -> dict[str, Any]:
     """Return the annotations of a class or function. Raises TypeError."""
     try:
@@ -62,13 +74,16 @@ class Shape:
         self.is_immutable = True
         self.has_sets = False
         self.has_times = False
+        self.has_models = False
         self.classes: dict[type, Any] = {}
         """Its record and enum classes, with their descriptions."""
         self._omitted: Added = frozenset()
         try:
             self._kind = kinds.type_info(annotation)
             self.text = self._describe(self._kind, ())
-            self.decode = msgspec.msgpack.Decoder(annotation).decode
+            hook = _decode_model if self.has_models else None
+            self.decode = msgspec.msgpack.Decoder(annotation, dec_hook=hook).decode
+            self.encode = _encode_with_models if self.has_models else encode
         except (TypeError, NameError) as error:
             raise TypeError(f"{where} cannot be encoded: {error}") from None
 
@@ -105,6 +120,9 @@ class Shape:
         if isinstance(kind, kinds.Metadata):
             return self._describe(kind.type, within)
         if isinstance(kind, kinds.CustomType):
+            if hasattr(kind.cls, "model_validate_json"):
+                self.has_models, self.is_immutable = True, False
+                return f"model[{','.join(sorted(getattr(kind.cls, 'model_fields', ())))}]"
             if kind.cls is not object:
                 raise TypeError(
                     f"msgspec does not support {kind.cls!r}. Use built-in types and containers, "
@@ -204,7 +222,7 @@ class Values(Generic[V]):
     def pack(self, value: V) -> bytes:
         """Encode a value. Raises InvalidArgument."""
         try:
-            packed = encode(value)
+            packed = self._shape.encode(value)
             self._shape.decode(packed)
         except CODING_ERRORS as error:
             raise InvalidArgument(f"the value does not have the declared type: {error}") from None
@@ -216,8 +234,10 @@ class Values(Generic[V]):
         return packed
 
     def unpack(self, packed: bytes, where: object) -> V:
-        """Decode a value. Raises GroupError if a client has stored another type."""
+        """Decode a value. Raises UndecodableValue if a client has stored another type."""
         try:
             return cast("V", self._shape.decode(packed))
-        except CODING_ERRORS as error:
-            raise GroupError(f"the value of {where!r} has another type: {error}") from None
+        except Exception as error:  # noqa: BLE001 - the type's own checks may raise anything
+            failure = UndecodableValue(f"the value of {where!r} has another type: {error}")
+            failure.packed = packed
+            raise failure from None

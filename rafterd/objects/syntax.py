@@ -13,6 +13,7 @@ import sys
 import warnings
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from types import CodeType, FunctionType
 from typing import Any, Final, NamedTuple
 
@@ -44,10 +45,9 @@ def hashed(*parts: object) -> str:
 
 def remember_source(path: str, namespace: dict[str, Any]) -> None:
     """Read a module's file now, since a deployment may replace it while the program runs."""
-    if path not in _sources:
-        linecache.checkcache(path)
-        is_file = not path.startswith("<")
-        _sources[path] = "".join(linecache.getlines(path, namespace)) if is_file else ""
+    linecache.checkcache(path)
+    is_file = not path.startswith("<")
+    _sources[path] = "".join(linecache.getlines(path, namespace)) if is_file else ""
 
 
 class Source:
@@ -86,19 +86,20 @@ class Source:
             self._read(child, inner)
 
 
-@functools.cache
-def _parsed(path: str) -> Source:
+@functools.lru_cache(maxsize=64)
+def _parsed(text: str) -> Source:
     try:
-        return Source(_sources[path])
-    except (SyntaxError, ValueError):
+        return Source(text)
+    except (SyntaxError, ValueError, RecursionError):
         return Source("")
 
 
 def source_of(namespace: dict[str, Any], path: str = "") -> Source:
     """Return the definitions of the module with these globals; none if it has no source."""
     path = path or namespace.get("__file__") or "<none>"
-    remember_source(path, namespace)
-    return _parsed(path)
+    if path not in _sources:
+        remember_source(path, namespace)
+    return _parsed(_sources[path])
 
 
 def code_of_function(function: FunctionType) -> Code:
@@ -162,7 +163,7 @@ def _instructions(code: CodeType) -> Iterator[tuple[str, Any]]:
 def _code_of_bytecode(code: CodeType, parameters: tuple[str, ...]) -> Code:
     instructions = [*_instructions(code)]
     names, attributes, members = {*code.co_freevars}, set(), set()
-    for (_, before), (operation, name) in zip(instructions, instructions[1:], strict=False):  # noqa: RUF007
+    for (_, before), (operation, name) in pairwise(instructions):
         if operation in ("LOAD_GLOBAL", "LOAD_NAME"):
             names.add(name)
         elif operation in ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR"):

@@ -65,7 +65,7 @@ class Journal:
         assert self._checkpoint is not None, "it was ready"
         state = self._state
         attributes = yield from Copier().copy((yield from self._checkpoint.finish()))
-        for name in [*attributes_of(state)]:
+        for name in attributes_of(state).keys() - attributes.keys():
             object.__delattr__(state, name)
         for name, value in attributes.items():
             set_attribute(state, name, value)

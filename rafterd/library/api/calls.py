@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import AsyncIterator
-from typing import Any
+from collections.abc import AsyncIterator, Awaitable
+from typing import Any, TypeVar
 
 from rafter_core.sessions.completion import Completion
 from rafter_core.sessions.outcome import Status, status_of
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
 from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
 from rafterd.library.api.values import unpack_value
+
+T = TypeVar("T")
 
 PATIENCE_SECONDS_MAX = IDLE_MILLISECONDS_MAX / 4000
 """A command is resent for at most twice this time, well before its session can expire."""
@@ -74,6 +76,22 @@ async def in_time(seconds: float, error: GroupError) -> AsyncIterator[None]:
             yield
     except TimeoutError:
         raise error from None
+
+
+async def result_before(work: Awaitable[T], end: Awaitable[None]) -> list[T]:
+    """Return the result of `work` in a list, or cancel it at `end` and return an empty one."""
+    running, watch = asyncio.ensure_future(work), asyncio.ensure_future(end)
+    try:
+        await asyncio.wait([running, watch], return_when=asyncio.FIRST_COMPLETED)
+        if running.done():
+            return [running.result()]
+    finally:
+        running.cancel()
+        watch.cancel()
+        await asyncio.wait([running, watch])
+    if not running.cancelled():
+        running.result()  # raises if its cleanup failed
+    return []
 
 
 class ByteBudget:

@@ -12,7 +12,14 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 from rafter_core import Membership, ReadDropped
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.outcome import Status, status_of
-from rafterd.library.api.calls import PATIENCE_SECONDS_MAX, ByteBudget, Call, in_time, value_of
+from rafterd.library.api.calls import (
+    PATIENCE_SECONDS_MAX,
+    ByteBudget,
+    Call,
+    in_time,
+    result_before,
+    value_of,
+)
 from rafterd.library.api.config import NodeConfig, check_node_id, parse_address
 from rafterd.library.api.errors import (
     GroupError,
@@ -59,6 +66,7 @@ class GroupNode(Protocol):
     config: NodeConfig
     room: ByteBudget
     lives: Lives
+    creations: dict[int, asyncio.Task[None]]
 
     @property
     def runtime(self) -> Runtime:
@@ -245,18 +253,8 @@ class Group:
         self._node.check_loop()
         while True:
             term = await self._wait_elected()
-            running = asyncio.ensure_future(task(term))
-            watch = asyncio.ensure_future(self._wait_deposed(term))
-            try:
-                await asyncio.wait([running, watch], return_when=asyncio.FIRST_COMPLETED)
-                if running.done():
-                    return running.result()
-            finally:
-                running.cancel()
-                watch.cancel()
-                await asyncio.wait([running, watch])
-            if not running.cancelled():
-                running.result()  # raises if its cleanup failed
+            if results := await result_before(task(term), self._wait_deposed(term)):
+                return results[0]
 
     async def add(
         self, node: int, address: str, *, learner: bool = False, timeout: float = 60.0
@@ -470,6 +468,8 @@ class Group:
         call: Call | None = None
         try:
             async with asyncio.timeout(timeout):
+                while creation := self._node.creations.get(self.number):
+                    await asyncio.wait([creation])
                 while True:
                     await room.take(size_bytes)
                     until_seconds = loop.time() + PATIENCE_SECONDS_MAX
@@ -494,6 +494,9 @@ class Group:
         return self._outcome_at_timeout(call, is_write)
 
     def _outcome_at_timeout(self, call: Call | None, is_write: bool) -> Any:  # noqa: ANN401
+        if call is None and self.number in self._node.creations:
+            reason = self.status().warning or "waiting for all members to open the group"
+            raise NotExecuted(f"group {self.number} is not created yet: {reason}")
         if call is None:
             raise NotExecuted("no answer in time: too many commands wait")
         warning = ""

@@ -14,7 +14,13 @@ from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.snapshot_transfer import export_snapshot
 from rafterd.library.api.calls import ByteBudget, Call, in_time
 from rafterd.library.api.config import NodeConfig, check_group, check_node_id, initial_members
-from rafterd.library.api.errors import GroupFailed, NodeClosed, NotExecuted, OutcomeUnknown
+from rafterd.library.api.errors import (
+    GroupError,
+    GroupFailed,
+    NodeClosed,
+    NotExecuted,
+    OutcomeUnknown,
+)
 from rafterd.library.api.events import EventStream, Notices
 from rafterd.library.api.group import Group
 from rafterd.library.api.machine import MakeMachine
@@ -49,6 +55,8 @@ class Node:
         self.config = config
         self.room = ByteBudget(config.pending_bytes)
         self.lives = Lives()
+        self.creations: dict[int, asyncio.Task[None]] = {}
+        """By group: the wait for its members that `create_group` has left running."""
         self._environment = environment or Environment()
         self._notices = Notices(self.check_loop)
         self._runtime: Runtime | None = None
@@ -115,6 +123,8 @@ class Node:
             try:
                 await self._runtime.hand_over()
             finally:
+                for number in [*self.creations]:
+                    self._end_creation(number)
                 self._notices.close()
                 await _uninterrupted(resources.aclose())
 
@@ -154,17 +164,25 @@ class Node:
         members: Collection[int] | None = None,
         threaded: bool = False,
         timeout: float = 60.0,
+        wait: bool = True,
     ) -> Group:
         """Create a group with a random identity, or open it if it exists; see `open_group`.
 
         Creation waits until all `members` have opened the group, by this call or `join_group`.
         After OutcomeUnknown the replica is closed, and the next call continues.
+
+        Without `wait`, it returns once the replica is open, and the creation continues. Until all
+        members vote, the group's calls wait within their timeouts, so none is stored only once.
         """
         steps, given = self._operations(number), initial_members(number, members)
         if given is not None and self.config.node_id not in given:
             raise ValueError(f"node {self.config.node_id} is not a member: use join_group")
         await self._learn_fate(steps, timeout)
-        if await steps.open(Opening(make, given, threaded), steps.create):
+        is_new = await steps.open(Opening(make, given, threaded), steps.create)
+        if is_new and not wait:
+            self._end_creation(number)
+            self.creations[number] = asyncio.create_task(self._finish_creation(number, steps))
+        elif is_new:
             late = OutcomeUnknown(f"group {number}: not all members have opened it in time")
             try:
                 async with in_time(timeout, late):
@@ -173,6 +191,15 @@ class Node:
                 await self.close_group(number)
                 raise
         return Group(self, number)
+
+    async def _finish_creation(self, number: int, steps: Operations) -> None:
+        with contextlib.suppress(GroupError):  # the group's calls get it too
+            await steps.wait_created()
+        del self.creations[number]
+
+    def _end_creation(self, number: int) -> None:
+        if creation := self.creations.pop(number, None):
+            creation.cancel()
 
     async def join_group(
         self, number: int, make: MakeMachine, *, threaded: bool = False, timeout: float = 60.0
@@ -218,6 +245,7 @@ class Node:
         if self._runtime is not None and not self._runtime.is_closed:
             replicas = self._runtime.replicas
             async with replicas.changing(number):
+                self._end_creation(number)
                 replicas.withdraw(number)
                 replicas.openings.pop(number, None)
                 await replicas.stop(number)

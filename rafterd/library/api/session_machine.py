@@ -167,6 +167,8 @@ class SessionMachine(ServedMachine):
         """Whether it is a machine of `rafterd.objects`."""
         if self.is_observed:
             vars(machine)["observer"] = self.observer
+        self.has_waiters = self.is_observed and vars(machine)["has_waiters"]
+        """Whether callers wait at followers, which then must not learn of commits late."""
         self.refusal = ""
         """Why the program cannot apply the log, if that has stopped the machine."""
         self.is_within_entry = False

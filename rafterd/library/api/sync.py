@@ -198,10 +198,12 @@ class SyncNode(BlockingNode):
         members: Collection[int] | None = None,
         threaded: bool = False,
         timeout: float = 60.0,
+        wait: bool = True,
     ) -> SyncGroup:
         return self._open(
-            "create_group", number, make=make, members=members, threaded=threaded, timeout=timeout
-        )
+            "create_group", number, make=make, members=members, threaded=threaded, timeout=timeout,
+            wait=wait,
+        )  # fmt: skip
 
     def join_group(
         self, number: int, make: MakeMachine, *, threaded: bool = False, timeout: float = 60.0

@@ -32,10 +32,12 @@ def peer_tls(config: HostConfig, reader: int | None = None) -> PeerTls | None:
         return PeerTls(config.node.id, files, config.peer.tls_name)
 
 
-def core_config(config: HostConfig, own_id: int, applied: int) -> CoreConfig:
+def core_config(
+    config: HostConfig, own_id: int, applied: int, *, eager_commit: bool = False
+) -> CoreConfig:
     """Return the configuration of a replica whose state machine holds the log up to `applied`.
 
-    `own_id` is its id in raft.
+    `own_id` is its id in raft. With `eager_commit`, followers learn of each commit at once.
     """
     raft = config.raft
     return CoreConfig(
@@ -45,7 +47,7 @@ def core_config(config: HostConfig, own_id: int, applied: int) -> CoreConfig:
         quiesce_after_ticks=quiesce_after_ticks(config),
         read_mode=ReadMode(raft.read_mode),
         lease_ticks_max=lease_ticks(raft.election_timeout_ticks),
-        eager_commit=False,
+        eager_commit=eager_commit,
         # Routers know the leaders, and retry dropped proposals under a session.
         forward_proposals=False,
         message_bytes_max=raft.message_bytes_max,

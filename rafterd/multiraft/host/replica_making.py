@@ -68,6 +68,9 @@ def make_replica(
         )
     log = store.group_log(group, initial, position.index, membership)
     hard_state, _ = log.initial_state()
-    node = RawNode(core_config(config, own_id, position.index), log, generator)
+    is_eager = bool(getattr(machine, "has_waiters", False))
+    node = RawNode(
+        core_config(config, own_id, position.index, eager_commit=is_eager), log, generator
+    )
     replica = Replica(group, node, machine, hard_state, words, on_leader, position, machine_index)
     return RecoveredReplica(replica, machine, log)

@@ -119,7 +119,10 @@ class Replica:
 def without_details(machine):
     """Return a machine's program as rafter 0.4.0 describes it."""
     offers = msgspec.msgpack.decode(machine.describe_program())
-    return msgspec.msgpack.encode({number: each for number, each in offers.items() if number > 0})
+    del offers[-1]
+    for offer in offers.values():
+        offer[1] = [key for key in offer[1] if "_or_wait#" not in key]
+    return msgspec.msgpack.encode(offers)
 
 
 def module_of(text, directory):
@@ -130,7 +133,7 @@ def module_of(text, directory):
     module = sys.modules["edited_program"] = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
     for each in [*vars(module).values()]:
-        if isinstance(each, type) and any(isinstance(one, Method) for one in vars(each).values()):
+        if type(each) is type and any(isinstance(one, Method) for one in vars(each).values()):
             replicated(each)
     return module
 

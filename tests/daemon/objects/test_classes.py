@@ -5,9 +5,11 @@
 import collections
 import logging
 import re
+from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any, ClassVar
 
+import msgspec
 import pytest
 
 from rafterd import GroupError
@@ -147,6 +149,61 @@ def test_plain_instances_share_no_state_with_each_other_or_with_a_group():
     one.limits["a"].append(1)
     assert vars(Child()) == {"accounts": {}, "journal": [], "limits": {"a": []}}
     assert Replica(Bank)(Bank.names) == []
+
+
+@dataclass(slots=True)
+class Slotted:
+    items: list[int] = field(default_factory=list)
+
+    @command
+    def add(self, divisor: int) -> None:
+        self.items.append(0)
+        self.items.append(1 // divisor)
+
+
+class Structured(msgspec.Struct):
+    items: list[int] = []
+    add = Slotted.add
+
+
+@pytest.mark.parametrize("cls", [Slotted, Structured])
+def test_the_class_may_be_a_record_with_slots(cls):
+    call = Replica(cls)
+    call(cls.add, 1)
+    with pytest.raises(ZeroDivisionError):
+        call(cls.add, 0)
+    call.restart()
+    assert call.machine.state == cls([0, 1])
+
+
+class Model:
+    """Has the part of pydantic's interface that rafter uses."""
+
+    model_fields = {"size": None}
+
+    def __init__(self, size):
+        self.size = size
+
+    def model_dump_json(self, **_options):
+        return str(self.size)
+
+    @classmethod
+    def model_validate_json(cls, text):
+        return cls(int(text))
+
+
+class Doubler:
+    @command
+    def double(self, models: list[Model], other: Any = None) -> Model | None:
+        return Model(2 * models[0].size)
+
+
+def test_models_are_arguments_and_results_but_no_state():
+    assert Replica(Doubler)(Doubler.double, [Model(2)]).size == 4
+    with pytest.raises(InvalidArgument, match="`models"):
+        Doubler.double.encode([Model("two")])
+    with pytest.raises(TypeError, match="keep its data in a dataclass"):
+        replicated(type("Keeper", (Doubler,), {"__annotations__": {"kept": list[Model]}}))
 
 
 def test_methods_must_be_plain_and_time_needs_a_group():

@@ -8,8 +8,8 @@ import pytest
 
 from rafterd import GroupFailed
 from rafterd.objects import Unsupported, proxy, replicated
-from rafterd.objects.classes import version_of
 from rafterd.objects.agreements import VersionError
+from rafterd.objects.classes import version_of
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import PRELUDE, Replica, create, module_of
 
@@ -179,6 +179,56 @@ class Next(Till):
     assert (till.machine.query("version"), till(till.cls.current)) == (2, 2)
     with pytest.raises(VersionError, match=r"edited in `self\.upgrade`"):
         till.replay(upgrade("5"))
+
+
+NOTE = "count: int = 1", "count: int = 1\n    notes: list[str] = field(default_factory=list)"
+OPENED = "total: int = 0", "total: int = 0\n    opened: int = 9"
+
+
+def test_fields_with_defaults_are_added_without_a_version(till, edited):
+    till(till.cls.add, {"amount": 1})
+    old, digest, program = till.cls, till.machine.digest(), till.machine.describe_program()
+    for restart in (till.replay, till.restart):
+        restart(edited(NOTE, OPENED))
+        till.settle(program)
+        assert till.machine.digest() == digest
+    with pytest.raises(Unsupported):
+        till(till.cls.add, {"amount": 2, "notes": ["early"]})
+    till.settle()
+    till(till.cls.add, {"amount": 3, "notes": ["late"]})
+    till(old.add, {"amount": 4})
+    for restart in (till.replay, till.restart):
+        restart(till.cls)
+        assert [each.notes for each in till.machine.state.entries] == [[], [], ["late"], []]
+        assert till.machine.state.opened == 9
+    with pytest.raises(VersionError, match="`entries` is"):
+        till.restart(old)
+
+
+@pytest.mark.parametrize("field", ["amount: int\n    tax: int", "amount: int\n    tax: int = 0"])
+def test_a_field_without_a_default_or_before_others_needs_a_version(till, edited, field):
+    with pytest.raises(VersionError, match=r"`entries` is.*@version\(2"):
+        till.restart(edited(("amount: int", field)))
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_a_command_with_an_added_field_works_throughout_the_rollout(nodes, edited):
+    old, new = edited(), edited(NOTE)
+    groups = await create(nodes, replicated(old))
+    await proxy(old, groups[0], timeout=30).add({"amount": 0})
+    for node in (1, 2, 3):
+        await nodes.stop(node)
+        group = await nodes.open(node, replicated(new), how="create_group")
+        await proxy(new, group, timeout=30).add({"amount": node})
+        assert len((await group.check()).equal) == 1
+    await proxy(new, group, timeout=30).add({"amount": 4, "notes": ["a"]})
+
+
+def test_a_lazy_global_is_not_evaluated(edited):
+    lazy = "FEE = 1\nLAZY = type('Lazy', (), {'__class__': property(lambda _: 1 / 0)})()"
+    call = Replica(edited(("FEE = 1", lazy), ("- FEE", "- (LAZY and FEE)")))
+    assert call(call.cls.pay, 100) == 99
 
 
 def test_the_stored_hashes_of_code_do_not_change(edited):

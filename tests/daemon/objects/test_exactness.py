@@ -4,6 +4,7 @@ import contextlib
 import copy
 import dataclasses
 import enum
+import functools
 import random
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
@@ -168,9 +169,14 @@ def test_a_random_class_equals_a_plain_instance_through_failures_and_restarts(se
 @dataclass
 class Noted:
     name: str
+    runs: int = field(default=0, init=False)
 
     def __post_init__(self):
         self.notes = []
+
+    @functools.cached_property
+    def title(self):
+        return self.name.upper()
 
 
 class Calendar:
@@ -217,6 +223,8 @@ def test_a_result_with_sets_keeps_the_order_of_its_dicts():
 
 def test_a_snapshot_fails_for_data_that_is_not_in_a_field():
     call = Replica(Calendar)
+    call.machine.state.noted = Noted("b")
+    assert call.machine.state.noted.title == "B"
     call.restart()
     call.machine.state.noted.notes.append("new")
     with pytest.raises(TypeError, match=r"Calendar.noted .* in `notes` of a Noted"):

@@ -149,6 +149,43 @@ async def test_the_recovery_of_a_replica_that_missed_its_removal_stops_no_other(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_deleted", [False, True])
+@with_nodes
+async def test_the_forced_recovery_of_a_removed_replica_harms_no_member(nodes, is_deleted):
+    one, two, three = await nodes.three()
+    await one.remove(3)
+    await until(lambda: "was removed" in three.status().warning and two.members.voters == (1, 2))
+    await nodes.stop(1, 2, 3)
+    for _ in range(2):
+        recover_groups(nodes.configs[3].data, [1], force=True)
+    three = await nodes.open(3)
+    assert await three.propose(b"5", timeout=30) == 6
+    if is_deleted:
+        await nodes[3].delete_group(1)
+    one, _ = [await nodes.open(n) for n in (1, 2)]
+    await until(lambda: three.status().failure and 3 in nodes[1].runtime.gossip.records(1))
+    assert await one.propose(b"1", timeout=30) == 2
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_a_release_that_adds_a_group_is_rolled_out_node_by_node(nodes):
+    await nodes.three(how="create_group")
+    added = []
+    for node in (1, 2, 3):
+        if added:
+            with pytest.raises(NotExecuted, match="not created yet"):
+                await added[-1].propose(b"100", timeout=0.1)
+            await until(lambda: any("3 to open" in each.status().warning for each in added))
+        await nodes.stop(node)
+        old = await nodes.open(node, how="create_group", wait=False)
+        added.append(await nodes[node].create_group(2, Counter, wait=False))
+        await old.propose(b"1", timeout=30)
+    for count, group in enumerate(added, 1):
+        assert (await group.propose(b"1", timeout=30), group.members.voters) == (count, (1, 2, 3))
+
+
+@pytest.mark.slow
 @with_nodes
 async def test_deleting_a_mistaken_recovery_alone_spares_the_healthy_group(nodes):
     one, two, _ = await three_of_four(nodes)

@@ -1,0 +1,158 @@
+"""Lets the workers of an ASGI server, or any asyncio program of the same user, use a local node."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
+from typing import Any, Final, Self, TypeVar, cast
+
+from rafterd.library.api.calls import in_time, result_before
+from rafterd.library.api.config import check_group
+from rafterd.library.api.errors import GroupError, NodeClosed, NotExecuted
+from rafterd.library.api.group import check_command
+from rafterd.library.api.machine import Result
+from rafterd.library.api.socket_calls import (
+    GRACE_SECONDS,
+    RECEIVE_BYTES,
+    Connections,
+    RemoteGroup,
+    Sending,
+    reply_in,
+    value_in,
+)
+from rafterd.library.api.status import GroupStatus
+
+T = TypeVar("T")
+
+CALLS_MAX: Final = 32
+"""How many calls of a client are in flight, besides waits. The node's connections are limited."""
+
+
+class AsyncNodeClient(Connections):
+    """A `NodeClient` whose calls are awaited. It may be made before a fork and without a loop."""
+
+    def __init__(self, path: Path | str) -> None:
+        super().__init__(path, CALLS_MAX)
+        self._turns = asyncio.Semaphore(CALLS_MAX)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    def group(self, number: int) -> AsyncClientGroup:
+        """Return a group that the node's program opens. Its first call ties it to that group."""
+        check_group(number)
+        return AsyncClientGroup(self, number)
+
+    async def find_group(self, number: int, *, timeout: float = 60.0) -> AsyncClientGroup:
+        """See `Node.find_group`."""
+        await self._request(object, "find_group", None, number=number, timeout=timeout)
+        return self.group(number)
+
+    async def status(self) -> list[GroupStatus]:
+        return await self._request(list[GroupStatus], "status", None)
+
+    async def metrics(self) -> Mapping[str, float]:
+        return await self._request(dict[str, Any], "metrics", None)
+
+    async def _request(
+        self, returns: type[T], name: str, group: RemoteGroup | None, /, **arguments: object
+    ) -> T:
+        sending = Sending(self, name, group, arguments)
+        with contextlib.ExitStack() as held:
+            if name not in ("_next_answer", "find_group"):
+                busy = NotExecuted("no answer in time: too many calls wait")
+                async with in_time(sending.left_seconds, busy):
+                    await self._turns.acquire()
+                held.callback(self._turns.release)
+            connection = await self._send(sending)
+            with sending.receiving(connection):
+                async with asyncio.timeout(sending.left_seconds + GRACE_SECONDS):
+                    reply = await _receive(connection)
+        return sending.result(reply, returns)
+
+    async def _send(self, sending: Sending) -> socket.socket:
+        """Send a request, and return its connection. An incomplete one is never executed."""
+        while True:
+            connection, is_new = sending.connection()
+            try:
+                connection.setblocking(False)
+                async with asyncio.timeout(sending.left_seconds + GRACE_SECONDS):
+                    if is_new:
+                        self._connect(connection)
+                        self._greeted(await _receive(connection))
+                    await asyncio.get_running_loop().sock_sendall(connection, sending.frame())
+            except BaseException as error:  # noqa: BLE001 - it is raised again unless it passes
+                await asyncio.sleep(sending.pause_after(error, connection, is_new))
+            else:
+                return connection
+
+
+class AsyncClientGroup(RemoteGroup):
+    """A group behind an `AsyncNodeClient`, with the guarantees and errors of a `Group`."""
+
+    _client: AsyncNodeClient
+
+    async def status(self) -> GroupStatus:
+        return await self._client._request(GroupStatus, "status", self)
+
+    async def propose(self, command: bytes, *, timeout: float = 5.0) -> Result:
+        """See `Group.propose`."""
+        call = self._client._request(
+            object, "propose", self, command=check_command(command), timeout=timeout
+        )
+        return cast("Result", await call)
+
+    async def read(self, question: object, *, stale: bool = False, timeout: float = 5.0) -> Result:
+        """See `Group.read`."""
+        call = self._client._request(
+            object, "read", self, question=question, stale=stale, timeout=timeout
+        )
+        return cast("Result", await call)
+
+    async def wait_for(
+        self, question: object, condition: Callable[[Any], object] = bool, *, timeout: float = 60.0
+    ) -> Result:
+        """See `Group.wait_for`."""
+        seen, end_seconds = -1, time.monotonic() + timeout
+        while True:
+            seen, answer = await self._client._request(
+                list, "_next_answer", self, question=question, seen=seen, timeout=timeout
+            )
+            if condition(answer):
+                return cast("Result", answer)
+            timeout = end_seconds - time.monotonic()
+            if timeout <= 0:
+                raise NotExecuted("the condition was not met in time")
+
+    async def while_leading(self, task: Callable[[int], Awaitable[T]]) -> T:
+        """See `Group.while_leading`. Of all clients of a node, one at a time runs its task."""
+        client, loop = self._client, asyncio.get_running_loop()
+        while True:
+            with await client._send(Sending(client, "_wait_elected", self, {})) as connection:
+                try:
+                    term = value_in(await _receive(connection), self)
+                    request = Sending(client, "_wait_deposed", self, {"term": term})
+                    await loop.sock_sendall(connection, request.frame())
+                except OSError as error:
+                    raise NodeClosed(f"the node at {client.path} has stopped") from error
+                if results := await result_before(task(term), _wait_deposed(connection)):
+                    return results[0]
+
+
+async def _wait_deposed(connection: socket.socket) -> None:
+    with contextlib.suppress(OSError, GroupError):
+        await _receive(connection)
+
+
+async def _receive(connection: socket.socket) -> list[Any]:
+    data, loop = bytearray(), asyncio.get_running_loop()
+    while (reply := reply_in(data, await loop.sock_recv(connection, RECEIVE_BYTES))) is None:
+        pass
+    return reply
