@@ -1,0 +1,92 @@
+"""Replicated objects of release 0.4.0 are upgraded node by node."""
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from rafterd import GroupError, NodeClient
+from rafterd.objects import LocksState, SyncDict, SyncQueue, proxy
+from tests.cluster import objects_node
+from tests.cluster.objects_node import Ledger
+from tests.cluster.releases import RELEASES, ROOT, packages_of
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
+
+
+def eventually(condition, what):
+    def is_met():
+        with contextlib.suppress(GroupError):
+            return condition()
+        return False
+
+    wait_for(is_met, what, 90)
+
+
+@pytest.mark.timeout(400)
+def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path):
+    old, port = packages_of(RELEASES[4], tmp_path / "old"), free_ports(3)
+    program = shutil.copy(objects_node.__file__, tmp_path)
+    with contextlib.ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))  # for short paths
+        clients = {n: stack.enter_context(NodeClient(directory / f"s{n}")) for n in (1, 2, 3)}
+
+        def start(code, node, *more):
+            process = subprocess.Popen(
+                [sys.executable, program, str(node), str(port), directory, *more], cwd=tmp_path,
+                env=os.environ | {"PYTHONPATH": str(code)}, stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+            )  # fmt: skip
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            return process
+
+        def names(node):
+            return proxy(Ledger, clients[node].group(1), timeout=30).names()
+
+        def check_progress(node):
+            eventually(lambda: len(clients[node].status()) == 4, "the groups are open")
+            eventually(lambda: names(node), "a first entry")
+            count = len(names(node))
+            eventually(lambda: len(names(node)) > count + 3, "the load continues")
+            for group in map(clients[node].group, (1, 2, 3, 4)):
+                assert group.check().equal == [[1, 2, 3]]
+                group.snapshot()
+
+        nodes = {node: start(old, node) for node in clients}
+        workers = [start(old, 1, "old"), start(ROOT, 2, "new")]
+        check_progress(1)
+        for node, code in (1, ROOT), (1, old), (1, ROOT), (2, ROOT), (3, ROOT):
+            nodes[node].communicate()
+            nodes[node] = start(code, node)
+            check_progress(node)
+
+        waiting = LocksState.acquire_or_wait.encode("other", b"me", 1)
+        eventually(lambda: clients[1].group(3).propose(waiting)[0] == 0, "locks have lines")
+        with pytest.raises(KeyError):
+            proxy(Ledger, clients[3].group(1), timeout=30).remove("nothing")
+        done = [json.loads(worker.communicate()[0]) for worker in workers]
+        found, jobs = {*names(3)}, SyncQueue(clients[3].group(4), str, timeout=30)
+        got = {name for each in done for name in each["got"]}
+        while any(jobs.size()):
+            with contextlib.suppress(TimeoutError):
+                got.add((message := jobs.get(timeout=2)).value)
+                jobs.ack(message)
+        assert not any(name.startswith("invalid") for name in found)
+        for each in done:
+            assert {*each["added"]} <= found
+            assert {*each["set"]} <= SyncDict(clients[3].group(2), int, timeout=30).items().keys()
+            assert {*each["put"]} <= got
+            assert each["tokens"] == sorted({*each["tokens"]}) != []
+        assert {*done[0]["tokens"]}.isdisjoint(done[1]["tokens"])
+
+        nodes[3].communicate()
+        start(old, 3)
+        eventually(lambda: clients[3].group(1).status().failure, "the old release stops")
+        assert names(1)
