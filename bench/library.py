@@ -2,8 +2,9 @@
 
 Three nodes replicate a counter, each in a process of its own, and all in one. With rafter it is a
 state machine, and a replicated class as with PySyncObj. The program with the leader
-proposes, one command after the other, and 100 at once. What rafter acknowledges is on the
-disks of a majority; PySyncObj keeps its log in memory, as it does by default. Then it is measured
+proposes, one command after the other, and 100 and 1,000 at once. What rafter acknowledges is on the
+disks of a majority; PySyncObj keeps its log in memory, as it does by default. It sends on
+timers, so it also runs with short ones. Then it is measured
 what a thousand groups take in which nothing happens, and what a small simulation takes.
 """
 
@@ -31,11 +32,15 @@ from tests.daemon.testing.faulty import Store, commands
 from tests.support.ports import free_ports
 
 MACHINE, CLASS = "rafter machine", "rafter class"
+PYSYNCOBJ: dict[str, dict[str, float]] = {
+    "PySyncObj": {},
+    "PySyncObj, 1 ms timers": {"autoTickPeriod": 0.001, "appendEntriesPeriod": 0.001},
+}
 NODES = 3
 ALL = 0
 """Stands for all nodes, in one process."""
 APART = range(NODES, 0, -1)
-AT_ONCE = 100
+AT_ONCE = (1, 100, 1000)
 WARM_UP_SECONDS = 1.0
 IDLE_GROUPS = 1000
 SETTLE_SECONDS = 25.0
@@ -92,7 +97,7 @@ async def run_rafter(
         add = proxy(CounterClass, group).add if kind == CLASS else partial(group.propose, b"1")
         if group.leader != 1:
             await group.transfer(1)
-        for at_once in (1, AT_ONCE):
+        for at_once in AT_ONCE:
             await propose(add, at_once, WARM_UP_SECONDS)
             began, used = time.monotonic(), time.process_time()
             report(at_once, await propose(add, at_once, seconds), began, used)
@@ -137,14 +142,19 @@ async def idle(number: int, first_port: int, directory: Path, seconds: float) ->
         await asyncio.to_thread(sys.stdin.read)
 
 
-def run_pysyncobj(number: int, first_port: int, seconds: float) -> None:
+def run_pysyncobj(kind: str, number: int, first_port: int, seconds: float) -> None:
     """Do as `run_rafter` does, with PySyncObj and its own thread; ALL is `run_rafter_alone`."""
-    from pysyncobj import SyncObj, replicated
+    from pysyncobj import SyncObj, SyncObjConf, replicated
 
     class Replicated(SyncObj):  # type: ignore[misc]  # it has no types
         def __init__(self, number: int) -> None:
             nodes = [f"127.0.0.1:{first_port + node}" for node in range(1, NODES + 1)]
-            super().__init__(nodes.pop(number - 1), nodes)
+            # The first node campaigns first, so that the leader makes the calls, as with rafter.
+            patience = {} if number == 1 else {"raftMinTimeout": 8.0, "raftMaxTimeout": 9.0}
+            settings = SyncObjConf(
+                connectionRetryTime=0.1, connectionTimeout=10, **PYSYNCOBJ[kind], **patience
+            )
+            super().__init__(nodes.pop(number - 1), nodes, settings)
             self.value = 0
 
         @replicated  # type: ignore[untyped-decorator]
@@ -158,7 +168,7 @@ def run_pysyncobj(number: int, first_port: int, seconds: float) -> None:
         sys.stdin.read()
         return
     counter.waitReady()
-    for at_once in (1, AT_ONCE):
+    for at_once in AT_ONCE:
         done = 0
         room = threading.Semaphore(at_once)
 
@@ -250,13 +260,13 @@ def main() -> None:
         asyncio.run(run(options.node, options.port, directory, options.seconds))
         return
     if options.worker:
-        run_pysyncobj(options.node, options.port, options.seconds)
+        run_pysyncobj(options.worker, options.node, options.port, options.seconds)
         return
     kinds = [MACHINE, CLASS]
     if importlib.util.find_spec("pysyncobj") is None:
         print("without PySyncObj: .venv/bin/pip install pysyncobj")
     else:
-        kinds.append("PySyncObj")
+        kinds += PYSYNCOBJ
     found: dict[tuple[str, int, int], list[tuple[float, float]]] = {}
     for _ in range(options.rounds):
         for nodes in (APART, [ALL]):

@@ -36,7 +36,7 @@ class Counter:
 async def run(me):
     config = NodeConfig(node_id=me, peers=PEERS, data=Path(f"data/counter-{me}"))
     async with Node(config) as node:
-        counter = await node.open_group(1, Counter)
+        counter = await node.create_group(1, Counter)
         print(f"node {me} added 5:", await counter.propose(b"5", timeout=30))
         while await counter.read("value") < 5 * len(PEERS):
             await asyncio.sleep(0.1)  # the others are about to add theirs

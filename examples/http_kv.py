@@ -50,7 +50,7 @@ def make_app(me):
     async def lifespan(app):
         config = NodeConfig(node_id=me, peers=PEERS, data=Path(f"data/http-{me}"))
         async with Node(config) as node:
-            app.state.group = await node.open_group(1, Values)
+            app.state.group = await node.create_group(1, Values, wait=False)
             yield
 
     async def handle(request):

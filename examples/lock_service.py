@@ -81,7 +81,7 @@ class Lock:
 async def run(me):
     config = NodeConfig(node_id=me, peers=PEERS, data=Path(f"data/locks-{me}"))
     async with Node(config) as node:
-        locks = await node.open_group(1, Locks)
+        locks = await node.create_group(1, Locks)
         async with Lock(locks, "printer", f"node {me}", seconds=10) as token:
             print(f"node {me} has the lock, token {token}", flush=True)
             await asyncio.sleep(0.2)

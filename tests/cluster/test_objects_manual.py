@@ -26,19 +26,22 @@ def test_the_example_of_the_readme_runs_on_three_nodes(tmp_path):
     program, count = re.subn(r":738(\d)", lambda at: f":{first + int(at[1]) - 1}", program)
     assert count == 3
     (tmp_path / "program.py").write_text(program, "utf-8")
-    nodes = [
-        subprocess.Popen(
-            [sys.executable, "-u", "program.py", node], cwd=tmp_path, text=True,
-            stdout=subprocess.PIPE,
-        )
-        for node in "123"
-    ]  # fmt: skip
-    try:
-        assert sorted(node.stdout.readline() for node in nodes) == ["1\n", "2\n", "3\n"]
-    finally:
-        for node in nodes:
-            node.kill()
-            node.communicate()
+    for expected in (["1\n", "2\n", "3\n"], ["4\n", "5\n", "6\n"]):
+        nodes = [
+            subprocess.Popen(
+                [sys.executable, "-u", "program.py", node], cwd=tmp_path, text=True,
+                stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+            )
+            for node in "123"
+        ]  # fmt: skip
+        try:
+            assert sorted(node.stdout.readline() for node in nodes) == expected
+        finally:
+            for node in nodes:
+                node.kill()
+            errors = [node.communicate()[1] for node in nodes]
+        assert "cannot connect" not in "".join(errors)
+    assert sum(each.stat().st_size for each in (tmp_path / "data" / "1").rglob("*")) < 20 << 20
 
 
 @pytest.mark.long
