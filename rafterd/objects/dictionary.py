@@ -273,7 +273,7 @@ class _Client(Generic[V]):
             try:
                 return await self.link.call(DictState.position, revision)
             except GroupError as error:
-                if not self.link.is_restart(error):
+                if not self.link.may_pass(error):
                     raise
             await self.link.sleep(RETRY_SECONDS)
 

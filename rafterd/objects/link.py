@@ -77,11 +77,8 @@ class Link:
 
     def may_pass(self, error: GroupError) -> bool:
         """Tell whether a call has only lacked an answer, so that a wait should continue."""
-        return self.is_restart(error) or type(error) in (NotExecuted, OutcomeUnknown)
-
-    def is_restart(self, error: GroupError) -> bool:
-        """Tell whether a call has failed because the node behind a client is restarting."""
-        return isinstance(self.group, RemoteGroup) and self.group._is_restart(error)
+        is_restart = isinstance(self.group, RemoteGroup) and self.group._is_restart(error)
+        return is_restart or type(error) in (NotExecuted, OutcomeUnknown)
 
     async def call_once(self, method: Method[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call a command, and raise Unsupported at once."""

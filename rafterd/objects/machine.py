@@ -281,7 +281,9 @@ class ObjectMachine:
                 f"`upgrade` of {agreed.name} had another outcome here than on the leader: make it "
                 "deterministic, and restart or rebuild this replica"
             )
-        progress.is_unsettled, progress.outcomes = False, 0
+        progress.is_unsettled = False
+        if (rules := agreement.rules) and terms.rules and rules.program != terms.rules.program:
+            progress.outcomes = 0  # a harmless edit may replay a failed call without failing
         if agreed is terms.active:
             had_rules = terms.rules is not None
             terms.adopt(agreement, terms.used, terms.count + 1)

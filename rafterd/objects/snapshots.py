@@ -29,7 +29,7 @@ class Progress(msgspec.Struct):
     calls: int = 0
     """How many commands and timers have run."""
     outcomes: int = 0
-    """A hash of the numbers of those that were undone since the last agreement."""
+    """A hash of the numbers of those that were undone since the members' code last changed."""
     timer_failures: int = 0
     upgrade_failures: int = 0
     upgrade_seconds: float = 0.0

@@ -23,6 +23,8 @@ from rafterd.objects import (
     UndecodableValue,
     Unsupported,
     lines,
+    link,
+    waiting,
 )
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import Replica, create
@@ -98,6 +100,8 @@ def test_there_are_no_lines_while_a_member_runs_the_old_release():
 def _no_polling(monkeypatch):
     monkeypatch.setattr(observer, "WAIT_SECONDS", 1000)
     monkeypatch.setattr(lines, "TURN_SECONDS", 100)
+    monkeypatch.setattr(link, "WAIT_SECONDS_MAX", 1000)
+    monkeypatch.setattr(waiting, "LEAVE_SECONDS", 30)
 
 
 def waiters(nodes):
@@ -141,7 +145,7 @@ async def test_consumers_and_watches_are_woken_by_the_entry(nodes):
     for _ in range(3):
         tasks.append(asyncio.create_task(jobs.get()))
         await until(lambda: waiters(nodes) == len(tasks))
-    async with asyncio.timeout(9):  # a wait is repeated after ten seconds
+    async with asyncio.timeout(waiting.CONFIRM_SECONDS / 2):
         for number, task in enumerate(tasks):
             await jobs.put(number)
             assert (await task).value == number
