@@ -34,6 +34,8 @@ RETRY_SECONDS: Final = 0.02
 RETRY_SECONDS_MAX: Final = 0.5
 WAIT_SECONDS_MAX: Final = 10.0
 POLL_SECONDS: Final = 0.1
+WAKE_ITERATIONS: Final = 4
+"""How many iterations of the loop a waiter may wake later than the caller whose entry wakes it."""
 
 
 def finish(coroutine: Coroutine[Any, Any, R]) -> R:
@@ -150,6 +152,15 @@ class Link:
             await self.sleep(RETRY_SECONDS)
             return None
         return method.decode(reply)
+
+    async def yield_to_waiters(self) -> None:
+        """Let a waiter on this loop, which the last command has woken, send its command first.
+
+        Otherwise the caller's next command starts a disk sync, and the waiter needs the one after.
+        """
+        if isinstance(self.group, Group):
+            for _ in range(WAKE_ITERATIONS):
+                await asyncio.sleep(0)
 
     async def sleep(self, seconds: float) -> None:
         if self.is_blocking:

@@ -193,7 +193,9 @@ async def _renew(link: Link, lease: Lease) -> None:
 
 async def _release(link: Link, lease: Lease) -> bool:
     lease._has_ended = True
-    return await link.call(LocksState.release, lease.name, lease.token)
+    was_held = await link.call(LocksState.release, lease.name, lease.token)
+    await link.yield_to_waiters()
+    return was_held
 
 
 async def _leave(link: Link, lease: Lease) -> None:

@@ -136,6 +136,19 @@ async def test_waiters_get_a_lock_in_order_and_those_that_give_up_delay_nobody(n
 
 @pytest.mark.usefixtures("_no_polling")
 @with_nodes
+async def test_the_next_waiter_is_not_behind_the_next_command_of_the_last_holder(nodes):
+    locks = Locks(await nodes.open(1, Locks.machine, (1,)), timeout=30)
+    lease = await locks.acquire("a", ttl=1000)
+    following = asyncio.create_task(locks.acquire("a", ttl=1000))
+    await until(lambda: waiters(nodes) == 1)
+    await locks.renew(lease)
+    await locks.release(lease)
+    other = await locks.acquire("b", ttl=1000)
+    assert (await following).token < other.token
+
+
+@pytest.mark.usefixtures("_no_polling")
+@with_nodes
 async def test_consumers_and_watches_are_woken_by_the_entry(nodes):
     jobs, tasks = Queue((await create(nodes, Queue.machine, (1,)))[0], int, timeout=30), []
     numbers = Dict(await nodes[1].create_group(2, Dict.machine), int, timeout=30)
