@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import time
 from collections.abc import Callable
 from typing import Any, Final
@@ -16,6 +17,7 @@ JOURNAL_BYTES_MIN: Final = 256 << 10
 JOURNAL_BYTES_PER_SECOND: Final = 64 << 20
 """Per second of copying, so that the journal needs no more memory than the checkpoint."""
 CALL_BYTES: Final = 200
+FREED_ITEMS: Final = 1024
 
 
 class Journal:
@@ -64,6 +66,13 @@ class Journal:
         """Revert the changes that were not recorded. Raises if a recorded call now fails."""
         assert self._checkpoint is not None, "it was ready"
         state = self._state
+        # Free the changed state first, so that there are never three copies, and in steps.
+        garbage = gc.get_referents(*attributes_of(state).values())
+        for name in [*attributes_of(state)]:
+            set_attribute(state, name, None)
+        while len(garbage) > FREED_ITEMS:
+            yield
+            del garbage[-FREED_ITEMS:]
         attributes = yield from Copier().copy((yield from self._checkpoint.finish()))
         for name in attributes_of(state).keys() - attributes.keys():
             object.__delattr__(state, name)
