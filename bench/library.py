@@ -240,11 +240,28 @@ def simulation_cpu_seconds() -> float:
     return sum(os.times()[:4]) - sum(before[:4])
 
 
+def print_table(found: dict[tuple[str, int, int], list[tuple[float, float]]]) -> None:
+    """Print the medians, and the range of each rate as a multiple of the class's in its round."""
+    print("| | processes | at once | proposals/s | CPU µs | ratio | lowest | highest |")
+    print("|---|" + "---:|" * 7)
+    for (kind, processes, at_once), results in found.items():
+        rate, cpu = (statistics.median(values) for values in zip(*results, strict=True))
+        pairs = zip(results, found[CLASS, processes, at_once], strict=False)
+        ratios = [one[0] / other[0] for one, other in pairs]
+        print(
+            f"| {kind} | {processes} | {at_once} | {rate:,.0f} | {cpu:,.0f} "
+            f"| {statistics.median(ratios):.2f} | {min(ratios):.2f} | {max(ratios):.2f} |"
+        )
+
+
 def main() -> None:
     """Measure both in turns, and print a table."""
     parser = argparse.ArgumentParser(prog="python -m bench library", description=__doc__)
     parser.add_argument("--seconds", type=float, default=5.0, help="of each measurement")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument(
+        "--brief", action="store_true", help="only the class and PySyncObj, on three processes"
+    )
     parser.add_argument("--worker", help=argparse.SUPPRESS)
     parser.add_argument("--node", type=int, help=argparse.SUPPRESS)
     parser.add_argument("--port", type=int, help=argparse.SUPPRESS)
@@ -262,21 +279,20 @@ def main() -> None:
     if options.worker:
         run_pysyncobj(options.worker, options.node, options.port, options.seconds)
         return
-    kinds = [MACHINE, CLASS]
+    kinds = [CLASS] if options.brief else [MACHINE, CLASS]
     if importlib.util.find_spec("pysyncobj") is None:
         print("without PySyncObj: .venv/bin/pip install pysyncobj")
     else:
         kinds += PYSYNCOBJ
     found: dict[tuple[str, int, int], list[tuple[float, float]]] = {}
     for _ in range(options.rounds):
-        for nodes in (APART, [ALL]):
+        for nodes in [APART] if options.brief else [APART, [ALL]]:
             for kind in kinds:
                 for at_once, result in measure(kind, nodes, options.seconds).items():
                     found.setdefault((kind, len(nodes), at_once), []).append(result)
-    print("| | processes | at once | proposals/s | CPU µs |\n|---|---:|---:|---:|---:|")
-    for (kind, processes, at_once), results in found.items():
-        rate, cpu = (statistics.median(values) for values in zip(*results, strict=True))
-        print(f"| {kind} | {processes} | {at_once} | {rate:,.0f} | {cpu:,.0f} |")
+    print_table(found)
+    if options.brief:
+        return
     ((rate, cpu),) = measure("idle", APART, options.seconds).values()
     print(f"{IDLE_GROUPS} idle groups take {cpu * rate / 1e4:.1f} % of a core on each node")
     simulation_cpu_seconds()  # all is loaded then
