@@ -244,3 +244,15 @@ def test_set_with_get_does_not_pile_up_replies_for_a_client_that_does_not_read(n
         client.send(request(b"SET", b"key", b"", b"NX", b"get") * 150 + request(b"INCR", b"end"))
         wait_for(lambda: admin.info()["evicted_clients"], "it is disconnected")
     assert admin.get("end") is None
+
+
+def test_a_stalled_subscriber_costs_clients_with_small_backlogs_nothing(node, admin):
+    admin.config_set("maxmemory-clients", "8mb")
+    with raw_clients(node, 2) as (small, subscriber):
+        small.command(b"MULTI")
+        small.command(b"SET", b"key", VALUE * 10)
+        subscriber.command(b"SUBSCRIBE", b"news")
+        for _ in range(180):
+            admin.publish("news", VALUE * 10)
+        wait_for(lambda: admin.info()["evicted_clients"], "the subscriber is disconnected")
+        assert small.command(b"EXEC") == b"*1\r\n" + OK

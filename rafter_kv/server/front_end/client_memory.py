@@ -277,12 +277,15 @@ class ClientMemory:
     def _evict(self, kept_bytes: int, is_flooded: bool) -> None:
         """Close the largest stalled clients until there is room, or they hold only so much."""
         stalled: list[MemoryHolder] = []
+        shared_bytes = 0
         for connection in self._polled:
             seconds = _FLOOD_SECONDS if is_flooded and connection.message_bytes else STALL_SECONDS
             if connection.stalled_seconds >= seconds and not connection.is_protected:
                 stalled.append(connection)
             else:
                 kept_bytes += connection.counted_bytes
+                shared_bytes = max(shared_bytes, connection.message_bytes)
+        kept_bytes += shared_bytes
         message_bytes = 0  # of those closed: freed a little later, unless they are shared
         for connection in sorted(stalled, key=_backlog_bytes, reverse=True):
             size_bytes, free_bytes = _backlog_bytes(connection), self.free_bytes

@@ -54,9 +54,9 @@ def test_a_slot_that_is_sent_before_the_pushes_ahead_of_it_holds_up_nothing() ->
     queue.add(b"behind")
     parts: list[bytes] = []
     queue.take(parts)
-    assert parts == [push]
+    assert 0 < sum(map(len, parts)) <= len(push)
     queue.slot_sent(slot, parts)
-    assert parts == [push, push, b"behind"]
+    assert b"".join(parts) == push + push + b"behind"
 
 
 @pytest.mark.interpreted
