@@ -12,11 +12,7 @@ from collections.abc import Iterable
 from typing import Any, Final, cast
 
 from rafter_kv.resp.reply_encoding import memory_bytes
-from rafter_kv.server.front_end.client_memory import (
-    WINDOW_BYTES,
-    ClientMemory,
-    MemoryHolder,
-)
+from rafter_kv.server.front_end.client_memory import WINDOW_BYTES, ClientMemory, MemoryHolder
 from rafterd.kv_service.detours import MovedCommands
 from rafterd.multiraft.engine.interfaces import Buggify
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
@@ -97,7 +93,8 @@ class DeferredReads:
                 final.append(at)
             if waiting and id(commands[at]) in waiting:
                 size_bytes = waiting.pop(id(commands[at]))[1]
-                source.expect(size_bytes)
+                source.expected_bytes += size_bytes
+                self.memory.measure(source)
                 outbound.granted_bytes += size_bytes
                 granted.append(at)
         if len(final) < len(slots):
@@ -106,18 +103,14 @@ class DeferredReads:
             if self._buggify("router.small_replies"):
                 size_bytes = 1
             outbound.limit = ReplyLimit(size_bytes, total_bytes, final + granted)
-            outbound.final_positions = final
+            outbound.final_positions = set(final) if final else ()
 
-    def requeue(
-        self, outbound: OutboundBatch, results: list[Any], now_seconds: float
-    ) -> set[int] | None:
+    def requeue(self, outbound: OutboundBatch, results: list[Any], now_seconds: float) -> set[int]:
         """Queue the reads that an answered batch has deferred again; return their positions."""
-        if not any(is_deferred(result) for result in results):
-            return None
-        marked = {at for at, result in enumerate(results) if is_deferred(result)}
-        marked -= {*outbound.final_positions}
+        final = outbound.final_positions
+        marked = {at for at, each in enumerate(results) if is_deferred(each) and at not in final}
         if not marked:
-            return None
+            return marked
         if any(results[at].startswith(_DROPPED) for at in marked):
             self._retry_seconds = now_seconds + _RETRY_SECONDS
         again, positions = MovedCommands(now_seconds), set[int]()
@@ -155,18 +148,22 @@ class DeferredReads:
                 continue
             wanted_bytes = granted.get(source, 0) + size_bytes
             has_turn = has_turn and total_bytes < BATCH_REPLY_BYTES
-            if has_turn and (is_urgent or source.may_receive(wanted_bytes)):
+            if has_turn and (is_urgent or self._has_room(source, wanted_bytes)):
                 granted[source], total_bytes = wanted_bytes, total_bytes + size_bytes
             else:
                 ends[source] = at
         is_sent = [at < ends.get(slot.source, at + 1) for at, slot in enumerate(route.slots)]
         return route.move_to_front(is_sent, now_seconds)
 
+    def _has_room(self, source: MemoryHolder, size_bytes: int) -> bool:
+        is_ready = not (source.state.is_gone or source.is_behind)
+        return is_ready and self.memory.admits(source, size_bytes)
+
     def abandoned_in(self, route: Route) -> list[bool]:
         """Return which commands of a queue are deferred reads that no client waits for."""
         return [
-            id(command) in self.waiting and cast("MemoryHolder", route.slots[at].source).is_gone
-            for at, command in enumerate(route.commands)
+            id(command) in self.waiting and cast("MemoryHolder", slot.source).state.is_gone
+            for command, slot in zip(route.commands, route.slots, strict=True)
         ]
 
     def keep_only(self, routes: Iterable[Route]) -> None:
@@ -177,16 +174,10 @@ class DeferredReads:
 
 def would_overtake(route: Route) -> bool:
     """Return whether the next batch has a connection with a read in flight that may be deferred."""
-    limited = [each for each in route.outstanding if each.limit is not None]
-    if not limited:
-        return False
     count = (route.units[0][0] or 1) if route.units else BATCH_COMMANDS_MAX
     sources = {slot.source for slot in route.slots[:count]}
-    return any(not sources.isdisjoint(_readers(each)) for each in limited)
-
-
-def _readers(outbound: OutboundBatch) -> set[object]:
-    if outbound.readers is None:
-        fixed = set(outbound.final_positions)
-        outbound.readers = {x.source for at, x in enumerate(outbound.slots) if at not in fixed}
-    return outbound.readers
+    for each in route.outstanding:
+        for at, slot in enumerate(each.slots if each.limit is not None else []):
+            if slot.source in sources and at not in each.final_positions:
+                return True
+    return False

@@ -21,6 +21,12 @@ RESERVE_BYTES_MIN: Final = 16 << 20
 STANDING_BYTES_MIN: Final = 64 << 20
 """The default quota holds at least 130,000 subscriptions."""
 CONFIGURED_BYTES_MIN: Final = 128 << 10
+_ALL: Final = (Counter.MEMORY_USED_BYTES, Counter.MEMORY_CLIENTS_BYTES)
+_NO_BACKLOG: Final = (
+    Counter.MEMORY_USED_BYTES,
+    Counter.CLIENT_STANDING_BYTES,
+    Counter.TRACKING_BYTES,
+)
 
 
 class ClientBudget:
@@ -54,9 +60,8 @@ class ClientBudget:
 
     def poll(self, now_seconds: float) -> None:
         """Follow the size of the data, and enforce the budget. Call it ten times a second."""
-        self._exchange()
         self._set_limits()
-        self._memory.poll(now_seconds, self._shared.shards)
+        self._memory.poll(now_seconds)
         self._exchange()
         self._counters[Counter.CLIENTS_EVICTED_TOTAL] = self._memory.evicted_total
 
@@ -67,23 +72,24 @@ class ClientBudget:
 
     def free_bytes(self) -> int:
         """Return what the data and the clients leave below the node's and the shard's limit."""
-        used_bytes, own_bytes = self._used_bytes()
-        shard_bytes = self._counters[Counter.MEMORY_SHARD_SAFE_BYTES] or UNLIMITED
-        return min(self._node_bytes() - used_bytes, shard_bytes - own_bytes)
+        self._exchange()
+        return min([top - used for top, used in self._usage(self._node_bytes(), *_ALL)])
 
     def _spare_bytes(self) -> int:
         """See `ClientMemory`. A cache is always at `maxmemory`, and must still delete its keys."""
-        counters, (used_bytes, own_bytes) = self._counters, self._used_bytes()
-        return min(
-            _room(counters[Counter.MEMORY_SAFE_BYTES] or UNLIMITED, used_bytes),
-            _room(counters[Counter.MEMORY_SHARD_SAFE_BYTES] or UNLIMITED, own_bytes),
-        )
+        return self._room(self._counters[Counter.MEMORY_SAFE_BYTES] or UNLIMITED, *_ALL)
 
-    def _used_bytes(self) -> tuple[int, int]:
-        """Return the memory of data and clients, in the node and in this shard."""
-        self._exchange()
-        parts = Counter.MEMORY_USED_BYTES, Counter.MEMORY_CLIENTS_BYTES
-        return sum(map(self._shared.total, parts)), sum([self._counters[each] for each in parts])
+    def _usage(self, node_bytes: int, *kinds: CounterId) -> list[tuple[int, int]]:
+        """Return the limit and the usage of some kinds of memory, for the node and this shard."""
+        own, shard_bytes = self._counters, self._counters[Counter.MEMORY_SHARD_SAFE_BYTES]
+        return [
+            (node_bytes, sum(map(self._shared.total, kinds))),
+            (shard_bytes or UNLIMITED, sum([own[each] for each in kinds])),
+        ]
+
+    def _room(self, node_bytes: int, *kinds: CounterId) -> int:
+        usage = self._usage(node_bytes, *kinds)
+        return min([max(top - used, top // 8, RESERVE_BYTES_MIN) for top, used in usage])
 
     def _exchange(self) -> None:
         memory, tracked, counters = self._memory, self._tracked_keys, self._counters
@@ -103,28 +109,18 @@ class ClientBudget:
     def _node_bytes(self) -> int:
         return self._maxmemory_bytes or self._counters[Counter.MEMORY_SAFE_BYTES] or UNLIMITED
 
-    def _default_bytes(self, *kinds: CounterId) -> int:
-        """Return what some kinds of memory leave of the node's and the shard's limit."""
-        counters = self._counters
-        limit_bytes = _room(self._node_bytes(), sum(map(self._shared.total, kinds)))
-        if shard_bytes := counters[Counter.MEMORY_SHARD_SAFE_BYTES]:
-            own_bytes = _room(shard_bytes, sum([counters[each] for each in kinds]))
-            limit_bytes = min(limit_bytes, own_bytes + self._memory.other_backlog_bytes)
-        return limit_bytes
-
     def _set_limits(self) -> None:
         memory, tracked = self._memory, self._tracked_keys
+        self._exchange()
         budget_bytes = self._configured_bytes or self._node_bytes() * self._percent // 100
         memory.is_configured = budget_bytes > 0
         if memory.is_configured:
             budget_bytes = max(budget_bytes, CONFIGURED_BYTES_MIN)
             memory.limit_bytes = memory.standing_bytes_max = budget_bytes
         else:
-            budget_bytes = self._default_bytes(Counter.MEMORY_USED_BYTES)
+            budget_bytes = self._room(self._node_bytes(), Counter.MEMORY_USED_BYTES)
             memory.standing_bytes_max = max(budget_bytes, STANDING_BYTES_MIN)
-            memory.limit_bytes = self._default_bytes(
-                Counter.MEMORY_USED_BYTES, Counter.CLIENT_STANDING_BYTES, Counter.TRACKING_BYTES
-            )
+            memory.limit_bytes = self._room(self._node_bytes(), *_NO_BACKLOG)
         self._counters[Counter.CLIENT_BUDGET_BYTES] = budget_bytes
         tracked.keys_max = self._share(self._keys_max, Counter.TRACKED_KEYS)
         tracked.bytes_max = self._share(budget_bytes // 2, Counter.TRACKING_BYTES)
@@ -132,7 +128,3 @@ class ClientBudget:
     def _share(self, limit: int, counter: CounterId) -> int:
         """Return what the other shards leave of a limit, but at least an equal part."""
         return max(limit - self._others(counter), limit // self._shared.shards)
-
-
-def _room(limit_bytes: int, used_bytes: int) -> int:
-    return max(limit_bytes - used_bytes, limit_bytes // 8, RESERVE_BYTES_MIN)

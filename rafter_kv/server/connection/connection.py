@@ -81,7 +81,6 @@ class RespConnection(ClientConnection):
         "_block_timer",
         "_clients",
         "_dispatcher",
-        "_expected_bytes",
         "_flow",
         "_held_error",
         "_is_flush_scheduled",
@@ -115,7 +114,6 @@ class RespConnection(ClientConnection):
         )
         self._unmeasured_bytes = self._watched_bytes = 0
         self._parsed_bytes = self._written_bytes = 0
-        self._expected_bytes = 0  # of deferred reads, until their replies are in a slot
         self._loop: asyncio.AbstractEventLoop | None = None
         self._key_bytes_max = limits.key_bytes_max
         self.is_checked = front_end.feature_level < FEATURE_LEVEL
@@ -162,6 +160,10 @@ class RespConnection(ClientConnection):
             return watch is not None and watch.has_unread_input()
         return not flow.is_blocked and self._has_work() and self.blocked is None
 
+    @property
+    def is_behind(self) -> bool:
+        return self._flow.is_behind
+
     def _must_send(self) -> bool:
         """Return whether its backlog cannot shrink unless the client sends more."""
         return self._flow.is_buffering or not (self._flow.is_blocked or self._has_work())
@@ -180,7 +182,7 @@ class RespConnection(ClientConnection):
             + COMMAND_BYTES * (len(dispatcher.held) + replies.commands)
             + (0 if self.queued is None else self.queued.size_bytes)
             + replies.request_bytes
-            + self._expected_bytes
+            + self.expected_bytes
             + replies.reply_bytes
             + flow.buffered_bytes,
             0 if replies.pushes is None else replies.pushes.count(),
@@ -201,17 +203,8 @@ class RespConnection(ClientConnection):
             flow.pause()
         elif lacked:
             flow.resume_if_free(part=1)
-        if self._dispatcher.can_use_window:
+        if HoldReason.WINDOW in self.state.holds and flow.may_dispatch:
             self._event_loop().call_soon(self._dispatcher.use_window)
-
-    def may_receive(self, size_bytes: int) -> bool:
-        return not (self.is_gone or self._flow.is_behind) and self._clients.memory.admits(
-            self, size_bytes
-        )
-
-    def expect(self, size_bytes: int) -> None:
-        self._expected_bytes += size_bytes
-        self._note_change(size_bytes)
 
     def cut_off(self, reason: str) -> None:
         self.quit()
@@ -495,7 +488,7 @@ class RespConnection(ClientConnection):
     def slot_completed(self, slot: ReplySlot) -> None:
         if self._dispatcher.reopens(self, slot):
             return
-        replies, self._expected_bytes = self._replies, 0
+        replies, self.expected_bytes = self._replies, 0
         replies.count_completed(slot)
         if replies.slots and replies.slots[0] is slot and not self._flow.is_blocked:
             self._schedule_flush()
@@ -508,7 +501,7 @@ class RespConnection(ClientConnection):
 
     def slot_advanced(self, slot: ReplySlot) -> None:
         if slot in self._replies.slots:  # and not the slot of a MULTI
-            self._expected_bytes = 0
+            self.expected_bytes = 0
             self._replies.count_incomplete(slot)
             self._note_change(slot.held_bytes)
             self._schedule_flush()

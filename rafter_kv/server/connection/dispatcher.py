@@ -218,11 +218,6 @@ class CommandDispatcher:
             self._act_if_answered()
         self.use_window()
 
-    @property
-    def can_use_window(self) -> bool:
-        """Whether commands wait for the window, and that has room."""
-        return self._window_hold is not None and self._flow.may_dispatch
-
     def use_window(self) -> None:
         """Dispatch the commands that wait for the window, if that has room."""
         hold = self._window_hold

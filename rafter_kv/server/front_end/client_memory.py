@@ -20,7 +20,7 @@ from typing import Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
-from rafter_kv.server.front_end.connection_state import Client, ConnectionState, Stage
+from rafter_kv.server.front_end.connection_state import ConnectionState, Stage
 from rafter_kv.server.front_end.message_hub import Subscriber
 
 OVER_QUOTA: Final = (
@@ -54,8 +54,8 @@ class MemoryHolder(Subscriber):
     """A connection, as seen by the budget. `ClientMemory` owns the figures."""
 
     __slots__ = (
-        "counted_bytes", "is_protected", "message_bytes", "progress_bytes", "stalled_seconds",
-        "standing_bytes", "state",
+        "counted_bytes", "expected_bytes", "is_protected", "message_bytes", "progress_bytes",
+        "stalled_seconds", "standing_bytes", "state",
     )  # fmt: skip
 
     def __init__(self, answers_for_shard: bool) -> None:
@@ -64,6 +64,8 @@ class MemoryHolder(Subscriber):
         self.counted_bytes = 0
         """Its backlog without `message_bytes`, which it may share with others."""
         self.message_bytes = self.standing_bytes = 0
+        self.expected_bytes = 0
+        """The replies to deferred reads that were sent again, until they are in a slot."""
         self.progress_bytes = 0
         """`moved_bytes` when `stalled_seconds` was last 0."""
         self.stalled_seconds = 0.0
@@ -81,16 +83,8 @@ class MemoryHolder(Subscriber):
         raise NotImplementedError
 
     @property
-    def is_gone(self) -> bool:
-        """Whether nobody will read its replies."""
-        return self.state.stage is Stage.CLOSED or self.state.client is Client.GONE
-
-    def may_receive(self, size_bytes: int) -> bool:
-        """Return whether it has room for the replies to deferred reads now."""
-        raise NotImplementedError
-
-    def expect(self, size_bytes: int) -> None:
-        """Reserve memory for the reply to a deferred read that is being sent."""
+    def is_behind(self) -> bool:
+        """Whether the client has to read before it gets more replies."""
         raise NotImplementedError
 
     def measure_memory(self) -> tuple[int, int, int]:
@@ -106,14 +100,6 @@ class MemoryHolder(Subscriber):
         raise NotImplementedError
 
 
-def _alone() -> None:
-    """Do nothing: there are no other shards."""
-
-
-def _unlimited() -> int:
-    return UNLIMITED
-
-
 class ClientMemory:
     """One shard's part of the budget. Without an owner that sets limits, it only counts."""
 
@@ -124,9 +110,9 @@ class ClientMemory:
         """Whether `maxmemory-clients` sets the limit. Otherwise one client alone may exceed it."""
         self.backlog_bytes = self.standing_bytes = 0
         self.other_backlog_bytes = self.other_standing_bytes = 0
-        self.exchange: Callable[[], None] = _alone
+        self.exchange: Callable[[], None] = lambda: None
         """Publishes the figures of this shard, and updates those of the others."""
-        self.spare_bytes: Callable[[], int] = _unlimited
+        self.spare_bytes: Callable[[], int] = lambda: UNLIMITED
         """Returns the memory that the machine has for a short time, even beyond `maxmemory`."""
         self.evicted_total = 0
         self._polled: dict[MemoryHolder, None] = {}
@@ -150,6 +136,8 @@ class ClientMemory:
 
     def measure(self, connection: MemoryHolder) -> None:
         """Count what a connection holds now, and have it `regulate` itself."""
+        if connection.state.stage is Stage.CLOSED:
+            return
         before = _backlog_bytes(connection)
         self._count(connection, connection.measure_memory())
         size_bytes = _backlog_bytes(connection)
@@ -239,82 +227,64 @@ class ClientMemory:
 
     def is_over_quota(self, connection: MemoryHolder, added_bytes: int) -> bool:
         """Return whether a connection must not add this much standing state."""
+        is_large = connection.standing_bytes + added_bytes > STANDING_BYTES_MIN
+        if is_large:
+            self.measure(connection)
+            self.exchange()
         self.watch(connection)
-        is_small = connection.standing_bytes + added_bytes <= STANDING_BYTES_MIN
-        if is_small or connection.state.stage is Stage.CLOSED:
-            return False
-        self._count(connection, connection.measure_memory())
-        self.exchange()
         used_bytes = self.standing_bytes + self.other_standing_bytes
-        return used_bytes + added_bytes > self.standing_bytes_max
+        return is_large and used_bytes + added_bytes > self.standing_bytes_max
 
     # Closing ----------------------------------------------------------------------------------
 
-    def poll(self, now_seconds: float, shards: int = 1) -> None:
+    def poll(self, now_seconds: float) -> None:
         """Resume what has waited, and close stalled clients. Call it ten times a second."""
         seconds = min(now_seconds - self._now_seconds, _FLOOD_SECONDS)  # unless this shard paused
-        self._now_seconds = now_seconds
-        overdrawn = [*self._overdrawn]
+        self._now_seconds, overdrawn = now_seconds, [*self._overdrawn]
         self.measure_all()
-        for gone in [
-            x for x, wait in self._waiting.items() if now_seconds - wait[2] > STALL_SECONDS
-        ]:
-            del self._waiting[gone]
+        asked_seconds = now_seconds - STALL_SECONDS
+        self._waiting = {x: wait for x, wait in self._waiting.items() if wait[2] >= asked_seconds}
+        is_overdue = any(now_seconds - x[1] >= PATIENCE_SECONDS for x in self._waiting.values())
         is_flooded = self.free_bytes < -self.limit_bytes
-        oldest = next(iter(self._waiting.values()), None)
-        is_overdue = oldest is not None and now_seconds - oldest[1] >= PATIENCE_SECONDS
-        for connection in self._polled:
-            _note_progress(
-                connection, seconds, is_overdue or (is_flooded and connection.message_bytes > 0)
-            )
-        if self.free_bytes <= 0 or self._waiting:
-            self._evict(self.limit_bytes // ((8 if self._waiting else 2) * shards), is_flooded)
-        for connection in overdrawn:
-            is_stalled = connection.stalled_seconds >= STALL_SECONDS
-            if is_stalled or self._is_below_class(connection) or self.free_bytes > 0:
-                self._end_overdraft(connection, is_repaid=not is_stalled)
-
-    def _evict(self, kept_bytes: int, is_flooded: bool) -> None:
-        """Close the largest stalled clients until there is room, or they hold only so much."""
+        large = [each for each in self._polled if _backlog_bytes(each) >= SMALL_BYTES]
         stalled: list[MemoryHolder] = []
-        shared_bytes = 0
-        for connection in self._polled:
-            seconds = _FLOOD_SECONDS if is_flooded and connection.message_bytes else STALL_SECONDS
-            if connection.stalled_seconds >= seconds and not connection.is_protected:
-                stalled.append(connection)
-            else:
-                kept_bytes += connection.counted_bytes
-                shared_bytes = max(shared_bytes, connection.message_bytes)
-        kept_bytes += shared_bytes
-        message_bytes = 0  # of those closed: freed a little later, unless they are shared
-        for connection in sorted(stalled, key=_backlog_bytes, reverse=True):
-            size_bytes, free_bytes = _backlog_bytes(connection), self.free_bytes
-            is_alone = free_bytes + size_bytes > 0 and not (self.is_configured or self._waiting)
-            has_room = free_bytes > (self.limit_bytes // 2 if self._waiting else 0)
-            if (
-                is_alone
-                or has_room
-                or self.backlog_bytes <= kept_bytes
-                or 2 * size_bytes < message_bytes
-            ):
+        for each in large:
+            is_flooder = is_flooded and each.message_bytes > 0
+            _note_progress(each, seconds, _FAST_BYTES if is_overdue or is_flooder else SMALL_BYTES)
+            is_stalled = each.stalled_seconds >= (_FLOOD_SECONDS if is_flooder else STALL_SECONDS)
+            if is_stalled and not each.is_protected:
+                stalled.append(each)
+        if stalled:
+            self._evict(stalled, max(map(_backlog_bytes, large)))
+        for each in overdrawn:
+            is_stalled = each.stalled_seconds >= STALL_SECONDS
+            if is_stalled or self._is_below_class(each) or self.free_bytes > 0:
+                self._end_overdraft(each, is_repaid=not is_stalled)
+
+    def _evict(self, stalled: list[MemoryHolder], largest_bytes: int) -> None:
+        """Close the largest until there is room, or the rest are small beside `largest_bytes`."""
+        left_bytes = sum(map(_backlog_bytes, stalled))
+        for each in sorted(stalled, key=_backlog_bytes, reverse=True):
+            size_bytes, room_bytes = _backlog_bytes(each), self.limit_bytes // 2
+            if not self._waiting:
+                room_bytes = 0 if self.is_configured else -size_bytes
+            if self.free_bytes > room_bytes or 2 * left_bytes < largest_bytes:
                 return
-            message_bytes = max(message_bytes, connection.message_bytes)
+            left_bytes -= size_bytes
             self.evicted_total += 1
-            connection.cut_off("it has the largest backlog of the clients; see maxmemory-clients")
-            self.forget(connection)
+            each.cut_off("it has the largest backlog of the clients; see maxmemory-clients")
+            self.forget(each)
 
 
 def _backlog_bytes(connection: MemoryHolder) -> int:
     return connection.counted_bytes + connection.message_bytes
 
 
-def _note_progress(connection: MemoryHolder, seconds: float, is_strict: bool) -> None:
-    size_bytes = _backlog_bytes(connection)
-    if size_bytes < SMALL_BYTES:
-        return
+def _note_progress(connection: MemoryHolder, seconds: float, enough_bytes: int) -> None:
     moved_bytes = connection.moved_bytes
-    needed_bytes = min(size_bytes // 4, _FAST_BYTES if is_strict else SMALL_BYTES)
-    if moved_bytes - connection.progress_bytes >= needed_bytes:
+    if moved_bytes - connection.progress_bytes >= min(
+        _backlog_bytes(connection) // 4, enough_bytes
+    ):
         connection.progress_bytes, connection.stalled_seconds = moved_bytes, 0.0
     elif not connection.waits_for_server:
         connection.stalled_seconds += seconds

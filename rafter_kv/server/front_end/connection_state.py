@@ -128,6 +128,11 @@ class ConnectionState:
         return self.stage is Stage.OPEN
 
     @property
+    def is_gone(self) -> bool:
+        """Whether nobody will read the replies."""
+        return self.stage is Stage.CLOSED or self.client is Client.GONE
+
+    @property
     def is_held(self) -> bool:
         """Whether the next command waits."""
         return len(self.holds) > 0

@@ -1,7 +1,7 @@
 """The state of one group in a router: waiting commands, batches in flight, and the leader."""
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from itertools import accumulate
 from typing import Any, Final
 
@@ -40,7 +40,6 @@ class OutboundBatch:
         "poisoned",
         "poisoned_after",
         "positions",
-        "readers",
         "recalled_attempt",
         "results",
         "route",
@@ -109,10 +108,8 @@ class OutboundBatch:
         self.locks: list[int] = []
         self.limit: ReplyLimit | None = None
         """Set if the leader may defer some of its reads."""
-        self.final_positions: Sequence[int] = ()
+        self.final_positions: Container[int] = ()
         """With a limit: the commands that cannot be repeated."""
-        self.readers: set[object] | None = None
-        """The connections of the other commands, once they were needed."""
         self.granted_bytes = 0
         """The size of the replies to its reads that were deferred before."""
 

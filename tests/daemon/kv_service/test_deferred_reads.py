@@ -26,11 +26,15 @@ class Client(MemoryHolder):
     def slot_completed(self, slot: ReplySlot) -> None:
         """The tests look at the slots."""
 
-    def may_receive(self, size_bytes: int) -> bool:
-        return self.has_room
+    @property
+    def is_behind(self) -> bool:
+        return not self.has_room
 
-    def expect(self, size_bytes: int) -> None:
-        """It has no budget."""
+    def measure_memory(self) -> tuple[int, int, int]:
+        return 0, 0, 0
+
+    def regulate(self) -> None:
+        """It has no socket."""
 
 
 @pytest.fixture

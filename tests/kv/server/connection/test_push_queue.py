@@ -2,8 +2,8 @@
 
 import pytest
 
-from rafter_kv.server.connection import reply_queue
-from rafter_kv.server.connection.reply_queue import PushQueue
+from rafter_kv.server.connection import push_queue
+from rafter_kv.server.connection.push_queue import PushQueue
 from rafter_kv.server.front_end.client_memory import ClientMemory
 from rafter_kv.server.front_end.front_end import SLOW_SECONDS_MAX
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
@@ -64,7 +64,7 @@ def test_a_quarter_of_the_limit_may_be_exceeded_for_a_minute(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     now = [1000.0]
-    monkeypatch.setattr(reply_queue, "monotonic", lambda: now[0])
+    monkeypatch.setattr(push_queue, "monotonic", lambda: now[0])
     queue = PushQueue(100, ClientMemory())
     assert not queue.is_much(25)
     assert queue.is_much(26)
