@@ -13,6 +13,7 @@ from mypy_extensions import mypyc_attr
 from rafter_transport.counters import round_trip_seconds
 from rafter_transport.framing import Budget, FrameDecoder, FrameError, frame_header
 from rafter_transport.tls import TlsRefusedError
+from rafter_transport.tls_handshakes import TlsHandshakes
 from rafter_transport.tls_session import TlsSession, describe
 
 TURN_SECONDS = 0.0005
@@ -68,12 +69,13 @@ class SocketLink:
     after a long read, and delivers its frames for TURN_SECONDS in each iteration.
 
     With `tls` the frames are encrypted. `on_made` is called before the TLS handshake, `on_secure`
-    after it. Frames that are sent earlier are lost; the peer's frames come later.
+    after it. Frames that are sent earlier are lost; the peer's frames come later. The handshake
+    takes turns with the other `handshakes`, if these are given.
     """
 
-    __slots__ = ("_budget", "_decoder", "_held_bytes", "_is_closing", "_loop", "_on_lost",
-                 "_on_made", "_on_secure", "_tls", "_transport", "_undelivered", "error",
-                 "heard_seconds", "lost", "on_frame")  # fmt: skip
+    __slots__ = ("_budget", "_decoder", "_handshakes", "_held_bytes", "_is_closing", "_loop",
+                 "_on_lost", "_on_made", "_on_secure", "_tls", "_transport", "_undelivered",
+                 "error", "heard_seconds", "lost", "on_frame")  # fmt: skip
 
     def __init__(
         self,
@@ -84,6 +86,7 @@ class SocketLink:
         on_made: Callable[["SocketLink"], None] | None = None,
         on_secure: Callable[["SocketLink"], None] | None = None,
         tls: TlsSession | None = None,
+        handshakes: TlsHandshakes | None = None,
         loop: asyncio.AbstractEventLoop,
     ) -> None:
         self.on_frame = on_frame
@@ -92,6 +95,7 @@ class SocketLink:
         self._on_made = on_made
         self._on_secure = on_secure
         self._tls = tls
+        self._handshakes = handshakes
         self._on_lost = on_lost
         self._loop = loop
         self._undelivered: deque[bytes] = deque()
@@ -230,6 +234,13 @@ class SocketLink:
         if self._is_closing:
             return
         self.heard_seconds = self._loop.time()
+        if self._handshakes is None or self._tls is None or self._tls.is_secure:
+            self._receive(data)
+        else:
+            assert self._transport is not None
+            self._handshakes.add(self._transport, data, self._receive, is_hello=False)
+
+    def _receive(self, data: bytes) -> None:
         frames = self._split(data)
         if len(data) > SHORT_READ_BYTES and not self.is_closing:
             assert self._transport is not None
@@ -305,6 +316,8 @@ class SocketLink:
             self.error = exc
         if self._budget is not None:
             self._charge(self._budget, 0)
+        if self._handshakes is not None and self._transport is not None:
+            self._handshakes.forget(self._transport)
         self._on_lost(self)
         self.forget_owner()
         drop_traceback(self.error)

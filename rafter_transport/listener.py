@@ -226,6 +226,7 @@ class AcceptedConnection:
             on_frame=self._hello_received,
             on_lost=self._lost,
             tls=None if listener.tls is None else listener.tls.session(is_server=True),
+            handshakes=None if listener.tls is None else listener.tls.handshakes,
             loop=listener.loop,
         )
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from rafter_transport.handshake import HandshakeError, Refusal
+from rafter_transport.tls_handshakes import TlsHandshakes
 from rafter_transport.tls_session import TlsSession, describe
 
 NAME_PATTERN = "node-{id}"
@@ -75,7 +76,7 @@ def server_context(files: TlsFiles, *, version: ssl.TLSVersion) -> ssl.SSLContex
 class PeerTls:
     """TLS between one node and the others. `read` may run in any thread, the rest on one loop."""
 
-    __slots__ = ("_contexts", "_files", "_name_pattern", "_node")
+    __slots__ = ("_contexts", "_files", "_name_pattern", "_node", "handshakes")
 
     def __init__(self, node: int, files: TlsFiles, name_pattern: str = NAME_PATTERN) -> None:
         """Read the files. Raises TlsError if other nodes would refuse them."""
@@ -88,6 +89,7 @@ class PeerTls:
         self._files = files
         self._name_pattern = name_pattern
         self._contexts = self.read()
+        self.handshakes = TlsHandshakes()
 
     def name_of(self, node: int) -> str:
         """Return the DNS name that the certificate of a node must have."""

@@ -36,12 +36,13 @@ class TlsSession:
     peer.
     """
 
-    __slots__ = ("_incoming", "_object", "_outgoing", "is_closed_by_peer", "is_secure")
+    __slots__ = ("_certificate", "_incoming", "_object", "_outgoing", "is_closed_by_peer", "is_secure")
 
     def __init__(self, context: ssl.SSLContext, *, is_server: bool) -> None:
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._object = context.wrap_bio(self._incoming, self._outgoing, server_side=is_server)
+        self._certificate: dict[str, Any] | None = None
         self.is_secure = False
         """Whether the handshake is done; then `peer_certificate` has a result."""
         self.is_closed_by_peer = False
@@ -99,7 +100,7 @@ class TlsSession:
 
     def peer_certificate(self) -> dict[str, Any] | None:
         """Return the verified certificate of the peer as `ssl` decodes it, None without one."""
-        return self._object.getpeercert() if self.is_secure else None
+        return self._certificate
 
     def version(self) -> str | None:
         """Return the negotiated version of TLS."""
@@ -111,3 +112,4 @@ class TlsSession:
         except ssl.SSLWantReadError:
             return
         self.is_secure = True
+        self._certificate = self._object.getpeercert()  # after an alert, this would raise

@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Callable
 from typing import Any, Final, cast
 
+from rafter_transport.tls_handshakes import TlsHandshakes
 from rafter_transport.tls_session import TlsSession, describe
 
 _RECORD_BEGINNINGS: Final = (b"\x15", b"\x16")
@@ -25,20 +26,22 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
     of file when the peer ends TLS, and also when the connection ends without that. After
     `write_eof` nothing is received any more.
 
-    If the handshake takes longer than `handshake_seconds`, or TLS fails, the connection is closed
-    and `on_refused(host, reason)` is called once. A peer that does not speak TLS gets
+    The handshake takes turns with the other `handshakes`. The peer has `handshake_seconds` to begin
+    it, and as long again from its first turn. If it takes longer, or TLS fails, the connection is
+    closed and `on_refused(host, reason)` is called once. A peer that does not speak TLS gets
     `cleartext_answer` first.
     """
 
-    __slots__ = ("_cleartext_answer", "_deadline", "_handshake_seconds", "_is_first_read",
-                     "_is_receiving_over", "_is_sending_over", "_loop", "_on_refused", "_protocol",
-                     "_session", "_transport")  # fmt: skip
+    __slots__ = ("_cleartext_answer", "_deadline", "_handshake_seconds", "_handshakes",
+                     "_is_first_read", "_is_receiving_over", "_is_sending_over", "_loop",
+                     "_on_refused", "_protocol", "_session", "_transport")  # fmt: skip
 
     def __init__(
         self,
         protocol: asyncio.Protocol,
         session: TlsSession,
         *,
+        handshakes: TlsHandshakes,
         handshake_seconds: float,
         on_refused: Callable[[str, str], None],
         cleartext_answer: bytes,
@@ -47,6 +50,7 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
         super().__init__()
         self._protocol = protocol
         self._session = session
+        self._handshakes = handshakes
         self._handshake_seconds = handshake_seconds
         self._on_refused = on_refused
         self._cleartext_answer = cleartext_answer
@@ -69,11 +73,25 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
         """Pass decrypted data on."""
         if self._is_receiving_over:
             return
-        if self._is_first_read:
-            self._is_first_read = False
+        if self._session.is_secure:
+            self._receive(data)
+            return
+        is_hello, self._is_first_read = self._is_first_read, False
+        if is_hello:
             if not data.startswith(_RECORD_BEGINNINGS):
                 self._refuse("the peer does not speak TLS here", self._cleartext_answer)
                 return
+            self._cancel_deadline()
+        self._handshakes.add(self._plain, data, self._continue_handshake, is_hello=is_hello)
+
+    def _continue_handshake(self, data: bytes) -> None:
+        if self._is_receiving_over:
+            return
+        if self._deadline is None:
+            self._deadline = self._loop.call_later(self._handshake_seconds, self._handshake_late)
+        self._receive(data)
+
+    def _receive(self, data: bytes) -> None:
         session = self._session
         try:
             decrypted = session.receive(data)
@@ -82,8 +100,7 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
             return
         self._write_outgoing()
         if self._deadline is not None and session.is_secure:
-            self._deadline.cancel()
-            self._deadline = None
+            self._cancel_deadline()
         if decrypted:
             self._protocol.data_received(decrypted)
         if session.is_closed_by_peer:
@@ -109,9 +126,8 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
     def connection_lost(self, exc: Exception | None) -> None:
         """Report the end to the protocol, once."""
         self._is_receiving_over = True
-        if self._deadline is not None:
-            self._deadline.cancel()
-            self._deadline = None
+        self._cancel_deadline()
+        self._handshakes.forget(self._plain)
         self._protocol.connection_lost(exc)
 
     # Called by the protocol -----------------------------------------------------------------------
@@ -193,9 +209,13 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
         self._plain.write(last_bytes)
         self._plain.write_eof()
         self._plain.resume_reading()
+        self._cancel_deadline()
+        self._deadline = self._loop.call_later(_LINGER_SECONDS, self._plain.abort)
+
+    def _cancel_deadline(self) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
-        self._deadline = self._loop.call_later(_LINGER_SECONDS, self._plain.abort)
+            self._deadline = None
 
     def _handshake_late(self) -> None:
         self._deadline = None

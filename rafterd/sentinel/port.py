@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Final, cast
 
 from rafter_kv.data.algorithms.patterns import compile_pattern
@@ -27,11 +28,12 @@ from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER
 from rafter_kv.server.front_end.discovery.sentinel_view import EVENT_CHANNELS
 from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.turns import Turns
 from rafter_kv.version import REDIS_VERSION
 
 SUBSCRIPTIONS_MAX: Final = 64
 _LIMITS: Final = ParserLimits(1024, 1024, 16 * 1024)
-_BYTES_PER_TURN: Final = 1024
+_CHUNK_BYTES: Final = 1024
 _REFUSAL_SECONDS: Final = 0.1
 _BEFORE_LOGIN: Final = frozenset((b"AUTH", b"HELLO", b"QUIT"))
 _HANDSHAKE: Final = frozenset((b"HELLO", b"PING", b"PSUBSCRIBE", b"SUBSCRIBE"))
@@ -43,8 +45,9 @@ _LOGIN_REFUSED: Final = "-WRONGPASS invalid username-password pair or user is di
 class SentinelPort:
     """The connections of the port. `clients` supplies the view and the connection limit."""
 
-    def __init__(self, clients: ClientRegistry, password: str) -> None:
+    def __init__(self, clients: ClientRegistry, password: str, turns: Turns) -> None:
         self.clients = clients
+        self.turns = turns
         self.password = Password(password.encode("utf-8", "surrogateescape")) if password else None
         self.connections: set[_Connection] = set()
         self._last_id = 0
@@ -104,22 +107,26 @@ class _Connection(asyncio.Protocol):
             self._serve(is_paused=False)
 
     def _serve(self, is_paused: bool) -> None:
-        """Answer the next chunk of input. A long pipeline takes several turns of the loop."""
-        chunk = bytes(self._input[:_BYTES_PER_TURN])
-        del self._input[:_BYTES_PER_TURN]
+        """Answer the next chunk of input. The rest waits behind that of other connections."""
+        if not self._is_ending and (is_paused or not self._port.turns.is_over()):
+            self._answer_chunk()
+        if self._is_ending or self.transport.is_closing():
+            return
+        if self._input:
+            self.transport.pause_reading()
+            self._port.turns.wait(partial(self._serve, is_paused=True))
+        elif is_paused:
+            self.transport.resume_reading()
+
+    def _answer_chunk(self) -> None:
+        chunk = bytes(self._input[:_CHUNK_BYTES])
+        del self._input[:_CHUNK_BYTES]
         try:
             for command in self._parser.feed(chunk):
                 if not self._is_ending:
                     self._execute(command)
         except ProtocolError as error:
             self._end(f"-ERR {error.text}")
-        if self._is_ending or self.transport.is_closing():
-            return
-        if self._input:
-            self.transport.pause_reading()
-            asyncio.get_running_loop().call_soon(self._serve, True)
-        elif is_paused:
-            self.transport.resume_reading()
 
     def _execute(self, command: list[bytes]) -> None:
         name = command[0].upper()

@@ -26,6 +26,7 @@ from rafter_kv.server.front_end.discovery.sentinel_view import (
 )
 from rafter_kv.server.front_end.discovery.topology import shard_identity
 from rafter_kv.server.front_end.message_hub import CHANNEL
+from rafter_kv.server.front_end.turns import Turns
 from rafterd.boot import ShardBoot
 from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
@@ -162,7 +163,7 @@ class SentinelService:
         front.clients.sentinel = SentinelView(
             client.sentinel_name, run_id, down_after_ms=self._silent_polls_max * poll_ms
         )
-        self.port = SentinelPort(front.clients, client.sentinel_requirepass)
+        self.port = SentinelPort(front.clients, client.sentinel_requirepass, Turns(front.slices))
         self._choice = MasterChoice(self._node, self._loads)
         self._peers: dict[int, _Peer] = {}
         self._sent: dict[type[PackedReport], object] = {}

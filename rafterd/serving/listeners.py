@@ -14,6 +14,7 @@ from rafter_core.log_event import LogEvent
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_transport.peer_log import PeerLog
 from rafter_transport.tls import TlsError
+from rafter_transport.tls_handshakes import TlsHandshakes
 from rafter_transport.tls_stream import TlsStream
 from rafterd.boot import ShardBoot
 from rafterd.config.tls import TlsUpdate
@@ -55,6 +56,7 @@ class ClientListeners:
         self._servers: list[tuple[asyncio.Server, Backlog]] = []
         self._log = PeerLog(logger)
         self._tls_reads = 0
+        self._handshakes = TlsHandshakes()
         self._mover: ConnectionMover | None = None
 
     async def open(self, is_delivering: Callable[[], bool] = lambda: False) -> None:
@@ -145,6 +147,7 @@ class ClientListeners:
         return TlsStream(
             connection,
             session,
+            handshakes=self._handshakes,
             handshake_seconds=CLIENT_HANDSHAKE_SECONDS,
             on_refused=self._refused,
             cleartext_answer=b"-ERR this port takes TLS connections only\r\n",

@@ -63,6 +63,7 @@ from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.server.transactions.coordinator import Coordinator
 from rafter_kv.slot_table import MOVED, initial_table
 from rafter_kv.slots import slot_of
+from rafter_transport.tls_handshakes import TlsHandshakes
 from rafter_transport.tls_session import TlsSession
 from rafter_transport.tls_stream import TlsStream
 from rafterd.config.parameters import PARSERS, parameter_values
@@ -532,6 +533,7 @@ def secured(
     return TlsStream(
         cast("asyncio.Protocol", connection),
         TlsSession(tls, is_server=True),
+        handshakes=TlsHandshakes(),
         handshake_seconds=10.0,
         on_refused=lambda _host, _reason: None,
         cleartext_answer=b"",

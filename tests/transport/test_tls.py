@@ -26,7 +26,7 @@ from tests.transport.support import (
     make_hello,
     run,
 )
-from tests.transport.tls_support import Authority, careless
+from tests.transport.tls_support import Authority, SlowSignatures, careless
 
 # -- who is refused --------------------------------------------------------------------------
 
@@ -223,6 +223,30 @@ def test_strangers_in_the_middle_of_tls_are_counted_bounded_and_ended_at_the_dea
                 assert "no handshake in time" in log.lines[-1]
                 for raw in (*silent, turned_away):
                     await raw.close()
+
+    run(loop_kind, main())
+
+
+@every_loop
+def test_hellos_that_reach_the_peer_port_together_take_turns(
+    loop_kind: str, authority: Authority
+) -> None:
+    async def main() -> None:
+        tls, other = authority.tls(1), authority.tls(2)
+        contexts = tls.read()
+        signatures = SlowSignatures(contexts.server)
+        tls.use(contexts)
+        limits = QUICK._replace(handshake_seconds=60)
+        async with Peer(make_hello(1), addresses(1), limits=limits, tls=tls) as peer:
+            raws = [await RawPeer.dial(peer.port) for _ in range(8)]
+            for raw in raws:
+                session = other.session(is_server=False)
+                session.begin()
+                raw.writer.write(session.outgoing())
+            for raw in raws:
+                assert await raw.reader.read(1)
+                await raw.close()
+            assert len({*signatures.iterations}) >= len(raws) // 2
 
     run(loop_kind, main())
 

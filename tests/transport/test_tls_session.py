@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from rafter_transport.tls_session import TlsSession, describe
-from tests.transport.tls_support import Authority
+from tests.transport.tls_support import Authority, careless
 
 
 @pytest.fixture
@@ -121,3 +121,17 @@ def test_an_alert_has_a_readable_message(
     with pytest.raises(ssl.SSLError) as alert:
         carry(client, stranger)
     assert describe(alert.value) == "refused by the peer: TLS alert unknown ca"
+
+
+def test_the_certificate_is_known_after_the_peer_has_refused_ours(tmp_path: Path) -> None:
+    stranger = careless(Authority(tmp_path, "other").issue("node-1"))
+    server = Authority(tmp_path).tls(2).session(is_server=True)
+    client = stranger.session(is_server=False)
+    client.begin()
+    carry(client, server)
+    carry(server, client)
+    certificate = client.peer_certificate()
+    for sender, receiver in ((client, server), (server, client)):
+        with pytest.raises(ssl.SSLError):
+            carry(sender, receiver)
+    assert client.peer_certificate() == certificate

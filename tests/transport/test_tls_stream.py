@@ -9,11 +9,12 @@ from typing import Self, cast
 
 import pytest
 
+from rafter_transport.tls_handshakes import TlsHandshakes
 from rafter_transport.tls_session import TlsSession
 from rafter_transport.tls_stream import TlsStream
 from tests.support.waiting import until
 from tests.transport.support import DEADLINE_SECONDS, HOST, RawPeer, every_loop, run
-from tests.transport.tls_support import Authority
+from tests.transport.tls_support import Authority, SlowSignatures
 
 CLEARTEXT_ANSWER = b"-ERR not without TLS\r\n"
 
@@ -66,6 +67,7 @@ class Server:
         self.context = context
         self.protocols: list[Recorder] = []
         self.refused: list[tuple[str, str]] = []
+        self._handshakes = TlsHandshakes()
         self._handshake_seconds = handshake_seconds
         self._keeps_half_open = keeps_half_open
 
@@ -74,6 +76,7 @@ class Server:
         return TlsStream(
             self.protocols[-1],
             TlsSession(self.context, is_server=True),
+            handshakes=self._handshakes,
             handshake_seconds=self._handshake_seconds,
             on_refused=lambda host, reason: self.refused.append((host, reason)),
             cleartext_answer=CLEARTEXT_ANSWER,
@@ -416,5 +419,57 @@ def test_a_client_that_does_not_read_pauses_the_protocol(
             transport.resume_reading()
             await until(lambda: protocol.received == b"gomore")
             await client.close()
+
+    run(loop_kind, main())
+
+
+async def waiting_clients(server: Server, context: ssl.SSLContext, count: int) -> list[Client]:
+    """Return clients whose hellos the server finds in one iteration."""
+    before = len(server.protocols)
+    clients = [Client(await RawPeer.dial(server.port), context) for _ in range(count)]
+    await until(lambda: len(server.protocols) == before + count)
+    for client in clients:
+        client.flush()
+    return clients
+
+
+@every_loop
+def test_hellos_that_arrive_together_take_turns_and_silent_clients_take_none(
+    loop_kind: str, authority: Authority
+) -> None:
+    async def main() -> None:
+        async with Server(server_context(authority)) as server:
+            signatures = SlowSignatures(server.context)
+            silent, stalled = await RawPeer.dial(server.port), await RawPeer.dial(server.port)
+            stalled.writer.write(b"\x16\x03\x01")
+            await until(lambda: len(server.protocols) == 2)
+            clients = await waiting_clients(server, contexts(authority), 8)
+            for client in clients:
+                assert await client.listen()
+            assert len({*signatures.iterations}) >= len(clients) // 2
+            for each in (silent, stalled, *clients):
+                await each.close()
+
+    run(loop_kind, main())
+
+
+@every_loop
+def test_a_client_is_served_while_later_hellos_wait_and_those_that_left_cost_nothing(
+    loop_kind: str, authority: Authority
+) -> None:
+    async def main() -> None:
+        async with Server(server_context(authority)) as server:
+            signatures = SlowSignatures(server.context)
+            first, *others = await waiting_clients(server, contexts(authority), 60)
+            while not first.session.is_secure:
+                await first.listen()
+            first.say(b"request")
+            first.raw.writer.write_eof()
+            while "eof" not in server.protocols[0].calls:  # noqa: ASYNC110 - in each iteration
+                await asyncio.sleep(0)
+            assert server.protocols[0].received == b"request"
+            await asyncio.gather(*[each.close() for each in (first, *others)])
+            await until(lambda: all("lost" in each.calls for each in server.protocols[1:]))
+            assert len(signatures.iterations) < 30
 
     run(loop_kind, main())

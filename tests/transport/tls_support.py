@@ -1,13 +1,16 @@
 """Certificates for the tests of TLS: an authority, and what nodes and strangers have of it."""
 
+import asyncio
 import datetime as dt
 import ssl
+import time
 from pathlib import Path
 from typing import Any
 
 import trustme
 
 from rafter_transport.tls import PeerTls, TlsContexts, TlsFiles
+from rafter_transport.tls_handshakes import TURN_SECONDS, TlsHandshakes
 
 DAY = dt.timedelta(days=1)
 
@@ -67,6 +70,7 @@ class CarelessTls(PeerTls):
 
     def __init__(self, contexts: Any) -> None:
         self._contexts = contexts
+        self.handshakes = TlsHandshakes()
 
     def check(self, certificate: dict[str, Any] | None, node: int) -> None:
         return None
@@ -88,3 +92,20 @@ def careless(
         if files is not None:
             context.load_cert_chain(*files)
     return CarelessTls(TlsContexts(server, client))
+
+
+class SlowSignatures:
+    """Makes each hello take more than a turn, and records in which iteration of the loop."""
+
+    def __init__(self, context: ssl.SSLContext) -> None:
+        self.iterations: list[int] = []
+        self._iteration = 0
+        context.sni_callback = self._sign
+
+    def _sign(self, *_: object) -> None:
+        self.iterations.append(self._iteration)
+        asyncio.get_running_loop().call_soon(self._iterated)
+        time.sleep(1.1 * TURN_SECONDS)
+
+    def _iterated(self) -> None:
+        self._iteration += 1

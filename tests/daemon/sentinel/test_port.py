@@ -1,11 +1,15 @@
 """The dedicated Sentinel port, on a transport that records what is written."""
 
 import asyncio
+import itertools
+from collections.abc import Callable
 
 import pytest
 
+from rafter_core.slices import Slices
 from rafter_kv.server.front_end.discovery.sentinel_view import SentinelView
 from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.turns import TURN_SECONDS, Turns
 from rafterd.sentinel.port import SUBSCRIPTIONS_MAX, SentinelPort
 from tests.daemon.engine_bench import run
 from tests.kv.fake_front_end import SENTINEL_VIEW
@@ -41,10 +45,13 @@ class Client(asyncio.Transport):
         return self.output
 
 
-def make_port(login: str = "") -> SentinelPort:
-    clients = ClientRegistry(2)
+def make_port(
+    login: str = "", connections_max: int = 2, now_seconds: Callable[[], float] = float
+) -> SentinelPort:
+    slices = Slices(lambda step: asyncio.get_running_loop().call_soon(step), print, now_seconds)
+    clients = ClientRegistry(connections_max)
     clients.sentinel = SENTINEL_VIEW
-    return SentinelPort(clients, login)
+    return SentinelPort(clients, login, Turns(slices))
 
 
 @pytest.mark.parametrize(
@@ -104,6 +111,23 @@ def test_connections_subscriptions_and_the_work_of_a_turn_are_bounded() -> None:
         assert client.ask(b"PING\r\n" * 1000).count(b"PONG") < 1000
         await until(lambda: not client.is_paused)
         assert client.output == b"+PONG\r\n" * 1000
+
+    run(main())
+
+
+def test_clients_that_ask_together_are_answered_over_several_iterations() -> None:
+    async def main() -> None:
+        clock = itertools.count(step=TURN_SECONDS / 4)
+        port = make_port(connections_max=100, now_seconds=clock.__next__)
+        clients = [Client(port) for _ in range(100)]
+        for client in clients:
+            client.ask(b"PING")
+        answered = 0
+        while answered < len(clients):
+            before, answered = answered, sum(each.output == b"+PONG\r\n" for each in clients)
+            assert answered - before <= 10
+            await asyncio.sleep(0)
+        assert not any(each.is_paused for each in clients)
 
     run(main())
 
