@@ -29,7 +29,7 @@ def pack_state(connection: ClientConnection) -> bytes:
 
 
 def restore_state(state: bytes, connection: ClientConnection) -> None:
-    """Register a migrated connection; close it if its user has changed meanwhile."""
+    """Register a migrated connection; close it if `use_users` would have done so meanwhile."""
     database, user_name, fingerprint, copied = msgpack.unpackb(state)
     for name, value in zip(_COPIED, copied, strict=True):
         setattr(connection, name, value)
@@ -37,9 +37,10 @@ def restore_state(state: bytes, connection: ClientConnection) -> None:
     connection.is_checked = True  # until the next command has looked at CLIENT PAUSE and the user
     clients = connection.front_end.clients
     clients.connections[connection.client_id] = connection
-    user = clients.users.get(user_name, EVERYTHING if user_name == DEFAULT_USER else None)
-    if user is None or _fingerprint(user) != fingerprint:
-        connection.close_after_replies()
+    unlisted = EVERYTHING if user_name == DEFAULT_USER else None
+    user, before = clients.users.get(user_name, unlisted), clients.kept_users.get(user_name)
+    if user is None or all(_fingerprint(each) != fingerprint for each in (user, before) if each):
+        connection.kill()
     else:
         connection.user = user
 

@@ -292,6 +292,7 @@ class ClientRegistry:
         "connections_max",
         "connections_total",
         "is_shut_out",
+        "kept_users",
         "memory",
         "pause",
         "protocol_errors_total",
@@ -318,6 +319,8 @@ class ClientRegistry:
         self.memory = ClientMemory()
         self.users: Mapping[bytes, User] = {}
         """By name, with `default` unless that is EVERYTHING with `FrontEnd.password`."""
+        self.kept_users: Mapping[bytes, User] = {}
+        """The `users` before the last change, if that kept the connections of changed users."""
         self.user_list = UserList()
         self.sentinel = SentinelView()
         self.awaits_users = False
@@ -343,7 +346,7 @@ class ClientRegistry:
         With `keeps_changed`, a connection of a changed user continues with the new permissions,
         unless these forbid one of its subscriptions or its MONITOR.
         """
-        self.users = users
+        self.kept_users, self.users = self.users if keeps_changed else {}, users
         for connection in [*self.connections.values()]:
             before = connection.user
             user = users.get(before.name)
