@@ -36,7 +36,14 @@ class TlsSession:
     peer.
     """
 
-    __slots__ = ("_certificate", "_incoming", "_object", "_outgoing", "is_closed_by_peer", "is_secure")
+    __slots__ = (
+        "_certificate",
+        "_incoming",
+        "_object",
+        "_outgoing",
+        "is_closed_by_peer",
+        "is_secure",
+    )
 
     def __init__(self, context: ssl.SSLContext, *, is_server: bool) -> None:
         self._incoming = ssl.MemoryBIO()

@@ -43,7 +43,8 @@ class Load(NamedTuple):
 class Mailboxes:
     """A queue of connections for each shard, bounded by the size of a socket buffer.
 
-    Each shard also has a `Load` and a word in `highest_id`, which only that shard writes.
+    Each shard also has a `Load` and a word in `highest_id` and `stopped_until`, which only that
+    shard writes.
     """
 
     def __init__(self, shards: int) -> None:
@@ -54,6 +55,8 @@ class Mailboxes:
         self._loads = mmap.mmap(-1, shards * _LOAD.size)
         self.highest_id = memoryview(mmap.mmap(-1, shards * _WORD_BYTES)).cast("Q")
         """The highest id of a client that has left a shard, which must not use it again."""
+        self.stopped_until = memoryview(mmap.mmap(-1, shards * _WORD_BYTES)).cast("d")
+        """The `time.monotonic()` before which a shard wants no established connection to move."""
 
     def _make_pairs(self, shards: int) -> list[tuple[socket.socket, socket.socket]]:
         return [socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM) for _ in range(shards)]

@@ -7,6 +7,7 @@ requests, unless it uses TLS, whose session cannot leave its process.
 import asyncio
 import logging
 import time
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
@@ -22,6 +23,7 @@ from rafterd.mailboxes import Load, Mailboxes
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
+from rafterd.serving.client_search import Moves
 from rafterd.serving.connection_placement import BUSY, BUSY_SAMPLES, Placement, first_shard
 from rafterd.serving.load_gauge import LoadGauge
 
@@ -37,13 +39,15 @@ SILENT_SECONDS: Final = 2.0
 """A shard that has not published its load for this long gets no connections."""
 SPREAD_COST: Final = 1.5
 """Forwarding adds work, so ending the gathering needs more idle cores than a split does."""
+ARRIVALS_MAX: Final = 4096
+"""More connections than a mailbox holds."""
 RESTLESS: Final = "connections.move"
 """The `buggify` point at which every connection moves, whatever the load."""
 _NEW: Final = {True: b"tcp", False: b"unix"}
 """The states of new connections, by whether they use TCP."""
 
 
-class ConnectionMover:
+class ConnectionMover(Moves):
     """Sends and receives the connections of one shard, on its event loop.
 
     `serve(is_tcp)` returns the protocol of a new connection. No connection leaves while
@@ -76,6 +80,7 @@ class ConnectionMover:
         self._publish_counts = publish_counts
         self._loop = asyncio.get_running_loop()
         self._arriving: set[asyncio.Task[object]] = set()
+        self._arrived_ids: deque[int] = deque(maxlen=ARRIVALS_MAX)
         self._is_open = True
         self._commands_total = 0
         self._now_seconds = self._sampled_seconds = time.monotonic()
@@ -239,6 +244,11 @@ class ConnectionMover:
         """Pass a connection on, if one should still leave: its last command may have taken long."""
         if not self._targets or self._is_delivering():
             return False
+        if max(self._mailboxes.stopped_until) > time.monotonic():
+            return False
+        version = partial(self._shared.get, counter=Counter.SETTINGS_VERSION)
+        if version(self._targets[-1]) < version(self._shard):
+            return False  # that shard may not know the connection's user yet
         self._publish_counts()
         highest = self._mailboxes.highest_id
         highest[self._shard] = max(highest[self._shard], connection.client_id)
@@ -257,8 +267,23 @@ class ConnectionMover:
         self._sent[target] += is_sent
         return is_sent
 
-    def _receive(self) -> None:
-        for _ in range(MOVES_PER_POLL):
+    def stop_moves(self, seconds: float) -> None:
+        self._mailboxes.stopped_until[self._shard] = seconds and time.monotonic() + seconds
+
+    def find_arrivals(self, since: int, finish: Callable[[list[int]], object]) -> None:
+        def report(_: object = None) -> None:
+            count = self.arrivals_total - since
+            finish([*self._arrived_ids][-count:] if count > 0 else [])
+
+        if self._is_open:
+            self._receive(ARRIVALS_MAX)
+        if self._arriving:
+            asyncio.gather(*self._arriving, return_exceptions=True).add_done_callback(report)
+        else:
+            report()
+
+    def _receive(self, count_max: int = MOVES_PER_POLL) -> None:
+        for _ in range(count_max):
             received = self._mailboxes.receive(self._shard)
             if received is None:
                 return
@@ -277,6 +302,8 @@ class ConnectionMover:
 
     def _restore(self, state: bytes, connection: RespConnection) -> None:
         restore_state(state, connection)
+        self._arrived_ids.append(connection.client_id)
+        self.arrivals_total += 1
         if not self._is_open:
             connection.close_after_replies()
 

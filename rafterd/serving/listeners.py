@@ -81,6 +81,7 @@ class ClientListeners:
                 is_delivering=is_delivering,
                 publish_counts=front.counts.publish,
             )
+            front.watch.search.moves = self._mover
         await self._listen(functools.partial(self._accept, True), client.port, is_shared=True)
         await self._listen(lambda: self._secure(self._connect(True)), client.shard_port(boot.shard))
         if boot.shard == 0 and client.sentinel_port:

@@ -10,12 +10,10 @@ from weakref import WeakValueDictionary
 from rafter_kv.server.front_end.caching.redirect import LocalRedirect, Redirect
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafterd.multiraft.admin import AdminMessage, Handlers
-from rafterd.serving.shard_queries import ShardQueries
+from rafterd.serving.client_search import ClientSearch
 
 PIN: Final = "pin-client"
 """A query with a client id. The shard that has the client answers with its own number."""
-ATTEMPTS: Final = 4
-"""No shard has a connection while it moves, so the search is repeated."""
 _RETRY_SECONDS: Final = 0.05
 
 Post = Callable[[int, AdminMessage], bool]
@@ -56,13 +54,13 @@ class NodeRedirects:
         self,
         shard: int,
         clients: ClientRegistry,
-        queries: ShardQueries,
+        search: ClientSearch,
         post: Post,
         call_later: Callable[..., Any],
     ) -> None:
         self._shard = shard
         self._clients = clients
-        self._queries = queries
+        self._search = search
         self._post = post
         self._call_later = call_later
         self._remote = WeakValueDictionary[int, _RemoteRedirect]()
@@ -72,21 +70,16 @@ class NodeRedirects:
             TargetGone: lambda _node, _shard, gone: self._break(gone.client_id),
         }
 
-    def find(
-        self, client_id: int, finish: Callable[[Redirect | None], None], attempts: int = ATTEMPTS
-    ) -> None:
+    def find(self, client_id: int, finish: Callable[[Redirect | None], None]) -> None:
         """Call `finish` later with the way to a client, or with None if no shard has it."""
 
         def answered(answers: list[Any]) -> None:
             shard = next((answer for answer in answers if answer is not None), None)
-            if shard is None and attempts > 1:
-                self._call_later(_RETRY_SECONDS, self.find, client_id, finish, attempts - 1)
-            else:
-                finish(None if shard is None else self._redirect(client_id, shard))
+            finish(None if shard is None else self._redirect(client_id, shard))
 
-        if not self._queries.ask([PIN, client_id], answered):
-            # A pool may open many connections at once. Each query ends within a second.
-            self._call_later(_RETRY_SECONDS, self.find, client_id, finish, attempts)
+        if not self._search.ask([PIN, client_id], answered):
+            # A pool may open many connections at once. Each search ends within seconds.
+            self._call_later(_RETRY_SECONDS, self.find, client_id, finish)
 
     def _redirect(self, client_id: int, shard: int) -> Redirect:
         if shard == self._shard:

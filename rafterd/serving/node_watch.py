@@ -9,6 +9,7 @@ from typing import Any
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.results import OK, Result
+from rafter_kv.server.commands.client_queries import FILTERED_QUERIES
 from rafter_kv.server.front_end.caching.redirect import Redirect
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
@@ -16,6 +17,7 @@ from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, Jo
 from rafterd.counters import Counter
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.shared import SharedState
+from rafterd.serving.client_search import ARRIVED, PRESENT, ClientSearch
 from rafterd.serving.node_redirects import PIN, NodeRedirects
 from rafterd.serving.shard_queries import ShardLinks, ShardQueries
 
@@ -61,7 +63,8 @@ class NodeWatch(CommandWatch):
         super().__init__(clients.statistics, clients.pause, settings, shard, shared.shards)
         others = [other for other in range(shared.shards) if other != shard]
         self._queries = ShardQueries(node, others, links, self.answer, call_later, schedule)
-        self._redirects = NodeRedirects(shard, clients, self._queries, self._post, call_later)
+        self.search = ClientSearch(shard, self._queries, self.answer)
+        self._redirects = NodeRedirects(shard, clients, self.search, self._post, call_later)
         self.handlers: Handlers = {
             Monitored: lambda _node, _shard, message: CommandWatch.show(self, message.lines),
             **self._queries.handlers,
@@ -100,7 +103,8 @@ class NodeWatch(CommandWatch):
             deliver((slot,), (position,), (join(answers),))
             self._schedule()
 
-        return PENDING if self._queries.ask(query, finish) else _TOO_MANY
+        queries = self.search if query[0] in FILTERED_QUERIES else self._queries
+        return PENDING if queries.ask(query, finish) else _TOO_MANY
 
     def answer(self, query: list[Any]) -> Any:  # noqa: ANN401 - each query has its own form
         if query[0] == _LOOK:
@@ -108,6 +112,10 @@ class NodeWatch(CommandWatch):
             return None
         if query[0] == PIN:
             return self._redirects.pin(query[1])
+        if query[0] == PRESENT:
+            return self.search.answer_present(query[1:])
+        if query[0] == ARRIVED:
+            return self.search.answer_arrived(query[1:])
         return super().answer(query)
 
     def find_redirect(self, client_id: int, finish: Callable[[Redirect | None], None]) -> None:

@@ -39,6 +39,14 @@ class ShardLinks(AdminLinks, Protocol):
         """Return the bytes that wait for a shard."""
 
 
+def use_answer(answer: object, use: Callable[[Any], object]) -> None:
+    """Call `use` with an answer, or with the outcome of a `Later`."""
+    if isinstance(answer, Later):
+        answer.begin(use)
+    else:
+        use(answer)
+
+
 class ShardQueries:
     """Asks, and answers the queries of others. Runs on the event loop of its shard."""
 
@@ -83,11 +91,7 @@ class ShardQueries:
         self._requests.link_lost(shard)
 
     def _with_answer(self, query: list[Any], use: Callable[[Any], object]) -> None:
-        answer = self._answer(query)
-        if isinstance(answer, Later):
-            answer.begin(use)
-        else:
-            use(answer)
+        use_answer(self._answer(query), use)
 
     def _post(self, shard: int, message: AdminMessage) -> bool:
         is_posted = message.post(self._links, self._node, shard)

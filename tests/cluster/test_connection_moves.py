@@ -1,6 +1,7 @@
 """Connections of a real node move between its shards while they are in use."""
 
 import os
+import re
 import signal
 import tempfile
 from contextlib import ExitStack
@@ -124,3 +125,31 @@ def test_info_counts_the_commands_that_a_connection_sent_before_it_moved(
             return len(shards) > 20
 
         wait_for(count_on, "it has moved many times")
+
+
+def test_moving_connections_are_listed_and_killed_exactly_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(kit, "MODULE", kit.RESTLESS_MODULE)
+    with running_cluster(tmp_path, 1, shards=2, groups=2) as cluster, ExitStack() as stack:
+        port = cluster[1].client_port
+        admin, *clients = [stack.enter_context(RawClient(port)) for _ in range(1 + CLIENTS)]
+        assert admin.command(b"ACL", b"SETUSER", b"app", b"on", b">a", b"+@all") == b"+OK\r\n"
+        for client in clients:
+            assert client.command(b"AUTH", b"app", b"a") == b"+OK\r\n"
+        ids = [client.command(b"CLIENT", b"ID")[1:-2] for client in clients]
+        shards = [b""]
+
+        def list_on() -> bool:
+            for _ in range(20):
+                listed = admin.command(b"CLIENT", b"LIST")
+                assert sorted(re.findall(rb"\bid=(\d+) .* user=app", listed)) == sorted(ids)
+            if (shard := clients[0].command(b"CLUSTER", b"MYID")) != shards[-1]:
+                shards.append(shard)
+            return len(shards) > 6
+
+        wait_for(list_on, "they have moved several times", 120)
+        for number in ids[2:]:
+            assert admin.command(b"CLIENT", b"KILL", b"ID", number) == b":1\r\n"
+        assert admin.command(b"CLIENT", b"KILL", b"USER", b"app") == b":2\r\n"
+        assert [client.rest() for client in clients] == [b""] * CLIENTS

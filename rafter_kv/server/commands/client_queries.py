@@ -24,6 +24,8 @@ KILL_CLIENTS: Final = "kill-clients"
 """the id of the client that asks, whether it is left out, filters: how many were closed"""
 UNBLOCK_CLIENT: Final = "unblock-client"
 """the id of the client that waits, whether it gets an error: 1 if it was here, or 0"""
+FILTERED_QUERIES: Final = (LIST_CLIENTS, KILL_CLIENTS)
+"""These concern clients that may be moving between shards. A blocked client never moves."""
 
 _UNBLOCKED: Final = "-UNBLOCKED client unblocked via CLIENT UNBLOCK"
 _LINE_STEPS: Final = 32
@@ -69,6 +71,13 @@ def client_answers(front_end: FrontEnd) -> dict[str, Callable[[list[Any]], Any]]
         KILL_CLIENTS: kill_clients,
         UNBLOCK_CLIENT: unblock_client,
     }
+
+
+def limited_to(query: list[Any], ids: list[int]) -> list[Any]:
+    """Return a query that concerns only these clients, if it is one of FILTERED_QUERIES."""
+    if query[0] not in FILTERED_QUERIES:
+        return query
+    return [*query[:-1], [(b"ID", b" ".join([b"%d" % each for each in ids])), *query[-1]]]
 
 
 def _choose(front_end: FrontEnd, filters: list[Any]) -> list[ClientConnection]:

@@ -12,6 +12,7 @@ import pytest
 
 from rafter_kv.password import Password
 from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.front_end.acl.user import User
 from rafterd.config.schema import Config
 from rafterd.counters import Counter, ShardState
 from rafterd.mailboxes import Mailboxes
@@ -201,3 +202,44 @@ def test_it_moves_only_after_its_requests_are_answered(shards: Shards) -> None:
     zero.call(zero.front_end.release)
     assert [shards.client.reply() for _ in range(2)] == [b":1\r\n", b":2\r\n"]
     wait_for(lambda: client_count(shards.servers[1]) == 1)
+
+
+def leave_in_mailbox(shards: Shards) -> None:
+    """Send the connection to shard 1, which does not look into its mailbox."""
+    one = shards.servers[1]
+    one.call(partial(shards.mailboxes.watch, 1, one.loop, None))
+    shards.poll()
+    wait_for(lambda: client_count(shards.servers[0]) == 0)
+
+
+def arrivals(shards: Shards, since: int = 0) -> list[int]:
+    found: list[list[int]] = []
+    shards.servers[1].call(partial(shards.movers[1].find_arrivals, since, found.append))
+    return wait_for(lambda: found)[0]
+
+
+def test_a_search_stops_moves_and_finds_the_connections_in_a_mailbox(shards: Shards) -> None:
+    shards.movers[1].stop_moves(600)
+    shards.poll()
+    assert shards.place() == 0
+    shards.movers[1].stop_moves(0)
+    leave_in_mailbox(shards)
+    assert (arrivals(shards), arrivals(shards, since=1)) == ([2], [])
+
+
+@pytest.mark.parametrize("change", ["SETUSER", "LOAD", "DELUSER"])
+def test_a_change_of_its_user_reaches_a_connection_between_shards(
+    shards: Shards, change: str
+) -> None:
+    user = User(b"app", needs_no_password=True)
+    for server in shards.servers:
+        server.front_end.clients.users = {b"app": user}
+    assert shards.client.command(b"AUTH", b"app", b"any") == OK
+    leave_in_mailbox(shards)
+    users = {} if change == "DELUSER" else {b"app": user._replace(commands=frozenset(), rules=())}
+    shards.servers[1].front_end.clients.use_users(users, keeps_changed=change != "LOAD")
+    arrivals(shards)
+    if change == "SETUSER":
+        assert shards.client.command(b"GET", b"key").startswith(b"-NOPERM")
+    else:
+        assert shards.client.rest() == b""

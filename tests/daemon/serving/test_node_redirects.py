@@ -11,7 +11,7 @@ from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.monitoring.command_watch import WatchSettings
 from rafter_transport import Channel
 from rafterd.multiraft.shared import SharedState
-from rafterd.serving.node_redirects import ATTEMPTS
+from rafterd.serving.client_search import Moves
 from rafterd.serving.node_watch import NodeWatch
 from tests.daemon.admin_kit import receive
 from tests.kv.fake_front_end import FakeFrontEnd
@@ -25,6 +25,15 @@ class Target(RespConnection):
 
     def push(self, data: bytes) -> None:
         self.seen += data
+
+
+class Mailbox(Moves):
+    def __init__(self, clients: ClientRegistry, target: Target) -> None:
+        self.clients, self.target = clients, target
+
+    def find_arrivals(self, _since: int, finish: Callable[[list[int]], object]) -> None:
+        self.clients.connections[7] = self.target
+        finish([7])
 
 
 class Node:
@@ -71,8 +80,11 @@ class Node:
 
 def test_a_target_that_was_between_two_shards_is_found_and_moves_no_more() -> None:
     node = Node()
+    target = Target()
+    node.watches[1].search.moves = Mailbox(node.clients[1], target)
     node.step()
-    redirect, target = node.arrive()
+    (redirect,) = node.found
+    assert redirect is not None
     redirect.send([b"key"])
     node.step()
     assert target.seen.endswith(b"key\r\n")
@@ -81,8 +93,7 @@ def test_a_target_that_was_between_two_shards_is_found_and_moves_no_more() -> No
 
 def test_the_search_for_an_unknown_client_ends() -> None:
     node = Node()
-    for _ in range(ATTEMPTS):
-        node.step()
+    node.step()
     assert node.found == [None]
 
 
