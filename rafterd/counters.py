@@ -118,7 +118,7 @@ class Counter(engine.Counter):
         "Memory growth of the process since startup, excluding mapped files."
     )
     MEMORY_USED_BYTES = counter(
-        "Memory in use, without that of clients; node.maxmemory limits the sum over all shards."
+        "Memory of the data and the cached log; node.maxmemory limits the sum over all shards."
     )
     MEMORY_DATA_BYTES = counter()
     MEMORY_CLAIMED_BYTES = counter()

@@ -170,13 +170,10 @@ class KvHost(GroupHost):
         own, shared = self._counters, self._shared
         limits = [
             (
-                shared.total(Counter.MEMORY_USED_BYTES) - shared.total(Counter.WAL_TAIL_BYTES),
+                shared.total(Counter.MEMORY_DATA_BYTES),
                 shared.maxmemory_bytes(configured_bytes) or own[Counter.MEMORY_SAFE_BYTES],
             ),
-            (
-                own[Counter.MEMORY_USED_BYTES] - own[Counter.WAL_TAIL_BYTES],
-                own[Counter.MEMORY_SHARD_SAFE_BYTES],
-            ),
+            (own[Counter.MEMORY_DATA_BYTES], own[Counter.MEMORY_SHARD_SAFE_BYTES]),
         ]
         limits = [each for each in limits if each[1]]
         scarcest = max(limits, key=lambda each: each[0] / each[1], default=(0, 0))

@@ -1,10 +1,8 @@
 """Measures the memory in use, and stops the growth of groups when a node reaches `maxmemory`.
 
-A process cannot return all the memory that it frees. So usage is the smaller of its growth and of
-the data with caches and buffers. It is never less than the data: keys may share memory that they
-will not share after a restart.
-
-What clients hold is left out. It has a budget of its own: see `rafterd.serving.client_budget`.
+Usage is the size of the data and of the log tails. The size of the process does not count: it also
+follows what clients hold, and stays up after they have left, since a process cannot return all the
+memory that it frees. Clients have a budget of their own: see `rafterd.serving.client_budget`.
 
 Without `maxmemory`, the machine or cgroup sets the limit. The address space always sets one.
 
@@ -37,14 +35,7 @@ from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.eviction import Evictor
-from rafterd.split_policy.free_space import BUFFER_BYTES
 
-SLACK_BYTES: Final = BUFFER_BYTES
-"""The memory that a shard needs for buffers and snapshots, besides its data and log tails.
-
-All shards together reserve at most a quarter of the limit. Under a limit, a shard also reserves no
-more than it has grown beyond the peak of its data: otherwise deleted data would make no space.
-"""
 FULL_SECONDS: Final = 3.0
 """How long a node's report that it is full remains in effect."""
 
@@ -106,7 +97,7 @@ class ShardMemory:
     def __post_init__(self) -> None:
         self._counters = self.shared.counter_words(self.shard)
         self._group_bytes: dict[int, int] = {}
-        self._data_bytes = self._peak_bytes = 0
+        self._data_bytes = 0
         self._claims: dict[int, int] = {}
         self.handlers: Handlers = {
             MemoryFull: self._on_full,
@@ -161,13 +152,16 @@ class ShardMemory:
     def cache_bytes_max(self) -> int:
         """Return how much memory each kind of cache may take in this shard."""
         node_bytes = self._bytes_max or self._counters[Counter.MEMORY_SAFE_BYTES]
-        if not node_bytes:
-            return UNLIMITED
-        return max(0, node_bytes - self._needed_bytes()) // (3 * self.shared.shards)
+        shard_bytes = self._counters[Counter.MEMORY_SHARD_SAFE_BYTES]
+        shares = [UNLIMITED]
+        if node_bytes:
+            shares.append((node_bytes - self._needed_bytes()) // (3 * self.shared.shards))
+        if shard_bytes:
+            shares.append((shard_bytes - self._data_bytes) // 3)
+        return max(0, min(shares))
 
     def _needed_bytes(self) -> int:
-        total = self.shared.total
-        return max(0, total(Counter.MEMORY_USED_BYTES) - total(Counter.WAL_TAIL_BYTES))
+        return self.shared.total(Counter.MEMORY_DATA_BYTES)
 
     def _trimmable_bytes(self) -> int:
         """Return what feeds are about to free. Trimming may stall, so only an overdraft counts.
@@ -181,22 +175,12 @@ class ShardMemory:
     def publish(self) -> None:
         """Publish the memory in use, and update `may_grow` of the groups. Call it every 100 ms."""
         counters = self._counters
-        slack_bytes, data_bytes = SLACK_BYTES, self._data_bytes * 21 // 20
-        self._peak_bytes = max(self._peak_bytes, data_bytes)
-        growth_bytes = (
-            counters[Counter.MEMORY_GROWTH_BYTES] - counters[Counter.MEMORY_CLIENTS_BYTES]
-        )
-        if self._bytes_max:
-            beyond_bytes = max(0, growth_bytes - self._peak_bytes)
-            slack_bytes = min(
-                slack_bytes, beyond_bytes, self._bytes_max // (4 * self.shared.shards)
-            )
+        counters[Counter.MEMORY_DATA_BYTES] = self._data_bytes
         if (cache_bytes := self.cache_bytes_max()) < UNLIMITED:
             counters[Counter.WAL_TAIL_BYTES] = self.shrink_tails(cache_bytes)
-        known_bytes = data_bytes + counters[Counter.WAL_TAIL_BYTES] + slack_bytes
-        resident_bytes = min(growth_bytes, known_bytes)
-        counters[Counter.MEMORY_DATA_BYTES] = self._data_bytes
-        counters[Counter.MEMORY_USED_BYTES] = max(resident_bytes, self._data_bytes)
+        # The rest of the tails is still being written, so it belongs to the requests of clients.
+        tail_bytes = min(counters[Counter.WAL_TAIL_BYTES], cache_bytes)
+        counters[Counter.MEMORY_USED_BYTES] = self._data_bytes + tail_bytes
         for group in [*self._claims]:
             if group in self.services:
                 self.services[group].free_bytes()  # drops what was applied

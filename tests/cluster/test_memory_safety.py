@@ -4,6 +4,8 @@ import os
 import re
 import resource
 from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +15,7 @@ import redis
 from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.cluster.resident import catch_up_by_snapshot
 from tests.cluster.workload import connect
+from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for
 
 MIB = 1 << 20
@@ -72,6 +75,38 @@ def test_deleted_data_is_returned_to_the_system(client: Any, limited: Node) -> N
     full_bytes = shard_bytes(limited, "RssAnon")
     client.flushall()
     wait_for(lambda: shard_bytes(limited, "RssAnon") < full_bytes - 16 * MIB, "memory is returned")
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "volatile-lru"])
+def test_clients_cost_others_neither_writes_nor_keys_during_or_after_their_stay(
+    client: Any, limited: Node, policy: str
+) -> None:
+    client.flushall()
+    client.config_set("maxmemory-policy", policy)
+    for first in range(0, 1800, 20):  # 86% of the limit
+        pipeline = client.pipeline(transaction=False)
+        for number in range(first, first + 20):
+            pipeline.set(number, bytes(20_000), ex=3600)
+        pipeline.execute()
+
+    def write_while_measured() -> None:
+        cpu_seconds = partial(limited.metric, "rafter_cpu_seconds_total")  # sampled once a second
+        before = cpu_seconds()
+        wait_for(lambda: cpu_seconds() > before, "the node has measured its memory")
+        assert client.set("0", bytes(20_000), ex=3600)
+        assert client.dbsize() == 1800
+
+    with ExitStack() as stack:
+        for number in range(200):
+            other = stack.enter_context(RawClient(limited.client_port, 60))
+            if number % 50:
+                other.command(b"SUBSCRIBE", *[b"%d:%d" % (number, at) for at in range(120)])
+            else:
+                other.send(request(b"SET", b"half", bytes(MIB))[:-10])
+        write_while_measured()
+    wait_for(lambda: client.info("clients")["connected_clients"] == 1, "they have left")
+    write_while_measured()
+    client.config_set("maxmemory-policy", "noeviction")
 
 
 @pytest.mark.long

@@ -14,7 +14,7 @@ from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.eviction import Evictor
-from rafterd.shard.memory import FULL_SECONDS, SLACK_BYTES, ShardMemory
+from rafterd.shard.memory import FULL_SECONDS, ShardMemory
 from tests.daemon.admin_kit import receive
 
 MIB = 1 << 20
@@ -76,17 +76,15 @@ class Bench:
         return [group for group, service in self.services.items() if service.may_grow]
 
 
-def test_the_growth_of_the_process_counts_until_data_are_freed() -> None:
-    bench = Bench(0)
-    bench.grow(300 * MIB)
-    bench.memory.count(1, 200 * MIB)
-    bench.memory.count(2, 100 * MIB)
-    bench.memory.publish()
-    assert bench.shared.get(0, Counter.MEMORY_USED_BYTES) == 300 * MIB
-    bench.memory.count(1, 0)  # and the process stays as large as it was
-    bench.shared.set_counter(0, Counter.WAL_TAIL_BYTES, 4 * MIB)
-    bench.memory.publish()
-    assert bench.shared.get(0, Counter.MEMORY_USED_BYTES) == 109 * MIB + SLACK_BYTES
+def test_data_and_log_tails_count_whatever_the_size_of_the_process() -> None:
+    bench = Bench(200 * MIB)
+    bench.memory.count(1, 120 * MIB)
+    bench.memory.count(2, 60 * MIB)
+    bench.tail_bytes = 3 * MIB
+    for growth_mib in (0, 300):
+        bench.grow(growth_mib * MIB)
+        assert (bench.growing(), bench.memory.ask_for_space([])) == ([1, 2], False)
+        assert bench.shared.get(0, Counter.MEMORY_USED_BYTES) == 183 * MIB
 
 
 def test_all_shards_of_a_node_share_its_limit() -> None:
@@ -141,7 +139,7 @@ def test_a_group_that_is_opened_while_a_node_is_full_does_not_grow() -> None:
 def test_log_tails_shrink_as_the_data_grows() -> None:
     bench = Bench(100 * MIB)
     bench.grow(200 * MIB)
-    for data_mib in range(83):
+    for data_mib in range(98):
         bench.tail_bytes = 96 * MIB
         bench.memory.count(1, data_mib * MIB)
         assert bench.growing() == [1, 2]
@@ -149,7 +147,7 @@ def test_log_tails_shrink_as_the_data_grows() -> None:
 
 
 def test_a_node_without_data_is_not_full_however_low_its_limit() -> None:
-    bench = Bench(SLACK_BYTES // 2)
+    bench = Bench(MIB)
     bench.grow(200 * MIB)
     assert bench.growing() == [1, 2]
 
@@ -157,7 +155,7 @@ def test_a_node_without_data_is_not_full_however_low_its_limit() -> None:
 def test_deleting_a_little_data_makes_room_although_the_process_keeps_its_size() -> None:
     bench = Bench(200 * MIB)
     bench.grow(200 * MIB)
-    for data_mib, growing in (188, []), (183, [1, 2]), (188, []):
+    for data_mib, growing in (200, []), (199, [1, 2]), (200, []):
         bench.memory.count(1, data_mib * MIB)
         assert bench.growing() == growing
 
