@@ -87,6 +87,10 @@ STRING_TOO_LONG: Final = "-ERR string exceeds maximum allowed size (proto-max-bu
 CHANGED: Final = "-CHANGED A watched key has changed, or may have"
 """The outcome of a transaction whose watched key has changed. Clients get a null reply."""
 OUT_OF_MEMORY: Final = "-OOM command not allowed when used memory > 'maxmemory'."
+NO_ADDRESS_SPACE: Final = (
+    "-OOM the request does not fit in the address space that a shard has left; nothing was "
+    "executed. Send less at once, delete data, or raise ulimit -v"
+)
 EXPIRE_NX_CONFLICT: Final = "-ERR NX and XX, GT or LT options at the same time are not compatible"
 EXPIRE_GT_LT_CONFLICT: Final = "-ERR GT and LT options at the same time are not compatible"
 

@@ -8,10 +8,12 @@ processInlineBuffer and processMultibulkBuffer of Redis 7.2.4 (src/networking.c)
 
 import io
 import re
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.resp.request_splitter import split_arguments
+from rafter_kv.results import NO_ADDRESS_SPACE
 
 INLINE_BYTES_MAX: Final = 64 * 1024
 """Longest inline request, and longest header line (PROTO_INLINE_MAX_SIZE of Redis)."""
@@ -41,11 +43,15 @@ class ParserLimits(NamedTuple):
     A bulk longer than `bulk_bytes_max` is a protocol error. One longer than `argument_bytes_max`
     is read and thrown away, and its request refused. `query_buffer_bytes_max` bounds what is
     retained of a request that has not arrived completely.
+
+    After each MiB of a request, `fits` gets its size so far announced, and how much of that is
+    missing. If it returns False, the request is thrown away and refused as well.
     """
 
     bulk_bytes_max: int = 512 * 1024 * 1024
     argument_bytes_max: int = 8 * 1024 * 1024
     query_buffer_bytes_max: int = 64 * 1024 * 1024
+    fits: Callable[[int, int], bool] | None = None
 
 
 class ProtocolError(Exception):
@@ -77,11 +83,12 @@ class SlowParser:
         "_arguments",
         "_buffer",
         "_bulk_bytes",
-        "_is_refused",
+        "_checked_bytes",
         "_limits",
         "_long",
         "_long_bytes",
         "_offset",
+        "_refusal",
         "_remaining",
         "_retained_bytes",
         "_skip_bytes",
@@ -99,7 +106,8 @@ class SlowParser:
         self._long: io.BytesIO | None = None
         self._long_bytes = 0  # what `_long` has of the argument being read
         self._retained_bytes = 0
-        self._is_refused = False
+        self._checked_bytes = 0  # what was retained when `fits` was last asked
+        self._refusal: RefusedCommand | None = None
         self.longest_bytes = 0
         """An upper bound on the argument lengths of the last request."""
 
@@ -130,12 +138,27 @@ class SlowParser:
             else:
                 del self._buffer[: self._offset]
             self._offset = 0
+            if self._retained_bytes >= self._checked_bytes + _LONG_BYTES:
+                self._check_memory()
             if self.retained_bytes > self._limits.query_buffer_bytes_max:
                 limit = self._limits.query_buffer_bytes_max
                 raise _WireError(f"request exceeds the query buffer limit of {limit} bytes")
         except _WireError as error:
             raise ProtocolError(f"Protocol error: {error}", commands) from None
         return rest
+
+    def _check_memory(self) -> None:
+        fits, self._checked_bytes = self._limits.fits, self._retained_bytes
+        missing_bytes = max(0, self._bulk_bytes - self._long_bytes)
+        if fits is not None and not fits(self._retained_bytes + missing_bytes, missing_bytes):
+            self._refuse(RefusedCommand(NO_ADDRESS_SPACE))
+
+    def _refuse(self, refusal: RefusedCommand) -> None:
+        """Free what has arrived of the request, and skip the rest."""
+        if self._bulk_bytes >= 0:
+            self._skip_bytes = self._bulk_bytes - self._long_bytes + 2
+        self._refusal, self._arguments, self._long = refusal, [], None
+        self._retained_bytes = self._long_bytes = 0
 
     def _lacks_arguments(self) -> bool:
         # A method, since mypyc assumes that calls do not change fields.
@@ -206,15 +229,16 @@ class SlowParser:
         self._bulk_bytes = length
         self.longest_bytes = max(self.longest_bytes, length)
         if length > self._limits.argument_bytes_max:
+            self._refuse(refuse_long_argument(self._limits))
+        elif self._refusal is not None:
             self._skip_bytes = length + 2
-            self._is_refused = True
         else:
             self._retained_bytes += ARGUMENT_OVERHEAD_BYTES
         return True
 
     def _read_many(self) -> None:
         """Parse the ordinary arguments of a long request in bulk, except the last."""
-        if self._is_refused:
+        if self._refusal is not None:
             return
         data = bytes(memoryview(self._buffer)[self._offset :])
         count = len(self._arguments)
@@ -235,16 +259,15 @@ class SlowParser:
             self._skip_bytes -= taken
             if self._skip_bytes:
                 return False
-        elif length > _LONG_BYTES and not self._is_refused:
+        elif length > _LONG_BYTES:
             if not self._read_long():
                 return False
         else:
             end = offset + length
             if end + 2 > len(buffer):
                 return False
-            if not self._is_refused:
-                self._arguments.append(bytes(memoryview(buffer)[offset:end]))
-                self._retained_bytes += length
+            self._arguments.append(bytes(memoryview(buffer)[offset:end]))
+            self._retained_bytes += length
             # Redis also ignores the two bytes after a bulk string.
             self._offset = end + 2
         self._remaining -= 1
@@ -289,12 +312,10 @@ class SlowParser:
         return arguments
 
     def _finish(self) -> list[bytes]:
-        command: list[bytes] = self._arguments
-        if self._is_refused:
-            command = refuse_long_argument(self._limits)
+        command: list[bytes] = self._arguments if self._refusal is None else self._refusal
         self._arguments = []
-        self._retained_bytes = 0
-        self._is_refused = False
+        self._retained_bytes = self._checked_bytes = 0
+        self._refusal = None
         return command
 
     def _within_limits(self, line: list[bytes]) -> list[bytes]:

@@ -29,7 +29,7 @@ def _multi(connection: ClientConnection, _command: list[bytes]) -> Result:
     limits = connection.front_end.limits
     if connection.front_end.feature_level >= LARGE_REQUESTS_LEVEL:
         spare_bytes = connection.front_end.clients.memory.spare_bytes
-        connection.queued = QueuedCommands(limits.query_buffer_bytes_max, spare_bytes)
+        connection.queued = QueuedCommands(limits.query_buffer_bytes_max, spare_bytes, limits.fits)
     else:
         connection.queued = QueuedCommands(limits.unanswered_bytes_max)
     return OK

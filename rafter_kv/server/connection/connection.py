@@ -104,7 +104,10 @@ class RespConnection(ClientConnection):
         limits = front_end.limits
         self._parser = RequestParser(
             ParserLimits(
-                limits.bulk_bytes_max, limits.value_bytes_max, limits.query_buffer_bytes_max
+                limits.bulk_bytes_max,
+                limits.value_bytes_max,
+                limits.query_buffer_bytes_max,
+                limits.fits,
             )
         )
         self._clients = front_end.clients

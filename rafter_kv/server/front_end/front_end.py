@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from mypy_extensions import mypyc_attr
@@ -25,8 +25,6 @@ from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatis
 from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, WatchSettings
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from rafter_core.slices import Slices
     from rafter_kv.data.commands.scan_walks import ScanWalks
     from rafter_kv.password import Password
@@ -74,6 +72,7 @@ class ClientLimits(NamedTuple):
     subscriber_bytes_max: int = 32 * 1024 * 1024
     orders_across_groups: bool = True
     announced_mode: str = "cluster"
+    fits: Callable[[int, int], bool] | None = None  # see `ParserLimits`
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

@@ -42,7 +42,9 @@ class InboundRequests:
         self._submit = submit
         self._slices = slices
         self._rules = rules
-        self._free_bytes = waiting_bytes_max
+        self._bytes_max = self._free_bytes = waiting_bytes_max
+        self.has_memory: Callable[[int], bool] = lambda _size_bytes: True
+        """Returns whether requests of this size in all can be decoded."""
         # By node, shard and group; the first item is being decoded.
         self._waiting: dict[tuple[int, int, int], deque[Any]] = {}
 
@@ -63,6 +65,8 @@ class InboundRequests:
     def _add(self, place: tuple[int, int, int], item: object, size_bytes: int) -> None:
         if size_bytes > self._free_bytes:
             raise PayloadError("too many requests wait to be decoded")
+        if not self.has_memory(self._bytes_max - self._free_bytes + size_bytes):
+            raise PayloadError("the address space has no room to decode a request")
         self._free_bytes -= size_bytes
         if place in self._waiting:
             self._waiting[place].append(item)

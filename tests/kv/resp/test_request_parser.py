@@ -187,3 +187,20 @@ def test_the_parser_reports_an_incomplete_request() -> None:
     assert parser.is_mid_request
     assert parser.feed(b"NG\r\n") == [[b"PING"]]
     assert not parser.is_mid_request
+
+
+@pytest.mark.parametrize("chunk_bytes", [8191, 300_000, (3 << 20) + 21])
+@pytest.mark.parametrize("sizes", [[3 << 20, 3 << 20, 0], [70_000] * 90, [4000] * 1600])
+def test_a_request_that_does_not_fit_is_skipped_and_the_next_is_read(
+    sizes: list[int], chunk_bytes: int
+) -> None:
+    parser = RequestParser(ParserLimits(fits=lambda size_bytes, _missing: size_bytes < 2 << 20))
+    fitting = [b"ECHO", bytes(3 << 19)]
+    data = request(b"MSET", *map(bytes, sizes)) + request(*fitting)
+    commands: list[list[bytes]] = []
+    for begin in range(0, len(data), chunk_bytes):
+        commands += parser.feed(data[begin : begin + chunk_bytes])
+        assert parser.retained_bytes < 4 << 20
+    refused, read = commands
+    assert isinstance(refused, RefusedCommand)
+    assert (refused.reason[:4], read) == ("-OOM", fitting)

@@ -7,7 +7,7 @@ from typing import Final, Protocol, TypeAlias
 
 from rafter_core.sessions.outcome import Outcome
 from rafter_core.slices import STEPS_PER_SLICE, Work
-from rafter_kv.results import Arguments, Result
+from rafter_kv.results import NO_ADDRESS_SPACE, Arguments, Result
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.slots import slot_of
 
@@ -133,6 +133,7 @@ class QueuedCommands:
     __slots__ = (
         "_bytes_max",
         "_commands_max",
+        "_fits",
         "_spare_bytes",
         "commands",
         "is_refused",
@@ -141,7 +142,13 @@ class QueuedCommands:
         "small_count",
     )
 
-    def __init__(self, bytes_max: int, spare_bytes: Callable[[], int] | None = None) -> None:
+    def __init__(
+        self,
+        bytes_max: int,
+        spare_bytes: Callable[[], int] | None = None,
+        fits: Callable[[int, int], bool] | None = None,
+    ) -> None:
+        self._fits = fits
         self._commands_max = COMMANDS_ASSURED
         self._spare_bytes = spare_bytes
         self._bytes_max = bytes_max
@@ -167,6 +174,10 @@ class QueuedCommands:
                 return f"-OOM the node has no memory for a transaction of over {count} commands"
         if self.size_bytes + size_bytes > self._bytes_max:
             return f"-ERR transaction exceeds the limit of {self._bytes_max} bytes"
+        total_bytes = self.size_bytes + size_bytes
+        is_due = total_bytes >> 20 > self.size_bytes >> 20
+        if is_due and self._fits is not None and not self._fits(total_bytes, 0):
+            return NO_ADDRESS_SPACE
         self.commands.append(command)
         self.size_bytes += size_bytes
         return None

@@ -91,3 +91,15 @@ def test_the_backlog_is_bounded_and_its_space_is_reused() -> None:
             shard.inbound.receive(2, 0, [item(ticket, LONG) for ticket in (1, 2, 3)])
         shard.settle()
     assert shard.tickets == [1, 2, 1, 2]
+
+
+def test_requests_that_cannot_be_decoded_together_close_the_link_of_the_last() -> None:
+    shard = Shard()
+    shard.inbound.has_memory = lambda size_bytes: size_bytes < 12 * AT_ONCE_BYTES_MAX
+    shard.inbound.receive(2, 0, [item(1, LONG)])
+    with pytest.raises(PayloadError, match="address space"):
+        shard.inbound.receive(3, 0, [item(2, LONG)])
+    shard.settle()
+    shard.inbound.receive(3, 0, [item(2, LONG)])
+    shard.settle()
+    assert shard.tickets == [1, 2]
