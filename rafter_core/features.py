@@ -63,3 +63,4 @@ REPLAY_RULES_LEVEL: Final = 5  # a write that a slot migration repeats names its
 REPLY_LIMIT_LEVEL: Final = 5  # a request may bound its replies, and the leader defers reads
 GROUP_LAG_LEVEL: Final = 5  # consumer groups count the entries that trimming made them miss
 FEED_NOEVICT_LEVEL: Final = 5  # NOEVICT in the definition of a feed
+ADDRESS_SPACE_LEVEL: Final = 5  # shards report their spare address space to other nodes

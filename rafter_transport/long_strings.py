@@ -95,9 +95,13 @@ class ArrivingStrings:
             raise PayloadError(
                 f"a string of {length} bytes arrives in chunks, with space for {room}"
             )
+        try:
+            assembly = Assembly(length)
+        except MemoryError:
+            raise PayloadError(f"there is no memory for a string of {length} bytes") from None
         self._held_bytes += length
         budget.held_bytes += length
-        return Assembly(length)
+        return assembly
 
     def fill_place(self, code: int, data: bytes) -> bytes:
         """Return the next string: a hook for msgpack's extension types. Raises ValueError."""

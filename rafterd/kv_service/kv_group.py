@@ -12,7 +12,12 @@ from mypy_extensions import mypyc_attr
 from rafter_core.features import EFFECTS_LEVEL, ENTRY_RULES_LEVEL, PROGRESS_LEVEL
 from rafter_core.sessions.batch import Batch, with_trailer
 from rafter_core.slices import Work
-from rafter_kv.data.machine.admission import has_full_feed, needs_check, within_feed_limits
+from rafter_kv.data.machine.admission import (
+    has_full_feed,
+    needs_check,
+    within_feed_limits,
+    without_writes,
+)
 from rafter_kv.data.machine.batch_rules import without_growth
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, keys_of, step_of
@@ -48,7 +53,7 @@ from rafterd.kv_service.write_checks import WriteChecks
 from rafterd.multiraft.counters import GroupCounter
 from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.multiraft.engine.replica import Replica
-from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
+from rafterd.multiraft.routing.batch_forming import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.clock import Clock
 from rafterd.multiraft.routing.group_service import STATUS_OF_OUTCOME, GroupService, ProposedEntry
 from rafterd.multiraft.routing.requests import LATE_SHARE, ReplyStatus, ReplyWriter, Request
@@ -154,7 +159,8 @@ class KvService(GroupService):
             request.batch = self.waiting.without_overtaking(request.batch)
         batch = request.batch
         is_limited = self.is_full() or has_full_feed(self.machine.databases.feeds)
-        if is_limited or len(batch.commands) > BATCH_COMMANDS_MAX or needs_check(batch):
+        is_large = len(batch.commands) > BATCH_COMMANDS_MAX or len(batch.blob) > BATCH_BYTES_MAX
+        if is_limited or is_large or needs_check(batch):
             self._checks.run(self, request, self._check(request), self._receive)
             if self._checks.current is request:
                 request.start_by_ms = self._start_by_ms(request)
@@ -165,6 +171,8 @@ class KvService(GroupService):
         """Refuse the commands of a write that exceed a limit, and accept the request."""
         if self.is_full():
             request.batch = yield from without_growth(request.batch)
+        if len(request.batch.blob) > BATCH_BYTES_MAX and not self.claims.fits(request.batch):
+            request.batch = yield from without_writes(request.batch)
         request.batch = yield from within_feed_limits(request.batch, self.machine.databases.feeds)
         needs_evaluation = False
         if needs_check(request.batch):

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
+from rafter_core.sessions.batch import Batch
 from rafter_kv.costs import Incremental
 from rafter_kv.data.machine.growth import UNLIMITED, Allowance
 from rafter_kv.data.machine.growth_bound import SMALL_BYTES, SMALL_REPLY_BYTES, GrowthBound
@@ -29,6 +30,8 @@ class MemoryClaims:
     def __init__(self, machine: KeyValueMachine) -> None:
         self.claim: Callable[[int], int] = _without_limit
         """Takes the group's size including reservations, and returns the node's free memory."""
+        self.fits: Callable[[Batch], bool] = lambda _batch: True
+        """Returns whether the replicas have the address space for a large write."""
         self._machine = machine
         self._reserved: dict[Request, int] = {}
         self._overlays: list[Overlay] = []

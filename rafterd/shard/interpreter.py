@@ -3,6 +3,7 @@
 import ctypes
 import gc
 import os
+import resource
 import sys
 import time
 from collections.abc import Callable
@@ -28,9 +29,11 @@ The default of Python is ten times as long.
 # From glibc's malloc.h.
 _M_MXFAST: Final = 1
 _M_TRIM_THRESHOLD: Final = -1
+_M_MMAP_THRESHOLD: Final = -3
 _M_MMAP_MAX: Final = -4
 _M_ARENA_MAX: Final = -8
 
+MAPPED_BYTES_MIN: Final = 4 << 20
 EXCESS_BYTES_MIN: Final = 4 << 20
 BURST_BYTES: Final = 32 << 20
 """After this much is freed, more may follow, so the next trim runs early."""
@@ -47,13 +50,19 @@ def prepare_process() -> None:
     ms for 128 MiB, and likewise a large block that it has mapped by itself. With one arena all
     threads can use what any of them has freed. Small blocks are joined as they are freed, and not
     all at once later. The allocator is left alone if MALLOC_TRIM_THRESHOLD_ is set.
+
+    Under an address space limit, large blocks are still mapped by themselves. In the heap they
+    would keep their addresses after they are freed.
     """
     sys.setswitchinterval(SWITCH_SECONDS)
     giving_way.rest = rest_beside_loop
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None and "MALLOC_TRIM_THRESHOLD_" not in os.environ:
         mallopt(_M_TRIM_THRESHOLD, -1)
-        mallopt(_M_MMAP_MAX, 0)
+        if resource.getrlimit(resource.RLIMIT_AS)[0] == resource.RLIM_INFINITY:
+            mallopt(_M_MMAP_MAX, 0)
+        else:
+            mallopt(_M_MMAP_THRESHOLD, MAPPED_BYTES_MIN)
         mallopt(_M_ARENA_MAX, 1)
         mallopt(_M_MXFAST, 0)
 

@@ -24,6 +24,7 @@ from functools import partial
 from typing import Final
 
 from rafter_core.features import PACKED_LEVEL
+from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.growth import UNLIMITED
 from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
 from rafterd.counters import Counter
@@ -93,6 +94,7 @@ class ShardMemory:
     shrink_tails: Callable[[int], int]
     now_seconds: Callable[[], float]
     evictor: Evictor
+    may_propose: Callable[[int, Batch], bool] = lambda _group, _batch: True
 
     def __post_init__(self) -> None:
         self._counters = self.shared.counter_words(self.shard)
@@ -119,7 +121,11 @@ class ShardMemory:
         self._data_bytes += used_bytes - self._group_bytes.get(group, 0)
         self._group_bytes[group] = used_bytes
         if group in self.services:
-            self.services[group].claims.claim = partial(self._claim, group)
+            claims = self.services[group].claims
+            claims.claim, claims.fits = (
+                partial(self._claim, group),
+                partial(self.may_propose, group),
+            )
 
     def _claim(self, group: int, size_bytes: int) -> int:
         added = max(0, size_bytes - self._group_bytes.get(group, 0))

@@ -40,6 +40,7 @@ from rafterd.serving.front import ClientFront
 from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.listeners import ClientListeners
 from rafterd.serving.node_status import StatusGatherer
+from rafterd.shard.address_space import AddressSpace
 from rafterd.shard.backups import ShardBackups
 from rafterd.shard.data_groups import DataGroups, log_script
 from rafterd.shard.draining import ShardDrain
@@ -87,9 +88,8 @@ class ShardServices:
         make_host: Callable[..., KvHost] = KvHost,
     ) -> None:
         """Recover the log and build the services. Raises StorageError and OSError."""
-        self._boot = boot
+        self._boot, self._loop = boot, loop
         self._config = config = boot.config
-        self._loop = loop
         self._shared = shared = boot.shared
         self._counters = counters = shared.counter_words(boot.shard)
         self._map: ShardMap
@@ -121,6 +121,7 @@ class ShardServices:
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
         seed = config.node.id << 16 | boot.shard
         self._evictor = Evictor(self.host, self._counters, seed, config.node.idle_time_keys_max)
+        self._address_space = self._make_address_space()
         self._memory = memory = self._make_memory()
         self._group_metrics = GroupMetrics(engine=self.engine, counters=counters, memory=memory)
         self._messages = self._make_messages(slices)
@@ -155,7 +156,7 @@ class ShardServices:
         services = (
             self._status, self._leader_exchange, self._load_exchange, self._memory, self._settings,
             self._sentinel, self.checker, self._sharding.survey, self.front.watch,
-            self.backups.requests,
+            self.backups.requests, self._address_space,
         )  # fmt: skip
         self.host.admin.add(*(service.handlers for service in services if service is not None))
         self.front.watch.answers[BEGIN_SAVE] = self.backups.saves.begin
@@ -280,7 +281,7 @@ class ShardServices:
     def _make_front(self, slices: Slices) -> ClientFront:
         host = self.host
         host.rerouter.listeners.append(self._table_changed)
-        return ClientFront(
+        front = ClientFront(
             config=self._config,
             places=self.places,
             shard=self._boot.shard,
@@ -310,6 +311,8 @@ class ShardServices:
             now_seconds=self._loop.time,
             call_later=self._loop.call_later,
         )
+        front.limits = front.limits._replace(fits=self._address_space.may_receive)
+        return front
 
     def _make_data_groups(self) -> DataGroups:
         self.front.coordinator.environment.buggify = self.host.buggify
@@ -350,6 +353,21 @@ class ShardServices:
             self.places.leader_zones = zones_in(text)
             self.host.leadership.use_ranks(self.places.leader_rank)
 
+    def _make_address_space(self) -> AddressSpace:
+        space = AddressSpace(
+            node=self._config.node.id,
+            shard=self._boot.shard,
+            shared=self._shared,
+            services=self.host.services,
+            members=self.places.members,
+            links=self.exchanger,
+            registry=self.host.registry,
+            schedule=self.engine.schedule,
+            now_seconds=self._loop.time,
+        )
+        self.host.inbound.has_memory = space.may_decode
+        return space
+
     def _make_memory(self) -> ShardMemory:
         config = self._config
         return ShardMemory(
@@ -363,6 +381,7 @@ class ShardServices:
             shard_counts=self.host.registry,
             shrink_tails=self.host.store.shrink_tails,
             evictor=self._evictor,
+            may_propose=self._address_space.may_propose,
             now_seconds=self._loop.time,
         )
 
@@ -548,6 +567,7 @@ class ShardServices:
         self._evictor.poll(self.front.settings, self._shared.feature_level, self._loop.time())
         self.host.measure_feeds(self._config.node.maxmemory_bytes)
         self._memory.publish()
+        self._address_space.report()
         self.host.trim_feeds(self._config.node.maxmemory_bytes)
         if self._evictor.is_on and self._memory.ask_for_space(self.engine.replicas.values()):
             self.engine.schedule()

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import redis
 
-from tests.cluster.kit import Cluster, Node, running_cluster
+from tests.cluster.kit import Node, running_cluster
 from tests.cluster.resident import catch_up_by_snapshot
 from tests.cluster.workload import connect
 from tests.support.raw_client import RawClient, request
@@ -113,28 +113,62 @@ def test_clients_cost_others_neither_writes_nor_keys_during_or_after_their_stay(
 def test_without_maxmemory_writes_stop_before_the_address_space_ends(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, groups=1) as cluster:
         node = cluster[1]
-        assert node.process is not None
-        limit = shard_bytes(node, "VmSize") + 300 * MIB
-        resource.prlimit(node.process.pid, resource.RLIMIT_AS, (limit, limit))
-        restart_shard(cluster)
+        limit_address_space(node, 300 * MIB)
         with connect(node.client_port, seconds=30.0) as client:
             client.config_set("maxmemory-policy", "allkeys-lru")
             with pytest.raises(redis.OutOfMemoryError):
                 all(client.set(str(number), bytes(MIB // 4)) for number in range(2000))
             count = client.dbsize()
             client.save()
-        restart_shard(cluster)
+        restart_shard(node)
         with connect(node.client_port) as client:
             assert (client.dbsize(), client.get("0")) == (count, bytes(MIB // 4))
             assert client.delete("0") == 1
         assert "MemoryError" not in node.log()
 
 
-def restart_shard(cluster: Cluster) -> None:
-    (pid,) = cluster[1].shard_pids()
+def limit_address_space(node: Node, added_bytes: int) -> None:
+    assert node.process is not None
+    limit = shard_bytes(node, "VmSize") + added_bytes
+    resource.prlimit(node.process.pid, resource.RLIMIT_AS, (limit, limit))
+    restart_shard(node)
+
+
+def restart_shard(node: Node) -> None:
+    (pid,) = node.shard_pids()
     os.kill(pid, 9)
-    wait_for(lambda: {*cluster[1].shard_pids()} - {pid}, "the shard is restarted")
-    cluster[1].wait_ready()
+    wait_for(lambda: {*node.shard_pids()} - {pid}, "the shard is restarted")
+    node.wait_ready()
+
+
+def test_a_request_that_does_not_fit_the_address_space_is_refused(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, groups=1) as cluster:
+        node = cluster[1]
+        limit_address_space(node, 100 * MIB)
+        with RawClient(node.client_port, 60) as client:
+            assert client.command(b"SET", b"key", bytes(2 * MIB)) == b"+OK\r\n"
+            assert client.command(b"SET", b"key", bytes(64 * MIB)).startswith(b"-OOM the request")
+            client.command(b"MULTI")
+            replies = {client.command(b"SET", b"key", bytes(MIB // 2))[:4] for _ in range(120)}
+            assert b"-OOM" in replies
+            assert client.command(b"EXEC").startswith(b"-EXECABORT")
+            assert client.command(b"STRLEN", b"key") == b":%d\r\n" % (2 * MIB)
+        assert "MemoryError" not in node.log()
+
+
+def test_a_write_that_a_follower_cannot_hold_is_refused(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, groups=1) as cluster:
+        limit_address_space(cluster[2], 100 * MIB)
+        large = bytes(64 * MIB)
+        with RawClient(cluster[1].client_port, 60) as client:
+
+            def is_known() -> bool:
+                return client.command(b"PUBLISH", b"nobody", large).startswith(b"-OOM")
+
+            wait_for(is_known, "node 1 knows the limit of node 2", 60)
+            assert client.command(b"SET", b"key", large).startswith(b"-OOM the request")
+            wait_for(lambda: client.command(b"EXISTS", b"key") == b":0\r\n", "the group serves")
+        assert "MemoryError" not in cluster[2].log()
 
 
 @pytest.mark.long

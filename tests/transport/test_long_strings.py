@@ -194,3 +194,10 @@ def test_large_replies_do_not_pile_up_in_the_link(loop_kind: str) -> None:
             assert second.recorder.of(Channel.REPLY) == [*replies, 1]
 
     run(loop_kind, main())
+
+
+def test_a_string_without_memory_closes_the_link_instead_of_ending_the_process() -> None:
+    budget = Budget(1 << 62)
+    with pytest.raises(PayloadError, match="no memory"):
+        ArrivingStrings(1 << 62, budget).take_chunks([[1 << 60, b"first"]])
+    assert budget.held_bytes == 0

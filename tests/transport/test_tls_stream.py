@@ -447,7 +447,7 @@ def test_hellos_that_arrive_together_take_turns_and_silent_clients_take_none(
             for client in clients:
                 assert await client.listen()
             assert len({*signatures.iterations}) >= len(clients) // 2
-            for each in (silent, stalled, *clients):
+            for each in (silent, stalled, *[client.raw for client in clients]):
                 await each.close()
 
     run(loop_kind, main())

@@ -24,7 +24,7 @@ from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, OTHER, TOGETHER, 
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, Databases, count_names, split_database
 from rafter_kv.data.state.feed_set import Feed, FeedSet
 from rafter_kv.data.values.expansion import EXPANDED_BYTES_MAX
-from rafter_kv.results import OUT_OF_MEMORY, Arguments, CommandError, printable
+from rafter_kv.results import NO_ADDRESS_SPACE, OUT_OF_MEMORY, Arguments, CommandError, printable
 
 STREAM_REPEATS_MAX: Final = 16
 PATTERN_BYTES_MAX: Final = 4096
@@ -135,6 +135,15 @@ def without_expansion(commands: Sequence[Arguments], positions: Sequence[int]) -
     names = [split_database(command)[1][0] for command in commands]
     found = [at for at in positions if names[at] in MAY_EXPAND or names[at] in MAY_REPLY_MUCH]
     return _with_refusals(commands, dict.fromkeys(found, OUT_OF_MEMORY))
+
+
+def without_writes(batch: Batch) -> Incremental[Batch]:
+    """Refuse the writes of a batch that is too large for a replica, unless it has committed."""
+    if batch.commands[0][0] == TOGETHER:
+        is_decided = step_of(batch.commands)[0] == FINISH
+        return batch if is_decided else refuse_all(batch, TRANSACTION_WITHOUT_MEMORY)
+    positions: Sequence[int] = batch.write_positions or range(len(batch.commands))
+    return (yield from _checked(batch, positions, lambda _database, _command: NO_ADDRESS_SPACE))
 
 
 def measured_positions(batch: Batch) -> list[int]:

@@ -102,7 +102,7 @@ class GroupHost(EngineOwner):
             Path(config.node.data_dir), config.snapshot, [*neighbours], environment.files
         )
         self.engine = self._make_engine()
-        self._inbound = InboundRequests(
+        self.inbound = InboundRequests(
             self._submit, self.engine.slices, rules, config.peer.node_bytes_max
         )
         self.leadership = self._make_leadership()
@@ -376,7 +376,7 @@ class GroupHost(EngineOwner):
             self.on_fatal(error)
 
     def _receive_requests(self, node: int, shard: int, items: list[Any]) -> None:
-        self._inbound.receive(node, shard, items)
+        self.inbound.receive(node, shard, items)
 
     def _submit(self, request: Request) -> None:
         service = self._services.get(request.batch.group)
