@@ -11,7 +11,7 @@ import os
 import resource
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from rafter_core.features import ADDRESS_SPACE_LEVEL
 from rafter_core.sessions.batch import Batch
@@ -24,7 +24,7 @@ from rafterd.kv_service.kv_group import KvService
 from rafterd.multiraft.admin import AdminLinks, AdminMessage, Handlers
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.interpreter import malloc_trim
+from rafterd.shard.interpreter import MAPPED_BYTES_MIN, malloc_trim
 
 COPIES: Final = 2.25
 """What a replica allocates for each byte of a write: the entry, the value and buffers."""
@@ -38,36 +38,46 @@ _STEP_BYTES: Final = 4 << 20
 """A larger change is reported at once."""
 _AMPLE_BYTES: Final = 4 << 30
 """No request needs that much."""
-_BLOCK_BYTES: Final = STRING_BYTES_DEFAULT * 9 // 8
-_BLOCKS_MAX: Final = 8
+_VALUE_BYTES: Final = STRING_BYTES_DEFAULT * 9 // 8
+_PROBED_BYTES_MAX: Final = 512 << 20
 
 
-def measure_spare_bytes() -> int:
-    """Return how much this process can still allocate in large blocks; UNLIMITED without limit."""
+class Spare(NamedTuple):
+    """What a process can still allocate."""
+
+    total_bytes: int = UNLIMITED
+    whole_bytes: int = UNLIMITED
+    """The part in blocks that hold the longest value. The log needs none of them."""
+
+
+def measure_spare() -> Spare:
+    """Return what the address space limit leaves this process."""
     limit = resource.getrlimit(resource.RLIMIT_AS)[0]
     if limit == resource.RLIM_INFINITY:
-        return UNLIMITED
+        return Spare()
     try:
         with open("/proc/self/statm", "rb") as file:
             mapped_bytes = int(file.read().split()[0]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:  # no descriptor is free
-        return 0
-    unmapped_bytes = limit - mapped_bytes
-    # Other threads need the reserve even while a block is tried.
-    is_tight = 0 <= unmapped_bytes - _BLOCK_BYTES < RESERVE_BYTES
-    heap_bytes = _free_heap_bytes(_BLOCK_BYTES + RESERVE_BYTES * is_tight)
-    return max(0, unmapped_bytes + heap_bytes - RESERVE_BYTES)
+        return Spare(0, 0)
+    unmapped_bytes, sizes = limit - mapped_bytes, []
+    for block_bytes in (MAPPED_BYTES_MIN, _VALUE_BYTES):
+        # Other threads need the reserve even while a block is tried.
+        is_tight = 0 <= unmapped_bytes - block_bytes < RESERVE_BYTES
+        heap_bytes = _free_heap_bytes(block_bytes + RESERVE_BYTES * is_tight)
+        sizes.append(max(0, unmapped_bytes + heap_bytes - RESERVE_BYTES))
+    return Spare(max(sizes), sizes[-1])
 
 
 def _free_heap_bytes(block_bytes: int) -> int:
-    """Return the large free blocks inside the heap, which stay mapped after data is deleted.
+    """Return the free blocks of a size inside the heap, which stay mapped after data is deleted.
 
     The allocator uses them first, so allocate blocks, without touching them, until one lies
     elsewhere. That one is unmapped again: see `prepare_process`.
     """
     heap_end = _LIBC.sbrk(0)
     blocks: list[int] = []
-    while len(blocks) < _BLOCKS_MAX:
+    while len(blocks) * block_bytes < _PROBED_BYTES_MAX:
         block = _LIBC.malloc(block_bytes)
         if block is None or block + block_bytes > heap_end:
             _LIBC.free(block)
@@ -105,7 +115,7 @@ class AddressSpace:
     registry: Registry
     schedule: Callable[[], None]
     now_seconds: Callable[[], float]
-    measure: Callable[[], int] = measure_spare_bytes
+    measure: Callable[[], Spare] = measure_spare
 
     def __post_init__(self) -> None:
         self.handlers: Handlers = {SpareSpace: self._on_report}
@@ -115,21 +125,25 @@ class AddressSpace:
 
     def may_receive(self, request_bytes: int, missing_bytes: int) -> bool:
         """Return whether a client's request fits, of which `missing_bytes` have yet to arrive."""
-        spare_bytes = min([self._spare_bytes() - missing_bytes, *self._others().values()])
-        return COPIES * request_bytes <= spare_bytes
+        own = self._spare()
+        spare_bytes = min([own.total_bytes - missing_bytes, *self._others().values()])
+        return missing_bytes * 9 // 8 <= own.whole_bytes and COPIES * request_bytes <= spare_bytes
 
     def may_decode(self, size_bytes: int) -> bool:
         """Return whether requests from other shards can be decoded, which copies them."""
-        return size_bytes <= RESERVE_BYTES // 4 or size_bytes <= self._spare_bytes()
+        return size_bytes <= RESERVE_BYTES // 4 or size_bytes <= self._spare().whole_bytes
 
     def may_propose(self, group: int, batch: Batch) -> bool:
         """Return whether all replicas can store a write after those that this shard has taken."""
-        own_bytes, others, size_bytes = self._spare_bytes(), self._others(), len(batch.blob)
+        (own_bytes, whole_bytes), others = self._spare(), self._others()
+        size_bytes = len(batch.blob)
         if own_bytes >= UNLIMITED and not others:
             return True
         if isinstance(batch.blob, bytes):
             own_bytes += size_bytes  # one of the copies exists already
         if has_scripts(batch.writes()):
+            if SCRIPT_COPIES * size_bytes > whole_bytes:
+                return False
             own_bytes -= SCRIPT_COPIES * size_bytes
         spare = [own_bytes]
         for node in self.members(group):
@@ -141,7 +155,9 @@ class AddressSpace:
 
     def report(self) -> None:
         """Tell the other shards what is left, if that is due. Call it ten times a second."""
-        now_seconds, spare_bytes = self.now_seconds(), min(self._spare_bytes(), _AMPLE_BYTES)
+        now_seconds, own = self.now_seconds(), self._spare()
+        # Two of the copies are whole: the request as it arrives, and its arguments.
+        spare_bytes = min(own.total_bytes, int(own.whole_bytes * COPIES / 2), _AMPLE_BYTES)
         is_due = spare_bytes < _AMPLE_BYTES and now_seconds >= self._due_seconds
         if not is_due and abs(spare_bytes - self._told_bytes) < _STEP_BYTES:
             return
@@ -154,10 +170,10 @@ class AddressSpace:
                     SpareSpace(spare_bytes).post(self.links, node, shard)
         self.schedule()
 
-    def _spare_bytes(self) -> int:
+    def _spare(self) -> Spare:
         """Measure, unless the shard has started without a limit."""
         has_limit = self.shared.get(self.shard, Counter.MEMORY_SHARD_SAFE_BYTES)
-        return self.measure() if has_limit else UNLIMITED
+        return self.measure() if has_limit else Spare()
 
     def _others(self) -> dict[tuple[int, int], int]:
         now_seconds = self.now_seconds()

@@ -33,7 +33,7 @@ _M_MMAP_THRESHOLD: Final = -3
 _M_MMAP_MAX: Final = -4
 _M_ARENA_MAX: Final = -8
 
-MAPPED_BYTES_MIN: Final = 4 << 20
+MAPPED_BYTES_MIN: Final = 1 << 20
 EXCESS_BYTES_MIN: Final = 4 << 20
 BURST_BYTES: Final = 32 << 20
 """After this much is freed, more may follow, so the next trim runs early."""

@@ -11,7 +11,7 @@ from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.results import OK
 from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.address_space import VALID_SECONDS, AddressSpace
+from rafterd.shard.address_space import VALID_SECONDS, AddressSpace, Spare
 from tests.daemon.admin_kit import receive
 from tests.daemon.script_bench import COORDINATOR, Command, ScriptBench
 
@@ -33,7 +33,8 @@ class Leader(ScriptBench):
             members=lambda _group: (1, 2), schedule=lambda: None,
             links=cast("Any", SimpleNamespace(post=lambda node, *_: self.told.append(node))),
             registry=cast("Any", SimpleNamespace(nodes=lambda: (1, 2, 3), shard_count=lambda _: 1)),
-            now_seconds=lambda: self.seconds, measure=lambda: self.spare_bytes,
+            now_seconds=lambda: self.seconds,
+            measure=lambda: Spare(self.spare_bytes, self.spare_bytes),
         )  # fmt: skip
         self.service.claims.fits = partial(self.space.may_propose, 1)
 
