@@ -3,11 +3,15 @@
 A signature takes up to several milliseconds, and thousands of peers may connect at once.
 """
 
-import asyncio
+from __future__ import annotations
+
 import time
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    import asyncio
 
 TURN_SECONDS: Final = 0.005
 _HELLO_BYTES_MAX: Final = 16 << 10
@@ -65,6 +69,8 @@ class TlsHandshakes:
 
     def _schedule(self) -> None:
         if not self._is_scheduled:
+            import asyncio  # the supervisor has none, and reads the TLS files
+
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self._turn)
 

@@ -26,6 +26,7 @@ from rafterd.serving.node_watch import Monitored
 from rafterd.serving.part_requests import PartAnswer, PartQuery
 from rafterd.serving.shard_queries import ShardAnswer, ShardQuery
 from rafterd.serving.status_report import StatusReport
+from rafterd.shard.address_space import SpareSpace
 from rafterd.shard.memory import MemoryExcess, MemoryFree, MemoryFull
 from rafterd.split_policy.survey import Busy, SurveyQuestion, SurveyReport
 from tests.daemon.engine_bench import run
@@ -60,6 +61,7 @@ SAMPLES: list[tuple[AdminMessage, str]] = [
     ),
     (MemoryFull(reason=2), "92ab6d656d6f72792d66756c6c02"),
     (MemoryFree(size_bytes=1048576), "92ab6d656d6f72792d66726565ce00100000"),
+    (SpareSpace(size_bytes=1048576), "92ab73706172652d7370616365ce00100000"),
     (MemoryExcess(group=1, index=7, size_bytes=4096), "94ad6d656d6f72792d6578636573730107cd1000"),
     (VersionQuery(unused=0), "92a973657474696e67733f00"),
     (AppliedVersion(version=12), "92a873657474696e67730c"),
