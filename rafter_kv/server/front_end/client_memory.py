@@ -149,7 +149,7 @@ class ClientMemory:
             self.exchange()
         if size_bytes < SMALL_BYTES:
             connection.stalled_seconds = 0.0
-        if size_bytes < before and self._is_below_class(connection):
+        if size_bytes < before and connection.counted_bytes <= WINDOW_BYTES:
             self._end_overdraft(connection, is_repaid=True)
         connection.regulate()
 
@@ -221,10 +221,6 @@ class ClientMemory:
                 each.regulate()
                 return
 
-    def _is_below_class(self, connection: MemoryHolder) -> bool:
-        own = self._overdrawn.get(connection)
-        return own is not None and 4 * connection.counted_bytes <= own[0]
-
     def is_over_quota(self, connection: MemoryHolder, added_bytes: int) -> bool:
         """Return whether a connection must not add this much standing state."""
         is_large = connection.standing_bytes + added_bytes > STANDING_BYTES_MIN
@@ -258,7 +254,7 @@ class ClientMemory:
             self._evict(stalled, max(map(_backlog_bytes, large)))
         for each in overdrawn:
             is_stalled = each.stalled_seconds >= STALL_SECONDS
-            if is_stalled or self._is_below_class(each) or self.free_bytes > 0:
+            if is_stalled or each.counted_bytes <= WINDOW_BYTES or self.free_bytes > 0:
                 self._end_overdraft(each, is_repaid=not is_stalled)
 
     def _evict(self, stalled: list[MemoryHolder], largest_bytes: int) -> None:

@@ -1,5 +1,7 @@
 """Who may grow and who is closed, in virtual time; on real nodes: tests/cluster/test_tenants.py."""
 
+import pytest
+
 from rafter_kv.server.front_end.client_memory import ClientMemory, MemoryHolder
 
 MIB = 1 << 20
@@ -69,12 +71,13 @@ def test_many_clients_that_never_read_stay_near_the_budget_and_are_closed():
     assert sum(not each.is_closed for each in clients) <= 5
 
 
-def test_clients_that_read_are_all_served_in_turn():
+@pytest.mark.parametrize("size_bytes", [5 * MIB, 17 * MIB, 40 * MIB])
+def test_clients_that_read_are_all_served_in_turn(size_bytes):
     node = Node(16 * MIB)
-    clients = [Client(node, rate=MIB).ask(40 * MIB) for _ in range(10)]
+    clients = [Client(node, rate=MIB).ask(size_bytes) for _ in range(10)]
     node.run(60)
-    assert [each.read for each in clients] == [40 * MIB] * 10
-    assert node.peak_bytes <= (16 + 40) * MIB
+    assert [each.read for each in clients] == [size_bytes] * 10
+    assert node.peak_bytes <= 16 * MIB + size_bytes
 
 
 def test_no_reply_waits_behind_much_larger_ones():
