@@ -137,6 +137,7 @@ class Recovery:
             path = shard_directory(self._directory.path, self._identity.layout, 0)
             if (spare := load_spare(path, self._directory.files)) is not None:
                 after.keep_settings(spare.settings)
+        after.disown_archives()
         replicas: dict[int, int] = {}
         shards: list[list[GroupCopy]] = [[] for _ in range(target.shards)]
         for found in self.groups:

@@ -11,6 +11,7 @@ from rafter_core.entries import EntryKind
 from rafter_core.features import FEATURE_LEVEL, LAYOUT_LEVEL, MIGRATIONS_LEVEL, SETTINGS_LEVEL
 from rafter_core.state_machine import Update
 from rafter_kv.slot_table import SlotTable
+from rafter_kv.tools.backup.archive_table import RECOVERED
 from rafter_storage.file_system import FileSystem
 from rafter_storage.identity import draw_incarnation
 from rafter_storage.salvage import Salvaged
@@ -45,6 +46,7 @@ from rafterd.cluster_map.records import (
 from rafterd.cluster_map.settings_changes import ChangeSettings, Settings
 from rafterd.cluster_map.sharding import CreateGroups, ForceTable
 from rafterd.cluster_map.sharding_changes import possible_members
+from rafterd.cluster_settings.document import Document
 from rafterd.config.schema import Config
 from rafterd.multiraft.placement import SYSTEM_GROUP, replica_on
 from rafterd.multiraft.repair.sole_member import Proposal, entries_to_apply
@@ -134,6 +136,20 @@ class AloneMap:
             if self.state.feature_level < SETTINGS_LEVEL:
                 self._add(RaiseLevel(SETTINGS_LEVEL))
             self._add(ChangeSettings(self.state.settings.version, 0, spare.document))
+
+    def disown_archives(self) -> None:
+        """Keep archivers out of the cluster's folders until an operator takes them over.
+
+        The recovered node may be a clone, while the cluster still runs elsewhere.
+        """
+        settings = self.state.settings
+        document = Document.unpack(settings.document, [])
+        if document.archives:
+            document.archives = {
+                name: msgspec.structs.replace(record, holder="", unfinished=RECOVERED, positions={})
+                for name, record in document.archives.items()
+            }
+            self._add(ChangeSettings(settings.version, 0, document.pack()))
 
     def _add(self, command: Command) -> None:
         payload = pack_command(command)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from rafter_core.sessions.batch import (
     BatchError,
@@ -16,17 +17,22 @@ from rafter_core.sessions.batch import (
 from rafter_kv.data.machine.effects import EFFECTS
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.results import finish
+from rafter_kv.tools.backup.archive_chain import Link
 from rafter_kv.tools.backup.archive_file import (
     ArchiveReader,
     ChunkHeader,
     CopyHeader,
-    Position,
     read_entries,
 )
 from rafter_kv.tools.backup.archive_folder import ArchiveFolder
 from rafter_kv.tools.backup.archive_replay import RestorePoint
 from rafter_kv.tools.backup.blocks import BackupError, unpacked
 from rafter_kv.tools.backup.timestamps import exact_text
+
+_LINKS_MAX: Final = 1000
+"""How far back the predecessor of a log chunk is sought, past the files of other clusters."""
+_Roots: TypeAlias = dict[int, set[int]]
+"""By the time of a full copy, the groups whose log leads from it to a restore point."""
 
 
 class Stretch(NamedTuple):
@@ -50,13 +56,6 @@ class Flush(NamedTuple):
     """The last intact restore point before it, if the archive has one."""
 
 
-class _Ends(NamedTuple):
-    """How far the log of each group continues from one full copy."""
-
-    history: str
-    positions: dict[int, Position]
-
-
 def cluster_spans(folder: ArchiveFolder) -> list[tuple[int, int]]:
     """Return the first and last restore point of each cluster in an archive. Raises OSError."""
     points = folder.points()
@@ -73,7 +72,7 @@ def spans_text(spans: list[tuple[int, int]]) -> str:
 def open_restore_point(folder: ArchiveFolder, to_ms: int | None) -> RestorePoint:
     """Return the newest restore point, or the last one that is not after `to_ms`.
 
-    If the newest copies before it are damaged, older ones are used. Raises BackupError and OSError.
+    Older copies are used if the newest are damaged or foreign. Raises BackupError and OSError.
     """
     if not folder.chunks:
         raise BackupError(
@@ -124,34 +123,34 @@ class ArchiveCheck:
     def _moments(self) -> Iterator[tuple[int, bool]]:
         """Yield each restore point, and whether it is lost."""
         folder = self._folder
-        # Where the logs are that can be followed on, from older copies and from the newest.
-        ends: list[_Ends] = []
+        copies: dict[int, list[CopyHeader]] = {}
+        every: list[CopyHeader] = []  # older log chunks do not name their full copy
+        recent: deque[tuple[Link, _Roots]] = deque(maxlen=_LINKS_MAX)
         steps = [(each, "") for each in folder.copies] + [*folder.chunks.items()]
         for moment_ms, name in sorted(steps):
             if not name:
-                ends.append(self._read_copies(moment_ms))
+                copies[moment_ms] = [*self._read_copies(moment_ms)]
+                every += copies[moment_ms]
                 continue
             try:
-                reader, since = self._read_chunk(name)
+                link = self._read_chunk(name)
             except BackupError as error:
-                self.damages.append(f"{name}: {error}")
-                ends = []
+                self.damages.append(str(error))
                 yield moment_ms, True
                 continue
-            followed = [_followed(end, reader, since) for end in ends]
-            ends = [end for at, end in enumerate(followed) if end not in followed[:at]]
-            history = reader.header.history
-            is_intact = any(
-                end.history == history and since.keys() <= end.positions.keys() for end in ends
-            )
-            if is_intact:
-                self._intact[history] = moment_ms
+            before = next((roots for each, roots in reversed(recent) if link.follows(each)), {})
+            roots = {ms: groups & link.since.keys() for ms, groups in before.items()}
+            for copy in filter(link.starts_from, copies.get(link.header.copies_ms) or every):
+                roots.setdefault(copy.moment_ms, set()).add(copy.group)
+            recent.append((link, roots))
+            if is_intact := any(len(groups) == len(link.since) for groups in roots.values()):
+                self._intact[link.header.history] = moment_ms
             yield moment_ms, not is_intact
 
-    def _read_chunk(self, name: str) -> tuple[ArchiveReader[ChunkHeader], dict[int, Position]]:
-        """Read a log chunk to its end and note its flushes; return where each log begins in it."""
+    def _read_chunk(self, name: str) -> Link:
+        """Read a log chunk to its end and note its flushes."""
         since, stamps = {}, {}
-        with self._folder.store.read(name) as file:
+        with self._folder.reading(name) as file:
             reader = ArchiveReader(file, ChunkHeader)
             for group, position, parts in reader.sections():
                 since[group] = position
@@ -166,34 +165,20 @@ class ArchiveCheck:
             before_ms = self._intact.get(reader.header.history)
             first.setdefault(command, Flush(command, moment_ms, before_ms))
         self.flushes += first.values()
-        return reader, since
+        return Link(name, reader.header, since, reader.ends)
 
-    def _read_copies(self, copies_ms: int) -> _Ends:
-        positions: dict[int, Position] = {}
-        history = ""
-        for group, name in self._folder.copies[copies_ms].items():
+    def _read_copies(self, copies_ms: int) -> Iterator[CopyHeader]:
+        """Yield the headers of the intact files of a full copy."""
+        for name in self._folder.copies[copies_ms].values():
             try:
-                with self._folder.store.read(name) as file:
+                with self._folder.reading(name) as file:
                     reader = ArchiveReader(file, CopyHeader)
                     for _ in reader.sections():
                         pass
             except BackupError as error:
-                self.damages.append(f"{name}: {error}")
+                self.damages.append(str(error))
             else:
-                positions[group] = reader.header.position
-                history = reader.header.history
-        return _Ends(history, positions)
-
-
-def _followed(end: _Ends, chunk: ArchiveReader[ChunkHeader], since: dict[int, Position]) -> _Ends:
-    """Return the log positions after a chunk, omitting logs in which it leaves a gap."""
-    positions = {}
-    for group, found in end.positions.items():
-        if group not in since:
-            positions[group] = found
-        elif chunk.header.history == end.history and since[group].index <= found.index:
-            positions[group] = chunk.ends[group].position
-    return _Ends(end.history if positions else "", positions)
+                yield reader.header
 
 
 def find_flushes(payloads: Iterable[bytes]) -> dict[str, int]:

@@ -65,6 +65,10 @@ class ChunkHeader(msgspec.Struct, frozen=True, tag="piece"):
     """See `backup_settings`. Only in the first log chunk after full copies, and after a change."""
     settings: dict[str, str] | None = None
     """The values of CONFIG SET. None in older files."""
+    previous: bytes = b""
+    """The `mark` of the log chunk that this one continues; empty if none, and in older files."""
+    copies_ms: int = 0
+    """The time of the full copy in use; 0 in older files."""
 
 
 class GroupEnd(msgspec.Struct, frozen=True):
@@ -94,6 +98,7 @@ class _Start(msgspec.Struct, frozen=True):
 
 class _Ends(msgspec.Struct, frozen=True):
     groups: dict[int, GroupEnd]
+    basis: bytes = b""
 
 
 class ArchiveWriter(BlockWriter):
@@ -111,9 +116,9 @@ class ArchiveWriter(BlockWriter):
         for begin in range(0, len(chunk), _PART_BYTES):
             super().add(chunk[begin : begin + _PART_BYTES])
 
-    def finish(self, ends: dict[int, GroupEnd]) -> None:
+    def finish(self, ends: dict[int, GroupEnd], basis: bytes = b"") -> None:
         """Write the trailer, which marks the file as complete."""
-        self.end(_Ends(ends))
+        self.end(_Ends(ends, basis))
 
 
 class Section(NamedTuple):
@@ -137,6 +142,8 @@ class ArchiveReader(Generic[Header]):
         self.header: Header = self._blocks.block.decoded(kind)
         self.ends: dict[int, GroupEnd] = {}
         """By group, when all sections were read."""
+        self.basis = b""
+        """A log chunk's `ArchiveFolder.basis`, once all sections were read; or empty."""
 
     def sections(self) -> Iterator[Section]:
         """Yield each group's section, and read to the end of the file."""
@@ -147,7 +154,8 @@ class ArchiveReader(Generic[Header]):
             for _ in parts:
                 pass
             block = self._blocks.block
-        self.ends = self._blocks.finish(_Ends).groups
+        trailer = self._blocks.finish(_Ends)
+        self.ends, self.basis = trailer.groups, trailer.basis
 
 
 def read_entries(since: Position, chunks: Iterable[bytes]) -> Iterator[tuple[Position, bytes]]:

@@ -5,19 +5,23 @@ of group 12 that began then is `rafter-20261220T143000.123Z-12.copy`. Each resto
 than all before, even if the clock is set back, and a log chunk is written only once all its groups
 have an earlier copy. So a restore point is restored from the newest copies before it, and from the
 log chunks between. The copy of a group that receives its first slots is added to the newest copies,
-under their time.
+under their time. An empty `rafter-20261220T143000.123Z.request` asks for a full copy of that time
+or later.
 """
 
 from __future__ import annotations
 
+import errno
 import re
 from bisect import bisect
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, BinaryIO, Final
 
-from rafter_kv.tools.backup.archive_file import ArchiveReader, CopyHeader
+from xxhash import xxh3_64_digest
+
+from rafter_kv.tools.backup.archive_file import ArchiveReader, ChunkHeader, CopyHeader
 from rafter_kv.tools.backup.blocks import BackupError
 
 if TYPE_CHECKING:
@@ -26,7 +30,8 @@ if TYPE_CHECKING:
 PREFIX: Final = "rafter-"
 NAME_FILE: Final = "rafter-archive.id"
 """Random text that identifies the folder, whatever the path to it."""
-_NAME: Final = re.compile(r"rafter-(\d{8}T\d{6}\.\d{3}Z)(?:-(\d{1,9})\.copy|\.log)")
+_NAME: Final = re.compile(r"rafter-(\d{8}T\d{6}\.\d{3}Z)(?:-(\d{1,9})\.copy|\.log|\.request)")
+_NOT_OF_THE_FILE: Final = (errno.EHOSTUNREACH, errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -39,16 +44,63 @@ class ArchiveFolder:
         """The file name of each copy, by start time in ascending order and by group."""
         self.chunks: dict[int, str] = {}
         """By restore point, in order."""
+        self.sizes: dict[str, int] = {}
+        """The size of each copy and log chunk, by name."""
+        self.requests: dict[int, str] = {}
+        """The requests for a full copy, by time."""
+        self.unreadable: dict[int, str] = {}
+        """By the time of a full copy, why its cluster is unknown."""
         self._identities: dict[int, set[str]] = {}
         for file in store.names(PREFIX):
-            match = _NAME.fullmatch(file.name)
-            moment_ms = None if match is None else _moment_of(match[1])
-            if match is None or moment_ms is None:
-                continue
-            if match[2] is None:
-                self.chunks[moment_ms] = file.name
-            else:
-                self.copies.setdefault(moment_ms, {})[int(match[2])] = file.name
+            self.add(*file)
+
+    def add(self, name: str, size_bytes: int) -> None:
+        """Record a file. Full copies and log chunks must each be added in the order of time."""
+        match, moment_ms = _NAME.fullmatch(name), moment_in(name)
+        if match is None or moment_ms is None:
+            return
+        if name.endswith(".request"):
+            self.requests[moment_ms] = name
+            return
+        self.sizes[name] = size_bytes
+        if match[2] is None:
+            self.chunks[moment_ms] = name
+        else:
+            self.copies.setdefault(moment_ms, {})[int(match[2])] = name
+            self.unreadable.clear()  # worth another try
+
+    def look_again(self) -> str:
+        """List the folder, and describe one change that others have made, if any.
+
+        Only `requests` is updated. Raises OSError.
+        """
+        found = ArchiveFolder(self.store)
+        self.requests = found.requests
+        for name, _ in sorted(self.sizes.items() ^ found.sizes.items(), reverse=True):
+            if name not in found.sizes:
+                return f"{name} has disappeared"
+            return f"{name} has {'changed its size' if name in self.sizes else 'appeared'}"
+        return ""
+
+    @contextmanager
+    def reading(self, name: str) -> Iterator[BinaryIO]:
+        """Open a file. Raises BackupError with its name if it is unusable, else OSError."""
+        try:
+            with self.store.read(name) as file:
+                yield file
+        except BackupError as error:
+            raise BackupError(f"{name}: {error}") from error
+        except OSError as error:
+            if error.errno in _NOT_OF_THE_FILE:
+                raise
+            raise BackupError(f"{name} cannot be read: {error.strerror}") from error
+
+    def basis(self, copies_ms: int, groups: Iterable[int], moment_ms: int) -> bytes:
+        """Return a digest of the names and sizes of the files on which a log chunk rests."""
+        copies = self.copies.get(copies_ms, {})
+        names = [copies[group] for group in sorted(groups) if group in copies]
+        names += self.chunks_between(copies_ms, moment_ms - 1)
+        return xxh3_64_digest("".join(f"{name} {self.sizes[name]}\n" for name in names).encode())
 
     @property
     def last_ms(self) -> int:
@@ -85,7 +137,7 @@ class ArchiveFolder:
     def clusters(self) -> list[list[int]]:
         """Return the times of the full copies of each cluster, in order. Raises OSError.
 
-        Copies without a readable header are left out.
+        Copies whose cluster is unknown are left out, and are in `unreadable`.
         """
         clusters: list[tuple[set[str], list[int]]] = []
         for copies_ms in self.copies:
@@ -101,12 +153,27 @@ class ArchiveFolder:
 
     def _identity(self, copies_ms: int) -> set[str]:
         """Return the history and the node incarnations of a full copy; empty if unknown."""
-        for name in self.copies[copies_ms].values():
-            if copies_ms not in self._identities:
-                with suppress(BackupError, FileNotFoundError), self.store.read(name) as file:
-                    header = ArchiveReader(file, CopyHeader).header
-                    self._identities[copies_ms] = {header.history, *header.nodes}
+        if copies_ms not in self._identities and copies_ms not in self.unreadable:
+            try:
+                header = self._first_header(copies_ms)
+                self._identities[copies_ms] = {header.history, *header.nodes}
+            except BackupError as error:
+                self.unreadable[copies_ms] = str(error)
         return self._identities.get(copies_ms, set())
+
+    def _first_header(self, copies_ms: int) -> CopyHeader | ChunkHeader:
+        """Return a header of a full copy or, failing that, of its first log chunk."""
+        fault = BackupError("the full copy is missing")
+        for name in self.copies[copies_ms].values():
+            try:
+                with self.reading(name) as file:
+                    return ArchiveReader(file, CopyHeader).header
+            except BackupError as error:
+                fault = error
+        for point_ms in self.points()[copies_ms][:1]:
+            with suppress(BackupError), self.reading(self.chunks[point_ms]) as file:
+                return ArchiveReader(file, ChunkHeader).header
+        raise fault
 
     def remove(self, copies_ms: int, is_time_up: Callable[[], bool] = lambda: False) -> None:
         """Remove a full copy and its log chunks, newest first, so the rest stays restorable.
@@ -120,7 +187,7 @@ class ArchiveFolder:
                 return
             with suppress(FileNotFoundError):  # removed concurrently
                 self.store.remove(names[key])
-            del names[key]
+            del self.sizes[names.pop(key)]
         del self.copies[copies_ms]
         self._identities.pop(copies_ms, None)
 
@@ -140,14 +207,21 @@ def copy_name(moment_ms: int, group: int) -> str:
     return f"{PREFIX}{_text_of(moment_ms)}-{group}.copy"
 
 
+def request_name(moment_ms: int) -> str:
+    """Return the name of the file that asks for a full copy."""
+    return f"{PREFIX}{_text_of(moment_ms)}.request"
+
+
 def _text_of(moment_ms: int) -> str:
     moment = _EPOCH + timedelta(milliseconds=moment_ms)
     return f"{moment:%Y%m%dT%H%M%S}.{moment_ms % 1000:03}Z"
 
 
-def _moment_of(text: str) -> int | None:
-    """Parse the restore point in a name; None if the date is invalid."""
+def moment_in(name: str) -> int | None:
+    """Return the time in the name or handle of a file; None if it has no valid one."""
+    if (match := _NAME.match(name)) is None:
+        return None
     try:
-        return (datetime.fromisoformat(text) - _EPOCH) // timedelta(milliseconds=1)
+        return (datetime.fromisoformat(match[1]) - _EPOCH) // timedelta(milliseconds=1)
     except ValueError:
         return None

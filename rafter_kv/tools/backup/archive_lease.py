@@ -60,6 +60,8 @@ class ArchiveLease:
         """`spare_client` is for the background. With `age_max_seconds` 0, that limit stays."""
         self.store: FileStore = _FencedStore(store, self)
         """The archive, which only the holder can change. Raises NotHolder."""
+        self.last_file = ""
+        """The handle of the last file that was allowed before this archiver got the lease."""
         self._client = client
         self._spare_client = spare_client
         self._unfenced = store
@@ -92,6 +94,7 @@ class ArchiveLease:
         name = name_of(self._unfenced)
         if name is None:
             self._take(NEW_ARCHIVE)
+            remove_unfinished(self._unfenced, _is_name_file)
             if name_of(self._unfenced) is None:
                 with self.store.write(NAME_FILE) as file:
                     file.write(b"%b\n" % secrets.token_hex(16).encode())
@@ -103,7 +106,10 @@ class ArchiveLease:
 
     def check_folder(self) -> None:
         """Make sure that the storage answers, and is still the archive. Raises as `acquire`."""
-        if (name := name_of(self._unfenced)) != self._name:
+        name, own = name_of(self._unfenced), self._name
+        if not own:
+            raise NotHolder("the lease has ended")
+        if name != own:
             if name is not None:
                 self._end("forget")  # else the former name would stay, as a late archive
             raise NotHolder("the folder was emptied or replaced")
@@ -120,6 +126,10 @@ class ArchiveLease:
         """Prove that the lease is still held, and report progress. Raises NotHolder."""
         self.show_life()
         patiently(lambda: self._renew(self._client, restorable_ms, positions))
+
+    def withdraw(self, fault: str) -> None:
+        """Report that the last restore point is lost. Raises NotHolder."""
+        patiently(lambda: self._renew(self._client, broken=_fitted(fault)))
 
     def confirm(self) -> None:
         """Like `renew`, but without a request while the lease is fresh."""
@@ -151,7 +161,7 @@ class ArchiveLease:
         is_own = _is_name_file if name == NEW_ARCHIVE else is_archive_name
         if is_own(unfinished):
             self._revoke(unfinished)
-        remove_unfinished(self._unfenced, is_own)
+        self.last_file = unfinished
 
     def _revoke(self, handle: str) -> None:
         """Make sure that a predecessor cannot complete a file. Raises OSError."""
@@ -204,6 +214,7 @@ class ArchiveLease:
         restorable_ms: int = 0,
         positions: dict[int, int] | None = None,
         unfinished: str = "",
+        broken: str | None = None,
     ) -> None:
         with self._lock:
             started_seconds = time.monotonic()
@@ -216,6 +227,8 @@ class ArchiveLease:
                 positions=positions,
                 unfinished=unfinished,
                 files=self._files if unfinished else 0,
+                fault=broken or "",
+                is_broken=broken is not None,
             )
             try:
                 send_request(client, request)

@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import BinaryIO, Final, NamedTuple, Self
+from typing import BinaryIO, Final, Self, TypeAlias
 
 from rafter_core.sessions.batch import PayloadError
 from rafter_core.sessions.served_machine import SnapshotError
@@ -18,11 +17,11 @@ from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.state.snapshots import PreparedSnapshot
 from rafter_kv.slots import owned_slots
+from rafter_kv.tools.backup.archive_chain import Link, chain_of
 from rafter_kv.tools.backup.archive_file import (
     ArchiveReader,
     ChunkHeader,
     CopyHeader,
-    GroupEnd,
     Position,
     read_entries,
 )
@@ -33,27 +32,8 @@ from rafter_kv.tools.backup.blocks import BackupError, unpacked
 _ENTRIES_TOGETHER: Final = 64
 """The number of entries per call of the state machine."""
 
-
-class _Stretch(NamedTuple):
-    """Where a group's entries of a log chunk begin, in the log and in the temporary file."""
-
-    name: str
-    header: ChunkHeader
-    since: Position
-    end: int
-    parts: list[tuple[int, int]]
-    """Offsets and lengths."""
-
-
-@contextmanager
-def _naming(name: str) -> Iterator[None]:
-    """Prefix errors with the file name."""
-    try:
-        yield
-    except BackupError as error:
-        raise BackupError(f"{name}: {error}") from error
-    except SnapshotError as error:
-        raise BackupError(f"{name}: the copy of a group cannot be read: {error}") from error
+_Parts: TypeAlias = list[tuple[int, int]]
+"""The offsets and lengths of a group's entries of one log chunk, in the temporary file."""
 
 
 class RestorePoint:
@@ -72,13 +52,13 @@ class RestorePoint:
         self._folder = folder
         self._copies = folder.copies[copies_ms]
         self._logs: BinaryIO = tempfile.TemporaryFile()  # noqa: SIM115 - see `__exit__`
-        self._stretches: dict[int, list[_Stretch]] = {}
-        self._header: ChunkHeader
-        self._ends: dict[int, GroupEnd] = {}
+        self._parts: dict[tuple[str, int], _Parts] = {}
+        # By group, the log chunks from its copy on.
+        self._chains: dict[int, list[Link]] = {}
         try:
-            for name in folder.chunks_between(copies_ms, moment_ms):
-                self._take_chunk(name)
-            self._check_copies()
+            chain, gap = self._take_chunks(folder.chunks_between(copies_ms, moment_ms))
+            self._header, self._ends = chain[-1].header, chain[-1].ends
+            self._check_copies(chain, gap)
         except BaseException:
             self._logs.close()
             raise
@@ -99,53 +79,73 @@ class RestorePoint:
 
     # Checks -----------------------------------------------------------------------------------
 
-    def _check_copies(self) -> None:
+    def _check_copies(self, chain: list[Link], gap: BackupError | None) -> None:
         """Check that each group with slots at the restore point has a copy and its log since."""
         groups = sorted(self._ends.keys() & self._copies.keys())
         for group in groups:
-            name = self._copies[group]
-            with self._folder.store.read(name) as file, _naming(name):
+            with self._folder.reading(self._copies[group]) as file:
                 reader = ArchiveReader(file, CopyHeader)
                 if reader.header.group != group:
                     raise BackupError(f"it is the copy of group {reader.header.group}")
-                for _ in reader.sections():
+                is_own = reader.header.history == self._header.history
+                for _ in reader.sections() if is_own else ():
                     pass
-            self._check_log(reader.header)
+            self._chains[group] = self._log_from(reader.header, chain, gap)
         if len(groups) != self._header.groups:
             raise BackupError(f"there are {len(groups)} of {self._header.groups} copies")
 
-    def _check_log(self, copy: CopyHeader) -> None:
-        reached = copy.position.index
-        for name, header, since, end, _ in self._stretches[copy.group]:
-            if header.history != copy.history:
-                raise BackupError(
-                    f"{name}: it belongs to a different cluster than the preceding copies"
-                )
-            if since.index > reached:
-                raise BackupError(
-                    f"{name}: the log of group {copy.group} is missing from entry "
-                    f"{reached + 1:,} to {since.index:,}"
-                )
-            reached = end
+    def _log_from(self, copy: CopyHeader, chain: list[Link], gap: BackupError | None) -> list[Link]:
+        """Return the log chunks that lead from a copy to the restore point."""
+        at, group, first = copy.position, copy.group, chain[-1]
+        for number, link in reversed([*enumerate(chain)]):
+            if group not in link.since:
+                break
+            first = link
+            if link.starts_from(copy) and (
+                at == link.since[group]
+                or any(found == at for found, _ in self._entries(link, group))
+            ):
+                return chain[number:]
+        if copy.history != first.header.history or first.since[group].index <= at.index:
+            raise BackupError(
+                f"{first.name}: it belongs to a different cluster than the preceding copies"
+            )
+        raise gap or BackupError(
+            f"{first.name}: the log of group {group} is missing from entry {at.index + 1:,} to "
+            f"{first.since[group].index:,}"
+        )
 
-    def _take_chunk(self, name: str) -> None:
+    def _take_chunks(self, names: list[str]) -> tuple[list[Link], BackupError | None]:
+        """Return the chain to the last log chunk, and the fault of a file that may precede it."""
+        links, faults = [], {}
+        for name in names:
+            try:
+                links.append(self._take_chunk(name))
+            except BackupError as error:
+                if name == names[-1]:
+                    raise
+                faults[name] = error
+        chain = chain_of(links)
+        self.settings = chain[-1].header.settings
+        for link in chain:
+            if link.header.users is not None or not link.header.users_digest:
+                self.users = link.header.users
+        return chain, next(
+            (faults[name] for name in reversed(faults) if name < chain[0].name), None
+        )
+
+    def _take_chunk(self, name: str) -> Link:
         """Keep the entries of a log chunk."""
-        sections = []
-        with self._folder.store.read(name) as file, _naming(name):
+        since = {}
+        with self._folder.reading(name) as file:
             reader = ArchiveReader(file, ChunkHeader)
             for section in reader.sections():
-                parts = []
+                since[section.group] = section.since
+                parts = self._parts[name, section.group] = []
                 for part in section.parts:
                     parts.append((self._logs.tell(), len(part)))
                     self._logs.write(part)
-                sections.append((section.group, section.since, parts))
-        self._header, self._ends = reader.header, reader.ends
-        self.settings = reader.header.settings
-        if reader.header.users is not None or not reader.header.users_digest:
-            self.users = reader.header.users
-        for group, since, parts in sections:
-            stretch = _Stretch(name, reader.header, since, reader.ends[group].position.index, parts)
-            self._stretches.setdefault(group, []).append(stretch)
+        return Link(name, reader.header, since, reader.ends)
 
     # Replay -----------------------------------------------------------------------------------
 
@@ -158,15 +158,17 @@ class RestorePoint:
                 images.append(machine.prepare_image())
 
         machine.mark_with(mark)
-        name = self._copies[group]
-        with self._folder.store.read(name) as file, _naming(name):
+        with self._folder.reading(self._copies[group]) as file:
             reader = ArchiveReader(file, CopyHeader)
             # Only scripts of feature level 1 ask for it, and they precede all migrations.
-            groups = reader.header.groups or self._stretches[group][0].header.groups
+            groups = reader.header.groups or self._chains[group][0].header.groups
             if group <= groups:
                 machine.scripts.owns_slot = owned_slots(group, groups)
             for section in reader.sections():
-                machine.recover_from_snapshot(unpacked(section.parts))
+                try:
+                    machine.recover_from_snapshot(unpacked(section.parts))
+                except SnapshotError as error:
+                    raise BackupError(f"the copy of a group cannot be read: {error}") from error
         try:
             self._replay(group, machine, reader.header.position)
         except PayloadError as error:
@@ -181,23 +183,18 @@ class RestorePoint:
     def _replay(self, group: int, machine: KeyValueMachine, position: Position) -> None:
         """Apply all entries after a position. Raises BackupError."""
         updates: list[Update] = []
-        for found, payload in self._entries(group):
-            if found.index < position.index:
-                continue
-            if found.index == position.index:
-                if found.term != position.term:
-                    raise BackupError(f"the log of group {group} does not belong to its copy")
-                continue
-            position = found
-            updates.append(Update(found.index, payload, None))
-            if len(updates) == _ENTRIES_TOGETHER:
-                machine.update(updates)
-                updates = []
+        for link in self._chains[group]:
+            for found, payload in self._entries(link, group):
+                if found.index > position.index:
+                    updates.append(Update(found.index, payload, None))
+                if len(updates) == _ENTRIES_TOGETHER:
+                    machine.update(updates)
+                    updates = []
         machine.update(updates)
 
-    def _entries(self, group: int) -> Iterator[tuple[Position, bytes]]:
-        for stretch in self._stretches.get(group, ()):
-            yield from read_entries(stretch.since, unpacked(map(self._read, stretch.parts)))
+    def _entries(self, link: Link, group: int) -> Iterator[tuple[Position, bytes]]:
+        parts = map(self._read, self._parts[link.name, group])
+        return read_entries(link.since[group], unpacked(parts))
 
     def _read(self, place: tuple[int, int]) -> bytes:
         offset, length = place

@@ -10,10 +10,14 @@ from typing import Final, NamedTuple, NoReturn
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, Unavailable
-from rafter_kv.tools.backup.archive_folder import ArchiveFolder
+from rafter_kv.tools.backup.archive_folder import ArchiveFolder, is_archive_name, request_name
 from rafter_kv.tools.backup.archive_lease import ArchiveLease, NotHolder
+from rafter_kv.tools.backup.archive_owner import ForeignArchive, check_owner
 from rafter_kv.tools.backup.archive_source import ArchiveSource
 from rafter_kv.tools.backup.archiver import Archiver, Written
+from rafter_kv.tools.backup.blocks import BackupError
+from rafter_kv.tools.backup.file_store import FileStore
+from rafter_kv.tools.backup.retention import remove_unfinished
 from rafter_kv.tools.backup.timestamps import exact_text
 
 _RETRY_SECONDS_MAX: Final = 60.0
@@ -21,6 +25,9 @@ _TRIES_PER_LEASE: Final = 10
 """How often an archiver that stands by asks for the lease within its duration."""
 _REMOVALS_MIN: Final = 8
 """Pruning gets this far in each step, however slow the storage, so that it outpaces archiving."""
+_FILES_PER_STEP: Final = 1000
+"""A larger folder is listed less often than at each step. S3 lists this many in a request."""
+_UNCHECKED_STEPS_MAX: Final = 30
 
 
 class Schedule(NamedTuple):
@@ -47,14 +54,19 @@ class ArchiveService:
         self._tell = tell
         self._prune_warning = ""
         self._term: tuple[ArchiveFolder, Archiver] | None = None
+        self._unchecked_steps = 0
 
-    def step(self, *, is_last: bool = False) -> Written | None:
-        """Archive what has changed, and prune. Raises NotHolder, RafterError and OSError."""
+    def step(self, *, is_last: bool = False, takes_over: bool = False) -> Written | None:
+        """Check the folder, archive what has changed, and prune.
+
+        Raises NotHolder, ForeignArchive unless it `takes_over`, RafterError and OSError.
+        """
         lease = self._lease
         try:
-            folder, archiver = self._term = self._term or self._take_over()
+            if self._term is None or not self._is_intact(*self._term):
+                self._term = self._begin_term(takes_over)
+            folder, archiver = self._term
             try:
-                lease.check_folder()
                 written = archiver.step(is_last=is_last)
                 lease.renew(archiver.restorable_ms, archiver.positions)
             except (RafterError, OSError):
@@ -63,21 +75,21 @@ class ArchiveService:
                     self._prune(folder, is_last)
                 raise
             self._prune(folder, is_last)
-        except (NotHolder, RafterError, OSError) as error:
+        except (NotHolder, ForeignArchive, RafterError, OSError) as error:
             self._term = None
             lease.release(_reason(error))
             raise
         self.newest_ms = folder.newest_chunk_ms
         return written
 
-    def run_once(self) -> Written | None:
-        """Take one step, after waiting for the lease. Raises RafterError and OSError."""
+    def run_once(self, *, takes_over: bool = False) -> Written | None:
+        """Take one step, after waiting for the lease. Raises as `step`, except NotHolder."""
         lease_seconds = self._schedule.lease_seconds
         end = time.monotonic() + lease_seconds
         while True:
             is_late = time.monotonic() > end
             try:
-                return self.step(is_last=True)
+                return self.step(is_last=True, takes_over=takes_over)
             except NotHolder as error:
                 if is_late:
                     raise Unavailable(f"nothing was archived: {error}") from error
@@ -94,7 +106,7 @@ class ArchiveService:
             except NotHolder as error:
                 trouble = f"{name}: {error}; standing by"
                 pause_seconds = min(every_seconds, self._schedule.lease_seconds / _TRIES_PER_LEASE)
-            except (RafterError, OSError) as error:
+            except (ForeignArchive, RafterError, OSError) as error:
                 trouble = f"{name}: {_reason(error)}; trying again"
                 retry_seconds = min(2 * retry_seconds, max(every_seconds, _RETRY_SECONDS_MAX))
                 # From now on: after a slow failure, others need time to take the lease.
@@ -119,21 +131,58 @@ class ArchiveService:
             if is_last:
                 raise
             warning = f"Warning: old restore points cannot be removed: {_reason(error)}"
-            if warning != self._prune_warning:
-                self._prune_warning = warning
-                self._tell(warning)
+        else:
+            warning = next(
+                (f"Warning: {fault}; remove it yourself" for fault in folder.unreadable.values()),
+                "",
+            )
+        if warning and warning != self._prune_warning:
+            self._prune_warning = warning
+            self._tell(warning)
 
-    def _take_over(self) -> tuple[ArchiveFolder, Archiver]:
+    def _is_intact(self, folder: ArchiveFolder, archiver: Archiver) -> bool:
+        """Return whether the folder is as the archiver left it, if a check is due."""
+        self._lease.check_folder()
+        self._unchecked_steps += 1
+        if self._unchecked_steps < min(len(folder.sizes) / _FILES_PER_STEP, _UNCHECKED_STEPS_MAX):
+            return True
+        self._unchecked_steps = 0
+        self._lease.renew()  # else the files of a successor would look like an intrusion
+        if change := folder.look_again():
+            self._tell(change)
+            return False
+        try:
+            archiver.check_copy()
+        except BackupError:
+            return False
+        return True
+
+    def _begin_term(self, takes_over: bool) -> tuple[ArchiveFolder, Archiver]:
         lease = self._lease
         lease.acquire()
-        folder = ArchiveFolder(lease.store)
-        return folder, Archiver(
-            ArchiveSource(self._client, lease.show_life),
+        folder, source = ArchiveFolder(lease.store), ArchiveSource(self._client, lease.show_life)
+        if not takes_over:
+            check_owner(folder, source.look().nodes, lease.last_file)
+        remove_unfinished(lease.store, is_archive_name)
+        archiver = Archiver(
+            source,
             folder,
             copy_milliseconds=self._schedule.copy_milliseconds,
             tell=self._tell,
             keep_log=lambda positions: lease.renew(positions=positions),
+            takes_over=takes_over,
         )
+        if archiver.damage or not folder.chunks:
+            lease.withdraw(archiver.damage)
+        return folder, archiver
+
+
+def request_copy(client: Client, store: FileStore) -> None:
+    """Have the archiver that next checks a folder take a full copy. Raises as `step`."""
+    folder, source = ArchiveFolder(store), ArchiveSource(client)
+    check_owner(folder, source.look().nodes, "")
+    with store.write(request_name(max(source.now_ms(), folder.last_ms + 1))):
+        pass
 
 
 def _reason(error: Exception) -> str:

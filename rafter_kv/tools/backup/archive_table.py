@@ -19,6 +19,8 @@ ARCHIVES_MAX: Final = 64
 TEXT_LENGTH_MAX: Final = 300
 NEW_ARCHIVE: Final = "new"
 """The holder of this lease may give a name to a folder that has none."""
+RECOVERED: Final = "recovered"
+"""What `rafterd recover` records as the last file, so that the archive has to be taken over."""
 
 _Word = Annotated[str, Meta(pattern=r"\A[!-~]{0,300}\Z")]
 _Text = Annotated[str, Meta(max_length=TEXT_LENGTH_MAX)]
@@ -73,6 +75,8 @@ class LeaseRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     fault: _Text = ""
     unfinished: _Handle = ""
     files: _Number = 0
+    is_broken: bool = False
+    """Whether the restore point that was reported last can no longer be restored."""
 
 
 class ArchiveTable:
@@ -128,7 +132,7 @@ class ArchiveTable:
             record,
             holder="" if request.action == "release" else record.holder,
             renewals=record.renewals + 1,
-            restorable_ms=request.restorable_ms or record.restorable_ms,
+            restorable_ms=0 if request.is_broken else request.restorable_ms or record.restorable_ms,
             positions=record.positions if request.positions is None else request.positions,
             fault=request.fault or ("" if request.restorable_ms else record.fault),
             unfinished=request.unfinished if request.files > record.files else record.unfinished,

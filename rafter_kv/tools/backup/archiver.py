@@ -11,15 +11,16 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from hashlib import sha256
-from typing import BinaryIO, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from rafter_core.sessions.batch import is_chunked, unpack_commands, unpack_payload
 from rafter_kv.client.connection import Unavailable
 from rafter_kv.data.machine.steps import DECIDE, FINISH, FORGET, step_of
+from rafter_kv.tools.backup.archive_check import open_restore_point
 from rafter_kv.tools.backup.archive_file import (
     ArchiveReader,
     ArchiveWriter,
@@ -30,6 +31,7 @@ from rafter_kv.tools.backup.archive_file import (
     read_entries,
 )
 from rafter_kv.tools.backup.archive_folder import ArchiveFolder, chunk_name, copy_name
+from rafter_kv.tools.backup.archive_owner import ForeignArchive, is_other_cluster
 from rafter_kv.tools.backup.archive_source import (
     ArchiveSource,
     ClusterView,
@@ -58,7 +60,7 @@ class Written(NamedTuple):
 
 
 class Archiver:
-    """Writes to one archive. Methods raise RafterError, and OSError for the folder."""
+    """Writes to one archive. Methods raise RafterError, and OSError or ForeignArchive for the folder."""
 
     def __init__(
         self,
@@ -68,12 +70,16 @@ class Archiver:
         copy_milliseconds: int,
         tell: Callable[[str], None],
         keep_log: Callable[[dict[int, int]], None] = lambda _: None,
+        takes_over: bool = False,
     ) -> None:
         """Resume at the end of the archive, and take full copies at the given interval.
 
         `tell` receives messages for the operator. `keep_log` asks the nodes to keep each group's
-        entries after an index, before snapshots are taken.
+        entries after an index, before snapshots are taken. With `takes_over`, it starts
+        a new history instead, whoever wrote the earlier files.
         """
+        self.damage = ""
+        """Why the newest restore point could not be restored when the archiver began, if so."""
         self.restorable_ms = 0
         """The time until which the last step has archived all changes."""
         self._keep_log = keep_log
@@ -93,11 +99,13 @@ class Archiver:
         # By group, up to where the log has nothing that changes keys.
         self._quiet: dict[int, int] = {}
         self._has_more = False
-        self._must_copy = False
+        self._must_copy = takes_over
+        self._last_mark = b""
         self._users_digest = b""
         self._settings: dict[str, str] | None = None
         self._warning = ""
-        self._take_up()
+        if not takes_over:
+            self._take_up()
 
     @property
     def positions(self) -> dict[int, int]:
@@ -142,36 +150,64 @@ class Archiver:
     # Where the archive ends -------------------------------------------------------------------
 
     def _take_up(self) -> None:
-        """Find where the newest files end. If one is damaged, start new full copies."""
+        """Find where the newest files end. If they cannot be restored, start new full copies."""
         folder = self._folder
-        newest = [(name, self._take_chunk) for name in [*folder.chunks.values()][-1:]]
-        if self._is_copying:
-            copies = folder.copies[folder.newest_copies_ms]
-            newest += [(name, self._take_copy) for name in copies.values()]
-        for name, take in newest:
-            try:
-                with folder.store.read(name) as file:
-                    take(file)
-            except BackupError as error:
-                self._tell(f"{name}: {error}; starting a new full copy")
-                self._must_copy = True
-                return
+        try:
+            if folder.chunks:
+                self._take_chunk(folder.newest_chunk_ms)
+        except BackupError as error:
+            self.damage = str(error)
+            self._copy_again(self.damage)
+            return
+        try:
+            for name in folder.copies[self._copies_ms].values() if self._is_copying else ():
+                self._take_copy(name)
+        except BackupError as error:
+            self._copy_again(str(error))
 
-    def _take_chunk(self, file: BinaryIO) -> None:
-        reader = ArchiveReader(file, ChunkHeader)
-        for section in reader.sections():
-            for _ in section.parts:
-                self._source.show_life()  # the download may outlast a lease
-        self._history, self._nodes = reader.header.history, reader.header.nodes
-        self._users_digest, self._settings = reader.header.users_digest, reader.header.settings
+    def _copy_again(self, reason: str) -> None:
+        self._tell(f"{reason}; starting a new full copy")
+        self._must_copy = True
+
+    def _take_chunk(self, moment_ms: int) -> None:
+        """Resume after a log chunk. Raises BackupError unless all files that it needs are there."""
+        folder = self._folder
+        with folder.reading(folder.chunks[moment_ms]) as file:
+            reader = ArchiveReader(file, ChunkHeader)
+            self._read_through(reader)
+        header = reader.header
+        self._history, self._nodes, self._last_mark = header.history, header.nodes, header.mark
+        self._users_digest, self._settings = header.users_digest, header.settings
         self._take_ends(reader.ends)
+        if not reader.basis:
+            with open_restore_point(folder, moment_ms):
+                pass
+        elif reader.basis != folder.basis(header.copies_ms, reader.ends, moment_ms):
+            raise BackupError("files that the newest restore point needs are missing or changed")
+        self.check_copy()
 
-    def _take_copy(self, file: BinaryIO) -> None:
-        header = ArchiveReader(file, CopyHeader).header
+    def check_copy(self) -> None:
+        """Raise BackupError if the full copy in use cannot be opened, as in cold storage."""
+        folder = self._folder
+        for copies_ms in folder.copies_before(folder.newest_chunk_ms)[:1]:
+            with folder.reading(min(folder.copies[copies_ms].values())) as file:
+                if ArchiveReader(file, CopyHeader).header.history != self._history:
+                    raise BackupError("it belongs to another cluster")
+
+    def _take_copy(self, name: str) -> None:
+        with self._folder.reading(name) as file:
+            reader = ArchiveReader(file, CopyHeader)
+            self._read_through(reader)
+        header = reader.header
         if header.history != self._history:
             self._positions = {}
         self._history, self._nodes = header.history, header.nodes
         self._copied[header.group] = header.position
+
+    def _read_through(self, reader: ArchiveReader[CopyHeader] | ArchiveReader[ChunkHeader]) -> None:
+        for section in reader.sections():
+            for _ in section.parts:
+                self._source.show_life()  # the download may outlast a lease
 
     def _take_ends(self, ends: dict[int, GroupEnd]) -> None:
         """Resume after a log chunk."""
@@ -185,20 +221,11 @@ class Archiver:
         return self._copies_ms > self._folder.newest_chunk_ms
 
     def _follow(self, view: ClusterView) -> None:
-        """Start a new history if the cluster has changed."""
-        if self._is_other_cluster(view):
-            self._tell(
-                "the cluster has changed: starting a new full copy; the files of the earlier "
-                "cluster are kept until you remove them"
-            )
-            self._history = ""
-            self._positions = {}
-            self._must_copy = True
+        """Track the nodes of the cluster, which are replaced over time."""
+        if is_other_cluster(self._nodes, view.nodes):
+            raise ForeignArchive
         self._nodes = view.nodes or self._nodes
         self._history = self._history or secrets.token_hex(8)
-
-    def _is_other_cluster(self, view: ClusterView) -> bool:
-        return bool(self._nodes and view.nodes) and {*self._nodes}.isdisjoint(view.nodes)
 
     @property
     def _starts(self) -> dict[int, Position]:
@@ -229,8 +256,9 @@ class Archiver:
         """Start or resume the full copy that is due."""
         now_ms = self._source.now_ms()
         is_due = not self._is_copying and now_ms >= self._copies_ms + self._copy_milliseconds
-        if self._must_copy or not self._copies_ms or is_due:
-            self._copies_ms = max(now_ms, self._folder.last_ms + 1)
+        requested_ms = max(self._folder.requests, default=0)
+        if self._must_copy or not self._copies_ms or is_due or requested_ms > self._copies_ms:
+            self._copies_ms = max(now_ms, self._folder.last_ms + 1, requested_ms)
             self._copied, self._pending, self._must_copy = {}, {}, False
         if self._is_copying:
             self._add_snapshots(view, view.owners)
@@ -270,6 +298,8 @@ class Archiver:
                 groups=groups,
             )
             name = copy_name(moment_ms, group)
+            if name in self._folder.sizes:  # it has lost its log; a fenced write replaces nothing
+                self._folder.store.remove(name)
             with self._folder.store.write(name) as file:
                 writer = ArchiveWriter(file, header)
                 writer.begin(group, position)
@@ -277,7 +307,7 @@ class Archiver:
                     for chunk in chunks:
                         add(chunk)
                 writer.finish({})
-            self._folder.copies.setdefault(moment_ms, {})[group] = name
+            self._folder.add(name, writer.size_bytes)
             self._copied[group] = self._pending.pop(group).position
 
     # Log chunks -------------------------------------------------------------------------------
@@ -298,7 +328,7 @@ class Archiver:
 
     def _look_again(self) -> ClusterView:
         view = self._source.look()
-        if self._is_other_cluster(view):
+        if is_other_cluster(self._nodes, view.nodes):
             raise Unavailable("another cluster has replaced the one that was being archived")
         return view
 
@@ -344,6 +374,8 @@ class Archiver:
             settings=self._source.settings,
             users_digest=digest,
             users=users if self._is_copying or digest != self._users_digest else None,
+            previous=self._last_mark,
+            copies_ms=self._copies_ms,
         )
         ends: dict[int, GroupEnd] = {}
         name = chunk_name(moment_ms)
@@ -357,8 +389,12 @@ class Archiver:
                     ends[group] = _write_all(self._source.entries(group, since, last), add)
             self._write_copies(len(mark.indexes))
             self._look_again()  # requests are retried, and may have outlasted the cluster
-            writer.finish(ends)
-        folder.chunks[moment_ms] = name
+            writer.finish(ends, folder.basis(self._copies_ms, ends, moment_ms))
+        folder.add(name, writer.size_bytes)
+        for granted_ms in [each for each in folder.requests if each <= self._copies_ms]:
+            with suppress(OSError):  # it has no effect any more
+                folder.store.remove(folder.requests.pop(granted_ms))
+        self._last_mark = mark.name
         self._users_digest, self._settings = digest, header.settings
         self._take_ends(ends)
         return Written(moment_ms, writer.size_bytes)

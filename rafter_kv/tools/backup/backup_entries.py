@@ -103,6 +103,11 @@ def snapshot_content(
             yield [(b"FUNCTION", b"LOAD", b"REPLACE", source) for source in fields[0][1::2]]
 
 
+def is_feed_stream(entry: Entry, feeds: FeedSet) -> bool:
+    """Return whether an entry is the stream of a feed."""
+    return isinstance(entry.value, StreamData) and feeds.find(entry.database, entry.key) is not None
+
+
 def is_temporary(entry: Entry, feeds: FeedSet) -> bool:
     """Return whether an entry is the stream of a feed with a TTL. Neither of them is restored."""
     feed = feeds.find(entry.database, entry.key)

@@ -68,7 +68,8 @@ class FileStore(ABC):
         changes. A killed process may leave an unfinished file.
 
         `fence` is called after the block, with a handle that begins with `name`. Once any process
-        has passed that to `remove_unfinished`, the file cannot be completed.
+        has passed that to `remove_unfinished`, the file cannot be completed. With a fence, the
+        name must be unused: storage that cannot promise the former may raise FileExistsError.
         """
 
     @abstractmethod

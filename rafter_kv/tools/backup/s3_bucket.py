@@ -50,9 +50,12 @@ _CAUSES: Final = {
     ),
     "ExpiredToken": (errno.EACCES, "the credentials for {host} have expired: get new ones"),
     "PreconditionFailed": (errno.EIO, "the object was replaced during the read: try again"),
+    "InvalidObjectState": (errno.EIO, "the object is in cold storage: restore it there first"),
+    "NotImplemented": (errno.ENOTSUP, "{host} does not implement this form of {operation}"),
     "RequestTimeTooSkewed": (errno.EACCES, "the clock of this machine differs from {host}'s"),
 }
 """The cause and remedy for each error code."""
+_CONFLICTS: Final = ("PreconditionFailed", "ConditionalRequestConflict")
 _NO_CREDENTIALS: Final = (
     "there are no credentials for {host}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
     "AWS_PROFILE"
@@ -69,6 +72,7 @@ class Bucket:
 
     def __init__(self, name: str) -> None:
         self.name = name
+        self._has_conditions = True
         # MD5 is the checksum that every storage knows; `_Upload` adds it.
         config = Config(
             connect_timeout=_CONNECT_SECONDS,
@@ -133,6 +137,22 @@ class Bucket:
     def remove(self, key: str) -> None:
         self.ask("delete_object", Key=key)
 
+    def complete(self, *, is_new: bool, **upload: Any) -> None:  # noqa: ANN401 - as in boto3
+        """Complete an upload. If it `is_new`, storage with conditional writes replaces nothing.
+
+        Some storage completes an upload although it was aborted at the same time.
+        """
+        if is_new and self._has_conditions:
+            try:
+                self.ask("complete_multipart_upload", IfNoneMatch="*", **upload)
+            except OSError as error:
+                if error.errno != errno.ENOTSUP:
+                    raise
+                self._has_conditions = False
+            else:
+                return
+        self.ask("complete_multipart_upload", **upload)
+
     def abort(self, key: str, upload: str) -> None:
         """Discard the parts of an unfinished upload."""
         self.ask("abort_multipart_upload", Key=key, UploadId=upload)
@@ -146,6 +166,8 @@ class Bucket:
             code = str(error.response["Error"].get("Code"))
             message = error.response["Error"].get("Message")
             number, text = _CAUSES.get(code, (errno.EIO, ""))
+            if operation == "complete_multipart_upload" and code in _CONFLICTS:
+                number, text = errno.EEXIST, "another process has written the object meanwhile"
             text = text or f"{{host}} answers {{operation}} with {code}: {message}"
         except exceptions.NoCredentialsError:
             number, text = errno.EACCES, _NO_CREDENTIALS
@@ -195,8 +217,8 @@ class _Upload(io.BufferedIOBase):
             parts = [part.result() for part in self._parts]
             if fence is not None:
                 fence(self._id)
-            self._bucket.ask(
-                "complete_multipart_upload",
+            self._bucket.complete(
+                is_new=fence is not None,
                 Key=self._key,
                 UploadId=self._id,
                 MultipartUpload={"Parts": parts},

@@ -79,6 +79,18 @@ _HOUR_MILLISECONDS: Final = 3_600_000
     help="Another archiver takes over if this one is silent for this long.",
 )
 @click.option(
+    "--full",
+    is_flag=True,
+    help="Take a full copy now, or leave that to the active archiver, and exit.",
+)
+@click.option(
+    "--take-over",
+    "takes_over",
+    is_flag=True,
+    help="Make FOLDER this cluster's after a restore or recovery, take a full copy, and exit. "
+    "The earlier restore points stay.",
+)
+@click.option(
     "--forget",
     is_flag=True,
     help="Stop monitoring a retired archive, and exit. Give its name in `rafter-cli status` "
@@ -95,21 +107,26 @@ def archive(
     keep_hours: float | None,
     age_seconds_max: float | None,
     lease_seconds: float,
+    full: bool,
+    takes_over: bool,
     forget: bool,
 ) -> None:
     """Archive all changes continuously for point-in-time recovery.
 
     Writes a full copy to FOLDER, then every change until stopped. It resumes from its last
     position, even after a crash. Of several archivers for one FOLDER, one writes and the others
-    stand by. Restore with `rafter-cli restore FOLDER --to TIME`.
+    stand by. A FOLDER of another cluster is refused. Restore with `rafter-cli restore FOLDER --to
+    TIME`.
     """
-    from rafter_kv.tools.backup.archive_lease import ArchiveLease, name_of
-    from rafter_kv.tools.backup.archive_service import ArchiveService, Schedule
+    from rafter_kv.tools.backup.archive_lease import ArchiveLease, NotHolder, name_of
+    from rafter_kv.tools.backup.archive_owner import ForeignArchive
+    from rafter_kv.tools.backup.archive_service import ArchiveService, Schedule, request_copy
     from rafter_kv.tools.backup.retention import prune_archive
 
     if forget:
         _forget(settings, name)
         return
+    once = once or full or takes_over
     if keep_hours is None and keep is not None:
         keep_hours = keep * full_hours
     if age_seconds_max is None:
@@ -134,7 +151,19 @@ def archive(
                 warn=_tell,
             ) as lease:
                 service = ArchiveService(client, lease, schedule, _tell)
-                written = service.run_once() if once else service.run(name)
+                if not once:
+                    service.run(name)
+                if full and not takes_over:
+                    request_copy(client, store)
+                    written = service.step(is_last=True)
+                else:
+                    written = service.run_once(takes_over=takes_over)
+        except NotHolder as error:
+            plain = printable(f"a full copy is requested: {error}")
+            settings.output().fields({"requested": True}, plain=plain)
+            return
+        except ForeignArchive as error:
+            fail(f"{printable(name)}: {error}")
         except OSError as error:
             fail(f"{printable(name)} cannot be used: {error.strerror}")
     _report(settings, service.newest_ms, written)

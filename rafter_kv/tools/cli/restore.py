@@ -12,7 +12,7 @@ import click
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import number_of
-from rafter_kv.client.connection import RafterError
+from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
@@ -30,6 +30,7 @@ from rafter_kv.tools.cli.options import BYTES, Settings, pass_settings
 if TYPE_CHECKING:
     from rafter_kv.tools.backup.archive_replay import RestorePoint
     from rafter_kv.tools.backup.backup_file import BackupReader
+    from rafter_kv.tools.backup.feed_streams import Trimmed
 
 Source: TypeAlias = "BackupReader | RestorePoint"
 
@@ -110,6 +111,8 @@ def restore(
                 complain(f"Interrupted: resume with --{'replace' if replace else 'continue'}{to}")
                 if isinstance(error, BackupError):
                     fail(f"{printable(name)}: {error}")
+                if isinstance(error, ServerError) and error.code == "OOM":
+                    complain("The keys do not fit, and some are missing: raise maxmemory first")
                 raise
     if users and with_users:
         with connect(0) as client:
@@ -204,6 +207,7 @@ class Restoring:
         self._progress = progress
         self._loaded: set[tuple[bytes, ...]] = set()
         self._expired = self._kept = 0
+        self._trimmed: list[Trimmed] = []
         self._replace = replace
         self._source = source
         self._matches = None if pattern is None else compile_pattern(pattern)
@@ -211,12 +215,21 @@ class Restoring:
     def run(self) -> None:
         """Send all that is in a backup. Raises BackupError and RafterError."""
         from rafter_kv.data.state.feed_set import FeedSet
-        from rafter_kv.tools.backup.backup_entries import is_temporary, snapshot_content
+        from rafter_kv.tools.backup.backup_entries import (
+            is_feed_stream,
+            is_temporary,
+            snapshot_content,
+        )
         from rafter_kv.tools.backup.backup_feeds import FirstDeadlines, live_streams, restore_feeds
+        from rafter_kv.tools.backup.feed_streams import FeedStreams
 
         keys, feeds, deadlines = 0, [], FirstDeadlines()
         streams = live_streams(self._connect) if self._replace else set()
-        with self._importer as importer, eviction_check(self._connect) as evictions:
+        with (
+            self._importer as importer,
+            eviction_check(self._connect) as evictions,
+            FeedStreams(self._connect, replace=self._replace) as last,
+        ):
             for image in self._source.groups():
                 feeds.append(FeedSet())
                 for found in snapshot_content(image.chunks, image.ahead_ms, feeds[-1]):
@@ -233,10 +246,16 @@ class Restoring:
                         self._expired += 1
                     elif (found.database, found.key) in streams:
                         self._kept += 1
+                    elif is_feed_stream(found, feeds[-1]):
+                        last.add(entry)
+                        evictions.add(found, found.database)
                     else:
                         importer.add(entry, found.database)
                         evictions.add(found, found.database)
             importer.finish()
+            last.restore()
+            importer.outcome.add(last.outcome)
+            self._trimmed = last.trimmed
             evictions.verify(importer.outcome.failed)
         if self._matches is None:
             restore_feeds(self._connect, feeds, deadlines)
@@ -252,12 +271,14 @@ class Restoring:
         """Print the summary, and end the process with an error if keys were refused."""
         outcome = self._importer.outcome
         existing = outcome.existing + self._kept
+        trimmed = sum(each.entries - each.kept for each in self._trimmed)
         record = {
             "moment_ms": self._source.moment_ms,
             "restored": outcome.imported,
             "existing": existing,
             "expired": self._expired,
             "failed": outcome.failed,
+            **({"trimmed_entries": trimmed} if trimmed else {}),
             "seconds": round(seconds, 3),
         }
         plain = f"{outcome.imported:,} keys of {moment} restored in {seconds:.1f} s"
@@ -266,6 +287,11 @@ class Restoring:
             complain(f"{existing:,} existing keys were kept")
         if self._expired:
             complain(f"{self._expired:,} keys have expired since the backup")
+        for database, key, kept, entries in self._trimmed:
+            complain(
+                f"the stream of the feed {escaped(key)} in database {database} was trimmed to fit: "
+                f"it has the newest {kept:,} of {entries:,} entries"
+            )
         self.check()
 
     def check(self) -> None:

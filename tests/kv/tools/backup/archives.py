@@ -23,13 +23,21 @@ HOUR_MS = 3_600_000
 
 @contextmanager
 def archiving(
-    cluster: LoggedCluster, directory: Path, told: list[str] | None = None
+    cluster: LoggedCluster,
+    directory: Path,
+    told: list[str] | None = None,
+    *,
+    takes_over: bool = False,
 ) -> Iterator[Archiver]:
     """Begin as a process does that was started anew."""
     with Client([cluster.endpoint]) as client:
         tell = ([] if told is None else told).append
         yield Archiver(
-            ArchiveSource(client), opened(directory), copy_milliseconds=HOUR_MS, tell=tell
+            ArchiveSource(client),
+            opened(directory),
+            copy_milliseconds=HOUR_MS,
+            tell=tell,
+            takes_over=takes_over,
         )
 
 

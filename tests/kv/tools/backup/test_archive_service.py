@@ -14,11 +14,13 @@ from rafter_kv.client.connection import ServerError, Unavailable
 from rafter_kv.tools.backup import archive_lease
 from rafter_kv.tools.backup.archive_folder import NAME_FILE
 from rafter_kv.tools.backup.archive_lease import NotHolder
+from rafter_kv.tools.backup.archive_service import request_copy
 from rafter_kv.tools.backup.archive_source import ArchiveSource, ClusterView
 from rafter_kv.tools.backup.archiver import Archiver
+from rafter_kv.tools.backup.blocks import BackupError
 from rafter_kv.tools.backup.file_store import LocalFolder
 from rafter_kv.tools.backup.retention import prune_archive
-from tests.kv.tools.backup.archives import HOUR_MS, Bench, deny
+from tests.kv.tools.backup.archives import HOUR_MS, Bench, deny, names_of_marks, restored
 from tests.kv.tools.cli.logged_cluster import opened
 from tests.support.waiting import wait_for
 
@@ -240,3 +242,83 @@ def test_storage_that_denies_reading_a_missing_file_gets_an_archive(
     monkeypatch.setattr(LocalFolder, "read", deny_missing)
     bench.archiver().step()
     bench.check(1)
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("is_truncated", [False, True])
+@pytest.mark.parametrize("lost", [0, 2, 3, 4], ids=["copy", "first", "middle", "last"])
+def test_a_file_that_is_lost_never_stays_behind_the_reported_restore_point(
+    bench: Bench, lost: int, is_truncated: bool, is_restarted: bool
+) -> None:
+    archiver = bench.archiver()
+    for _ in range(3):
+        bench.cluster.write(1, b"INCR n")
+        archiver.step()
+    path = sorted(bench.directory.glob("rafter-2*"))[lost]
+    if is_truncated:
+        os.truncate(path, 100)
+    else:
+        path.unlink()
+    if is_restarted:
+        bench.expire()
+        archiver = bench.archiver()
+    assert archiver.step()
+    assert restored(bench.directory) == bench.cluster.expected(names_of_marks(bench.cluster)[-1])
+    needs_copy = is_truncated or lost < 4
+    assert any("starting a new full copy" in line for line in bench.told) == needs_copy
+    assert is_restarted or path.name in bench.told[0]
+
+
+def test_the_restore_point_is_withdrawn_until_the_new_full_copy_is_complete(bench: Bench) -> None:
+    archiver = bench.archiver()
+    archiver.step()
+    next(bench.directory.glob("*.copy")).unlink()
+    bench.cluster.refusals = [b"-ERR the log cannot be read\r\n"]
+    with pytest.raises(ServerError):
+        archiver.step()
+    assert not bench.cluster.archives.rows()[0][b"restorable_ms"]
+    archiver.step()
+    assert bench.cluster.archives.rows()[0][b"restorable_ms"]
+
+
+def test_a_copy_in_cold_storage_is_replaced_and_blocks_neither_restore_nor_retention(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bench.prune = lambda folder, is_time_up: prune_archive(folder, 1, 0, is_time_up)
+    archiver, read = bench.archiver(), LocalFolder.read
+    archiver.step()
+    first_ms, cold = archiver.newest_ms, {path.name for path in bench.directory.glob("rafter-2*")}
+    monkeypatch.setattr(
+        LocalFolder, "read", lambda store, name: deny() if name in cold else read(store, name)
+    )
+    for _ in range(2):
+        assert archiver.step(is_last=True)
+        bench.cluster.now_ms += HOUR_MS
+    assert restored(bench.directory) == bench.cluster.expected(names_of_marks(bench.cluster)[-1])
+    assert len(opened(bench.directory).copies) == 2
+    assert bench.told[-1].endswith(".copy cannot be read: access denied; remove it yourself")
+    with pytest.raises(BackupError, match=r"Z\.log cannot be read: access denied"):
+        restored(bench.directory, first_ms)
+
+
+def test_the_active_archiver_takes_one_full_copy_on_request(bench: Bench) -> None:
+    archiver = bench.archiver()
+    archiver.step()
+    request_copy(bench.client, LocalFolder(str(bench.directory)))
+    assert archiver.step()
+    assert archiver.step() is None
+    folder = opened(bench.directory)
+    assert (len(folder.copies), folder.requests) == (2, {})
+    bench.check(2)
+
+
+def test_a_deposed_archiver_says_that_its_lease_has_ended(bench: Bench) -> None:
+    lease = bench.lease()
+    first = bench.archiver(lease)
+    first.step()
+    bench.expire()
+    bench.archiver().step()
+    with pytest.raises(NotHolder):
+        lease.renew()  # as its thread does
+    with pytest.raises(NotHolder, match="the lease has ended"):
+        first.step()

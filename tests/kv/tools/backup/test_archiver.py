@@ -15,6 +15,7 @@ from rafter_kv.data.machine.steps import FINISH, HOLD, TOGETHER
 from rafter_kv.tools.backup import archive_source
 from rafter_kv.tools.backup.archive_check import ArchiveCheck, open_restore_point
 from rafter_kv.tools.backup.archive_file import ArchiveWriter
+from rafter_kv.tools.backup.archive_owner import ForeignArchive
 from rafter_kv.tools.backup.backup_entries import snapshot_content
 from rafter_kv.tools.backup.blocks import BackupError
 from tests.kv.tools.backup.archives import HOUR_MS, archiving, names_of_marks, restored
@@ -127,15 +128,14 @@ def test_another_cluster_is_not_joined_to_the_one_before(
     cluster.write(1, b"SET a 1")
     with archiving(cluster, tmp_path) as archiver:
         archiver.step()
-    told: list[str] = []
     with LoggedCluster() as other:
         other.incarnation = "00000000000000bb"
         other.write(1, b"SET b 1")
         other.write(1, b"SET c 1")
-        with archiving(other, tmp_path, told) as archiver:
+        with archiving(other, tmp_path) as archiver, pytest.raises(ForeignArchive):
             archiver.step()
-        (warning,) = told
-        assert warning.startswith("the cluster has changed: starting a new full copy")
+        with archiving(other, tmp_path, takes_over=True) as archiver:
+            archiver.step()
         newest_ms = opened(tmp_path).newest_chunk_ms
         assert restored(tmp_path, newest_ms) == other.expected(names_of_marks(other)[-1])
     with pytest.raises(BackupError, match=r"restore points of 2 clusters .* choose one with --to"):

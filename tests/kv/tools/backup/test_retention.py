@@ -103,7 +103,9 @@ def test_the_archive_of_a_lost_cluster_outlives_the_retention_of_its_successor(
     lost = {*os.listdir(tmp_path)}
     with LoggedCluster() as other:
         other.incarnation, other.now_ms = "00000000000000bb", cluster.now_ms
-        archive_hourly(other, tmp_path, 3)
+        with archiving(other, tmp_path, takes_over=True) as archiver:
+            archiver.step()
+        archive_hourly(other, tmp_path, 2)
     prune_archive(opened(tmp_path), 1, 0)
     assert lost < {*os.listdir(tmp_path)}
     assert [*map(len, opened(tmp_path).clusters())] == [2, 1]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import ssl
@@ -343,3 +344,25 @@ def test_without_boto3_the_error_names_the_extra(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setitem(sys.modules, "boto3", None)
     with pytest.raises(OSError, match=r"need the package boto3\..* pip install '\.\[server,s3\]'"):
         file_store(FOLDER)
+
+
+def test_a_fenced_upload_never_replaces_the_file_of_a_successor(store: FileStore) -> None:
+    """As if the storage had lost the successor's abort."""
+    with pytest.raises(FileExistsError), store.write("file", lambda _: put(store, "file")) as file:
+        file.write(b"outdated")
+    with store.read("file") as read:
+        assert read.read() == b"file"
+
+
+def test_storage_without_conditional_writes_is_fenced_by_aborts_alone(
+    store: FileStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ask = Bucket.ask
+
+    def refuse_conditions(bucket: Bucket, operation: str, **arguments: object) -> object:
+        if "IfNoneMatch" in arguments:
+            raise OSError(errno.ENOTSUP, "not implemented")
+        return ask(bucket, operation, **arguments)
+
+    monkeypatch.setattr(Bucket, "ask", refuse_conditions)
+    check_fencing(store)

@@ -95,3 +95,18 @@ def test_an_unusable_folder_is_reported(cluster: LoggedCluster, tmp_path: Path) 
     done = run(cluster, "archive", str(tmp_path / "missing"), "--once")
     assert done.returncode == 1
     assert done.stderr.endswith(b"missing cannot be used: No such file or directory\n")
+
+
+def test_the_folder_of_another_cluster_is_refused_until_it_is_taken_over(
+    cluster: LoggedCluster, tmp_path: Path
+) -> None:
+    run(cluster, "archive", str(tmp_path), "--once")
+    with LoggedCluster() as other:
+        other.incarnation = "00000000000000bb"
+        for option in ("--once", "--full"):
+            done = run(other, "archive", str(tmp_path), option)
+            assert (done.returncode, b"--take-over" in done.stderr) == (1, True)
+        for option in ("--take-over", "--full"):
+            assert run(other, "archive", str(tmp_path), option).returncode == 0
+    assert len(opened(tmp_path).copies) == 3
+    assert run(cluster, "archive", str(tmp_path), "--once").returncode == 1

@@ -1,0 +1,43 @@
+"""Restoring a backup with a large change feed into a node with less memory."""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+from tests.cluster.backups import cli
+from tests.cluster.kit import running_cluster
+from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
+
+KEYS, CHANGES = 50, 600
+
+
+def test_the_stream_gives_way_to_the_keys(tmp_path: Path) -> None:
+    backup = str(tmp_path / "backup")
+    with running_cluster(tmp_path, 1, groups=1) as cluster:
+        client: Any = connect(cluster[1].client_port)
+        with closing(client):
+            client.execute_command("RAFTER.FEED", "CREATE", "changes", "MATCH", "key:*", "VALUES")
+            pipeline = client.pipeline(transaction=False)
+            for number in range(CHANGES):
+                pipeline.set(f"key:{number % KEYS}", os.urandom(20_000))
+            pipeline.execute()
+            wait_for(lambda: client.xlen("changes") == CHANGES, "the changes are delivered")
+            newest = client.xrevrange("changes", count=1)
+            assert cli(cluster, "backup", backup).returncode == 0
+            client.execute_command("RAFTER.FEED", "DROP", "changes")
+            client.flushall()
+            client.config_set("maxmemory", "6mb")
+
+            done = cli(cluster, "restore", backup)
+            assert done.returncode == 0, done.stderr
+            assert client.dbsize() == KEYS + 1
+            kept = client.xlen("changes")
+            assert 1 <= kept < CHANGES / 2
+            assert f"it has the newest {kept} of {CHANGES} entries".encode() in done.stderr
+            assert client.xrevrange("changes", count=1) == newest
+            client.set("key:0", "new")
+            wait_for(lambda: client.xrevrange("changes", count=1) != newest, "the feed runs")
