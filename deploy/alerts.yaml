@@ -80,6 +80,22 @@ groups:
         annotations:
           summary: An archive has no recent restore point
           runbook: docs/guides/monitoring.md#rafterarchivelate
+      - alert: RafterDrillFailed
+        expr: rafter_drill_failed > 0
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: The last restore drill failed
+          runbook: docs/guides/monitoring.md#rafterdrillfailed
+      - alert: RafterDrillOld
+        expr: time() - (rafter_last_drill_timestamp_seconds != 0) > 691200
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: No restore drill has passed for 8 days
+          runbook: docs/guides/monitoring.md#rafterdrillold
       - alert: RafterRepairBlocked
         expr: rafter_repairs_blocked > 0
         for: 0m

@@ -64,3 +64,4 @@ REPLY_LIMIT_LEVEL: Final = 5  # a request may bound its replies, and the leader 
 GROUP_LAG_LEVEL: Final = 5  # consumer groups count the entries that trimming made them miss
 FEED_NOEVICT_LEVEL: Final = 5  # NOEVICT in the definition of a feed
 ADDRESS_SPACE_LEVEL: Final = 5  # shards report their spare address space to other nodes
+DRILLS_LEVEL: Final = 5  # the cluster's settings have the result of the last restore drill

@@ -187,6 +187,13 @@ class Counter(engine.Counter):
         divisor=1000,
         join=_first,
     )
+    LAST_DRILL_MS = counter(
+        "Unix time of the last restore drill that passed; 0 if none is recorded.",
+        "last_drill_timestamp_seconds",
+        divisor=1000,
+        join=_first,
+    )
+    DRILL_FAILED = counter("1 if the last recorded restore drill failed.", join=_first)
     ARCHIVE_NEWEST_MS = counter()
     """The Unix time from which the age of the most recent archive counts; 0 without any."""
     ARCHIVE_DUE_MS = counter()

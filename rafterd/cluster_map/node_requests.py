@@ -39,6 +39,7 @@ class NodeRequests:
         self._requests = requests
         self._publication = publication
         self.record_backup: Callable[[int, Finish], None] | None = None
+        self.record_drill: Callable[[bool, Finish], None] | None = None
         self.change_archive: Callable[[str, Finish], None] | None = None
 
     def request(self, action: str, argument: str, slot: ReplySlot, position: int) -> None:
@@ -52,6 +53,9 @@ class NodeRequests:
             return
         if action == "backup":
             self._backup(argument, lambda reply: deliver((slot,), (position,), (reply,)))
+            return
+        if action == "drill":
+            self._drill(argument, lambda reply: deliver((slot,), (position,), (reply,)))
             return
         if action == "archive" and self.change_archive is not None:
             self.change_archive(argument, lambda reply: deliver((slot,), (position,), (reply,)))
@@ -80,6 +84,12 @@ class NodeRequests:
             finish(f"-ERR recording a backup needs feature level {SETTINGS_LEVEL}")
         else:
             self.record_backup(int(text), finish)
+
+    def _drill(self, result: str, finish: Finish) -> None:
+        if self.record_drill is None or result.lower() not in ("passed", "failed"):
+            finish("-ERR the result of a drill is PASSED or FAILED")
+        else:
+            self.record_drill(result.lower() == "passed", finish)
 
     def _add(self, text: str, slot: ReplySlot, position: int) -> None:
         try:

@@ -29,6 +29,15 @@ def _default_line_key(node: int) -> bytes:
     return b"default %d" % node
 
 
+class Drills(msgspec.Struct, frozen=True):
+    """The results of restore drills."""
+
+    passed_ms: int = 0
+    """The Unix time of the last drill that passed; 0 if there was none."""
+    has_failed: bool = False
+    """Whether one has failed since."""
+
+
 class Document(msgspec.Struct):
     """The content of the cluster map's `Settings`. Nodes are named by incarnation."""
 
@@ -54,6 +63,8 @@ class Document(msgspec.Struct):
     """The Unix time of the last complete backup; 0 if there was none."""
     archives: dict[str, ArchiveRecord] | msgspec.UnsetType = msgspec.UNSET
     """By name. Absent below feature level 4, where older nodes would rewrite the document."""
+    drills: Drills | msgspec.UnsetType = msgspec.UNSET
+    """Absent below feature level 5."""
 
     @classmethod
     def unpack(cls, packed: bytes, nodes: list[int]) -> Document:

@@ -25,7 +25,7 @@ from rafter_transport.exchanger import Exchanger
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.settings_changes import NO_SETTINGS, ChangeSettings, Settings
-from rafterd.cluster_settings.document import Document
+from rafterd.cluster_settings.document import Document, Drills
 from rafterd.cluster_settings.files import (
     Lines,
     NodeFiles,
@@ -194,6 +194,9 @@ class ShardSettings:
         self._use_leader_zones(values["leader-zones"])
         self._shared.set_counter(self._boot.shard, Counter.SETTINGS_VERSION, self._settings.version)
         self._shared.set_counter(self._boot.shard, Counter.LAST_BACKUP_MS, document.backup_ms)
+        drills = document.drills or Drills()
+        self._shared.set_counter(self._boot.shard, Counter.LAST_DRILL_MS, drills.passed_ms)
+        self._shared.set_counter(self._boot.shard, Counter.DRILL_FAILED, int(drills.has_failed))
         self.archives.follow(document.archives or {})
         self._shared.set_counter(
             self._boot.shard, Counter.ARCHIVE_NEWEST_MS, self.archives.newest_ms
@@ -313,6 +316,18 @@ class ShardSettings:
 
         def change(document: Document, _local: Lines) -> Result:
             document.backup_ms = moment_ms
+            return OK
+
+        self._record(change, finish)
+
+    def record_drill(self, has_passed: bool, finish: Finish) -> None:
+        """Store the result of a restore drill that has just ended."""
+
+        def change(document: Document, _local: Lines) -> Result:
+            if has_passed:
+                document.drills = Drills(round(time.time() * 1000))
+            else:
+                document.drills = replace(document.drills or Drills(), has_failed=True)
             return OK
 
         self._record(change, finish)

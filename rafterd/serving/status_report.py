@@ -182,6 +182,8 @@ def status_reply(
         b"leader_zones": ",".join(places.leader_zones).encode(),
         b"balanced": int(layout != AS_FOUNDED),
         b"last_backup_ms": shared.get(0, Counter.LAST_BACKUP_MS),
+        b"last_drill_ms": shared.get(0, Counter.LAST_DRILL_MS),
+        b"drill_failed": shared.get(0, Counter.DRILL_FAILED),
         b"slot_table": table.pack(),
         b"sharding": sharding.mode.name.lower().encode(),
         b"resharding": int(sharding.is_running),

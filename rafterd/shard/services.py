@@ -343,6 +343,7 @@ class ShardServices:
             loop=self._loop,
         )
         self._map.node_requests.record_backup = settings.record_backup
+        self._map.node_requests.record_drill = settings.record_drill
         self._map.node_requests.change_archive = settings.change_archive
         self._status.archives = settings.archives.rows
         self.backups.log.positions = settings.archives.positions

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from rafter_core.features import DRILLS_LEVEL
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.tools.backup.backup_file import BackupWriter, Header, Totals
 from rafter_kv.tools.backup.retention import dated_name
@@ -20,6 +21,7 @@ from tests.cluster.workload import connect
 from tests.kv.data.state.kit import run
 from tests.kv.tools.backup.backups import LINES, image
 from tests.support import warm
+from tests.support.waiting import wait_for
 
 
 def drill(directory: Path, *arguments: str) -> subprocess.CompletedProcess[bytes]:
@@ -81,3 +83,22 @@ def test_backups_and_archives_of_a_cluster_pass_and_damaged_ones_fail(tmp_path: 
         assert json.loads(done.stdout)["keys"] == 18
     backup.write_bytes(backup.read_bytes()[:-1])
     assert b"is truncated" in drill(tmp_path, str(backup)).stderr
+
+
+def test_an_old_backup_fails_the_drill_and_the_cluster_knows_until_one_passes(
+    tmp_path: Path,
+) -> None:
+    backup = str(tmp_path / "backup")
+    with running_cluster(tmp_path, 1, groups=1) as cluster:
+        node = cluster[1]
+        wait_for(lambda: node.metric("rafter_feature_level") >= DRILLS_LEVEL, "the level")
+        assert cli(cluster, "backup", backup).returncode == 0
+        done = cli(cluster, "backup", "drill", backup, "--record", "--age-max", "0.001")
+        assert (done.returncode, b"more than --age-max" in done.stderr) == (1, True)
+        wait_for(lambda: node.metric("rafter_drill_failed"), "the failure is recorded")
+        assert cli(cluster, "health").stdout.startswith(b"the last restore drill failed\n")
+        done = cli(cluster, "backup", "drill", backup, "--record", "--age-max", "3600")
+        assert done.returncode == 0, done.stderr
+        wait_for(lambda: node.metric("rafter_last_drill_timestamp_seconds"), "it is recorded")
+        assert b"last drill that passed: " in cli(cluster, "health").stdout
+        assert not node.metric("rafter_drill_failed")

@@ -125,7 +125,7 @@ def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         pytest.skip("chromium or prometheus is not installed")
     panels = json.loads((ROOT / "deploy/dashboard.json").read_text())["panels"]
     queries = [panel["targets"][0]["expr"].replace("$__rate_interval", "1m") for panel in panels]
-    queries += re.findall(r"expr: (.+?) (?:>|==) \d+", RULES)
+    queries += re.findall(r"expr: (.+?) (?:>|==) \d+", RULES.replace(" != 0", ""))
     queries += ["rafter_memory_limit_ratio", "rafter_evicted_keys_total", "rafter_node_info"]
     with (
         running_cluster(tmp_path, extra={"node": 'zone = "<i>"'}) as cluster,
@@ -147,6 +147,10 @@ def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         wait_for(lambda: _query(address, "min(rafter_last_backup_timestamp_seconds) > 0"), "backup")
         _expect_alerts(address, "BackupOld")
         client.execute_command("RAFTER.NODE", "BACKUP", int(time.time() * 1000))
+        _expect_alerts(address)
+        client.execute_command("RAFTER.NODE", "DRILL", "FAILED")
+        _expect_alerts(address, "DrillFailed")
+        client.execute_command("RAFTER.NODE", "DRILL", "PASSED")
         _expect_alerts(address)
         cluster[3].kill()
         _expect_alerts(address, "NodeDown", "ReplicaMissing")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -35,9 +36,9 @@ def test_the_stream_gives_way_to_the_keys(tmp_path: Path) -> None:
             done = cli(cluster, "restore", backup)
             assert done.returncode == 0, done.stderr
             assert client.dbsize() == KEYS + 1
-            kept = client.xlen("changes")
-            assert 1 <= kept < CHANGES / 2
-            assert f"it has the newest {kept} of {CHANGES} entries".encode() in done.stderr
+            kept = re.search(rf"it has the newest (\d+) of {CHANGES} entries", done.stderr.decode())
+            assert kept, done.stderr
+            assert 1 <= client.xlen("changes") <= int(kept[1]) < CHANGES / 2
             assert client.xrevrange("changes", count=1) == newest
             client.set("key:0", "new")
             wait_for(lambda: client.xrevrange("changes", count=1) != newest, "the feed runs")

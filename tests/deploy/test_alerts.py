@@ -50,3 +50,12 @@ def test_a_certificate_raises_its_alert_two_weeks_before_it_expires(tmp_path: Pa
         for days in (0, 13, 15)
     }
     expect_firing(tmp_path, series, "RafterCertificateExpiring", ["0", "13"])
+
+
+def test_only_clusters_that_record_drills_are_alerted_when_these_stop(tmp_path: Path) -> None:
+    """The time of the evaluation is 900, so earlier drills have negative times."""
+    series = {
+        f'rafter_last_drill_timestamp_seconds{{instance="{name}"}}': f"{seconds}+0x20"
+        for name, seconds in (("never", 0), ("recent", -7 * 86400), ("old", -9 * 86400))
+    }
+    expect_firing(tmp_path, series, "RafterDrillOld", ["old"])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import ARCHIVE_LEASES_LEVEL
+from rafter_core.features import ARCHIVE_LEASES_LEVEL, DRILLS_LEVEL
 from rafter_kv.results import SYNTAX_ERROR
 from rafter_kv.server.commands.local_command import ADMIN, server_commands
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
@@ -28,6 +28,8 @@ _HELP: Final = (
     "    Let each group have this many replicas.",
     "BACKUP <unix-time-milliseconds>",
     "    Record the time of a complete backup, for monitoring.",
+    "DRILL PASSED|FAILED",
+    "    Record the result of a restore drill, for monitoring.",
     "ARCHIVE <request>",
     "    Acquire, renew or release the lease of an archive, for rafter-cli archive.",
 )
@@ -42,6 +44,9 @@ local: Final = server_commands(group="server")
        find_level=lambda _: ARCHIVE_LEASES_LEVEL)  # fmt: skip
 @local(b"RAFTER.NODE|BACKUP", 3, ADMIN, "7.2.4",
        "Records the time of a complete backup, for monitoring.")  # fmt: skip
+@local(b"RAFTER.NODE|DRILL", 3, ADMIN, "7.2.4",
+       "Records the result of a restore drill, for monitoring. Needs feature level 5.",
+       find_level=lambda _: DRILLS_LEVEL)  # fmt: skip
 @local(b"RAFTER.NODE|DRAIN", -3, ADMIN, "7.2.4", "Moves all replicas of a node to others.")
 @local(b"RAFTER.NODE|SERVE", 3, ADMIN, "7.2.4", "Lets a drained node host replicas again.")
 @local(b"RAFTER.NODE|REMOVE", -3, ADMIN, "7.2.4", "Drains a node and removes it from the cluster.")

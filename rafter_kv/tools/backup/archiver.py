@@ -75,8 +75,8 @@ class Archiver:
         """Resume at the end of the archive, and take full copies at the given interval.
 
         `tell` receives messages for the operator. `keep_log` asks the nodes to keep each group's
-        entries after an index, before snapshots are taken. With `takes_over`, it starts
-        a new history instead, whoever wrote the earlier files.
+        entries after an index, before snapshots are taken. With `takes_over`, it starts a new
+        history instead, whoever wrote the earlier files.
         """
         self.damage = ""
         """Why the newest restore point could not be restored when the archiver began, if so."""

@@ -14,6 +14,7 @@ from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.spool import Spool, spooled
 from rafter_kv.data.rdb.values import StreamData, StreamEntry
 from rafter_kv.data.values.stream import ENTRY_BYTES
+from rafter_kv.tools.backup.eviction_check import wait_for_eviction
 from rafter_kv.tools.backup.importer import Importer, Outcome
 from rafter_kv.tools.backup.key_copies import ask, info_fields
 
@@ -131,6 +132,9 @@ class FeedStreams:
         try:
             with self._connect(0) as client:
                 fields = info_fields(*ask(client, [b"INFO", b"memory"]))
+                if int(fields.get(b"maxmemory", 0)):
+                    wait_for_eviction()  # the last keys are not counted yet
+                    fields = info_fields(*ask(client, [b"INFO", b"memory"]))
         except ServerError:
             return None
         limit, used = (int(fields.get(name, 0)) for name in (b"maxmemory", b"used_memory"))

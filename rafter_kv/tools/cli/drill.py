@@ -14,12 +14,13 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from rafter_kv.client.client import Client
+from rafter_kv.client.connection import RafterError
 from rafter_kv.terminal.printing import complain, printable
-from rafter_kv.tools.backup.file_store import file_store
+from rafter_kv.tools.backup.file_store import file_store, is_remote
 from rafter_kv.tools.backup.timestamps import Timestamp, exact_text
 from rafter_kv.tools.cli.import_progress import shown_progress
-from rafter_kv.tools.cli.opened_files import Location, fail, is_archive
-from rafter_kv.tools.cli.options import Settings, pass_settings
+from rafter_kv.tools.cli.opened_files import EXIT_ERROR, Location, fail, is_archive
+from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
 from rafter_kv.tools.cli.restore import Restoring, Source, opened_archive, opened_file
 from rafter_kv.tools.cli.termination import unwinding_on_sigterm
 
@@ -30,22 +31,60 @@ _EXPIRY_MARGIN_MS: Final = 1000
 
 
 @click.command()
-@click.argument("name", metavar="FILE|FOLDER", type=Location(exists=True))
+@click.argument("name", metavar="FILE|FOLDER", type=Location())
 @click.option(
     "--to", "to_ms", type=Timestamp(), help="Use this restore point, as for `rafter-cli restore`."
 )
+@click.option(
+    "--age-max",
+    "age_seconds_max",
+    type=SECONDS,
+    help="Also fail if the backup or restore point is older than this.",
+)
+@click.option(
+    "--record",
+    "records",
+    is_flag=True,
+    help="Record the result in the cluster, for `rafter-cli health` and the alerts.",
+)
 @pass_settings
-def drill(settings: Settings, name: str, to_ms: int | None) -> None:
+def drill(
+    settings: Settings, name: str, to_ms: int | None, age_seconds_max: float | None, records: bool
+) -> None:
     """Restore into a temporary local node, and compare the result.
 
     Restores FILE, or the newest backup or restore point in FOLDER. Exits with code 1 if that fails,
-    or if keys, values, TTLs, scripts or functions differ. No cluster is contacted. The node needs
-    memory for all data, and space in TMPDIR.
+    or if keys, values, TTLs, scripts or functions differ. No cluster is contacted, except for
+    --record. The node needs memory for all data, and space in TMPDIR.
     """
+    try:
+        _drill(settings, name, to_ms, age_seconds_max)
+    except Exception:
+        if records:
+            _record(settings, b"FAILED")
+        raise
+    if records and not _record(settings, b"PASSED"):
+        raise click.exceptions.Exit(EXIT_ERROR)
+
+
+def _record(settings: Settings, result: bytes) -> bool:
+    """Report a result to the cluster, and return whether that succeeded."""
+    try:
+        with settings.client() as client:
+            client.call(b"RAFTER.NODE", b"DRILL", result)
+    except RafterError as error:
+        complain(f"Error: the result of the drill was not recorded: {printable(str(error))}")
+        return False
+    return True
+
+
+def _drill(settings: Settings, name: str, to_ms: int | None, age_seconds_max: float | None) -> None:
     from rafter_kv.tools.backup.blocks import BackupError
     from rafter_kv.tools.cli.temporary_node import temporary_node
 
-    started = time.monotonic()
+    if not (is_remote(name) or os.path.exists(name)):  # not left to click, so that it is recorded
+        raise click.UsageError(f"{printable(name)} does not exist")
+    started, started_seconds = time.monotonic(), time.time()
     try:
         name, to_ms = _chosen(name, to_ms)
         with (
@@ -63,6 +102,8 @@ def drill(settings: Settings, name: str, to_ms: int | None) -> None:
         differences.append(
             f"it has {expected.keys_read:,} keys, and records {source.recorded_keys:,}"
         )
+    age_seconds = started_seconds - source.moment_ms / 1000
+    is_old = age_seconds_max is not None and age_seconds > age_seconds_max
     record = {
         "source": name,
         "moment_ms": source.moment_ms,
@@ -73,7 +114,7 @@ def drill(settings: Settings, name: str, to_ms: int | None) -> None:
         "seconds": round(time.monotonic() - started, 3),
     }
     text = (
-        f"{'failed' if differences else 'passed'}: {expected.keys:,} keys of "
+        f"{'failed' if differences or is_old else 'passed'}: {expected.keys:,} keys of "
         f"{exact_text(source.moment_ms)} in {printable(name)}, restored in {restore_seconds:.1f} s"
     )
     settings.output().fields(record, plain=text)
@@ -81,6 +122,8 @@ def drill(settings: Settings, name: str, to_ms: int | None) -> None:
         complain(f"{record['not_compared']:,} keys were not compared: expired, or streams of feeds")
     if differences:
         fail(f"the restored data differs: {'; '.join(differences)}")
+    if is_old:
+        fail(f"the data is {age_seconds:,.0f} s old, more than --age-max: check the backup job")
 
 
 def _chosen(name: str, to_ms: int | None) -> tuple[str, int | None]:

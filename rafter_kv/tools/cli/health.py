@@ -61,8 +61,8 @@ def health(
 ) -> None:
     """Check the health of the cluster.
 
-    Exits with code 1 if a node is down, sick or has an alarm, a group lacks a leader or replica, or
-    an archive is late.
+    Exits with code 1 if a node is down, sick or has an alarm, a group lacks a leader or replica, an
+    archive is late, or the last recorded restore drill failed.
     """
     with settings.client() as client:
         status = fetch_status(client)
@@ -72,6 +72,8 @@ def health(
     warnings = [line for line in warnings_of(status) if line not in problems]
     backup_ms = number_of(status.others.get("last_backup_ms"))
     age = max(0, round(time.time() - backup_ms / 1000)) if backup_ms else None
+    drill_ms = number_of(status.others.get("last_drill_ms"))
+    drill_age = max(0, round(time.time() - drill_ms / 1000)) if drill_ms else None
     if backup_age_max is not None and (age is None or age > backup_age_max):
         problems.append(f"no backup within {backup_age_max:g} s")
     output = settings.output()
@@ -84,6 +86,7 @@ def health(
                 "critical_nodes": status.others.get("critical_nodes"),
                 "critical_zones": status.others.get("critical_zones"),
                 "last_backup_age_seconds": age,
+                "last_drill_age_seconds": drill_age,
                 "archives": archives_of(status),
             }
         )
@@ -91,6 +94,8 @@ def health(
         for line in problems or ["healthy"]:
             output.line(line)
         output.line("last backup: " + ("none recorded" if age is None else f"{age} s ago"))
+        if drill_age is not None:
+            output.line(f"last drill that passed: {drill_age} s ago")
         for line in archive_details(status):
             output.line(line)
         if survival := survival_text(status):
@@ -109,6 +114,7 @@ def problems_of(status: ClusterStatus, certificate_days_min: int | None = None) 
         *_node_problems(status),
         *_group_problems(status),
         *archive_problems(status),
+        *(["the last restore drill failed"] if status.others.get("drill_failed") else []),
         *(() if certificate_days_min is None else _expiring(status, certificate_days_min)),
     ]
 
