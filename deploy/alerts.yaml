@@ -34,6 +34,14 @@ groups:
         annotations:
           summary: A replica is missing, unreachable or being rebuilt
           runbook: docs/guides/monitoring.md#rafterreplicamissing
+      - alert: RafterRedundancyLost
+        expr: rafter_node_redundancy_lost + rafter_zone_redundancy_lost > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster no longer survives the loss of a node or a zone
+          runbook: docs/guides/monitoring.md#rafterredundancylost
       - alert: RafterDiskFull
         expr: rafter_wal_disk_full == 1
         for: 0m

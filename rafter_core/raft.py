@@ -59,6 +59,7 @@ class Raft:
         "priority",
         "read_states",
         "reads",
+        "replay_index",
         "role",
         "term",
         "term_start_index",
@@ -113,6 +114,8 @@ class Raft:
         self.no_vote_until_tick = no_vote_ticks_after_start(config, hard_state)
         self.transferee = NO_NODE
         self.uncommitted_bytes = 0
+        # A follower that lacks entries before this index gets a snapshot, even if the log has them.
+        self.replay_index = 0
         # The index of this leader's no-op. All entries from there on are of its term.
         self.term_start_index = 0
         # Up to this index there may be a change of the membership. The next one is proposed only

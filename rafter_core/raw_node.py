@@ -245,6 +245,13 @@ class RawNode:
         report_unreachable(raft, node)
         self._guard.check(raft)
 
+    def replay_after(self, index: int) -> None:
+        """Send a snapshot to followers that lack entries up to `index`, as if these were compacted.
+
+        For a log that is kept longer than followers need it. The snapshot must include the index.
+        """
+        self._raft.replay_index = index + 1
+
     def report_silence(self, node: int, ticks: int) -> None:
         """Report that a node has been silent for this many ticks; 0 if it just disconnected.
 

@@ -126,7 +126,7 @@ def _resume(raft: Raft, progress: Progress) -> None:
     """Send optimistically from now on, if the log reaches back to what the follower holds."""
     if progress.mode is PROBE:
         progress.become_replicate()
-    elif progress.match + 1 >= raft.log.first_index:
+    elif progress.match + 1 >= max(raft.log.first_index, raft.replay_index):
         # It may have got another snapshot than the one sent last, perhaps from another node.
         raft.trace_event("snapshot_acknowledged", f"by node {progress.node}: {progress!r}")
         progress.become_probe()

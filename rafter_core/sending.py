@@ -35,6 +35,8 @@ def send_append(raft: Raft, progress: Progress, *, is_empty_allowed: bool) -> bo
     if is_witness and last_index >= next_index > log.stable_index:
         # If a witness had an entry that no node with payloads has on disk, the group could block.
         return False
+    if next_index < raft.replay_index:
+        return _send_snapshot(raft, progress)
     entries = NO_ENTRIES
     try:
         previous_term = log.term(next_index - 1)

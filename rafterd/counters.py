@@ -208,6 +208,16 @@ class Counter(engine.Counter):
     GROUPS_UNDERREPLICATED = counter(
         "Data groups with a replica that is missing, unreachable or being rebuilt.", join=_first
     )
+    NODE_REDUNDANCY_LOST = counter(
+        "1 if the loss of one node would cost a quorum, although every data group is to have at"
+        " least three replicas.",
+        join=_first,
+    )
+    ZONE_REDUNDANCY_LOST = counter(
+        "1 if the loss of one zone would cost a quorum, although the data groups are placed to"
+        " survive it.",
+        join=_first,
+    )
     FORMER_PEER = counter()
     """Shard 0: a node that has called as a member, although this cluster has never grown."""
     HAS_JOINED = counter()
@@ -224,6 +234,10 @@ class GroupCounter(engine.GroupCounter):
     EXPIRES_OF_DATABASE = counter(width=DATABASES)
     """The same for the keys with an expiry time."""
     DATA_BYTES = counter()
+    APPLIED_EARLIER = counter()
+    """The applied index some seconds ago: see `rafterd.serving.usable_replicas`."""
+    IS_CATCHING_UP = counter()
+    """1 from the start of the shard until the replica first does not lag."""
     MIGRATION_PERCENT = counter()
     """The progress of a slot migration, at the leader of its source; otherwise 0."""
 

@@ -22,6 +22,11 @@ class Replicas(NamedTuple):
     is_exact: bool = False
     """Whether the members of group 0 are its voters. If those are unknown, all nodes count."""
 
+    @property
+    def spare(self) -> int:
+        """How many more replicas may fail; negative without a quorum."""
+        return len(self.healthy) - len(self.members) // 2 - 1
+
     def lacks_quorum(self, without: int = 0) -> bool:
         """Return whether too few replicas are healthy, not counting the node `without`."""
         # Of an even number of nodes, one may have no vote in group 0.
@@ -37,10 +42,6 @@ class Redundancy(NamedTuple):
     serving: set[int]
     voters: list[Replicas]
     """All groups again, without the replicas that have no vote yet."""
-
-    def failures_tolerated(self) -> int:
-        """Return how many more nodes may fail; negative without a quorum."""
-        return min(len(each.healthy) - len(each.members) // 2 - 1 for each in self.voters)
 
     def replace_risk(self, node: int) -> str:
         """Check that no group needs the data of a node for its quorum."""
@@ -87,10 +88,10 @@ def fatal_failures(
     """
     nodes, domains = set[int](), set[str | int]()
     for each in groups:
-        spare = len(each.healthy) - len(each.members) // 2 - 1
+        counted, spare = each.healthy or each.members, each.spare
         if spare < 1:
-            nodes |= each.healthy
-        domains.update(zone for zone, share in shares(each.healthy, zones).items() if share > spare)
+            nodes |= counted
+        domains.update(zone for zone, share in shares(counted, zones).items() if share > spare)
         yield 4 * len(each.members)
     return sorted(nodes), sorted(zone for zone in domains if isinstance(zone, str))
 

@@ -198,6 +198,9 @@ class GroupCounter(CounterTable):
     COMMIT = counter("Commit index of the replica.", "raft_commit_index")
     APPLIED = counter("Applied index of the replica.", "raft_applied_index")
     LAST_INDEX = counter()
+    VOTERS = counter()
+    MORE_VOTERS = counter()
+    """The nodes that vote in the replica's configuration: see `placement.pack_nodes`."""
     STATE = counter(
         "State of the replica: " + ", ".join(f"{each} {each.name.lower()}" for each in GroupState),
         "raft_state",

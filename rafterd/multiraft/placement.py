@@ -10,7 +10,7 @@ twice, also if a node gives a group away and gets it again.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 SYSTEM_GROUP = 0
@@ -88,3 +88,20 @@ def members_across_zones(group: int, zones: Mapping[int, str], replication: int)
         zone = zones[node] or node
         ranks[node] = used[zone] = used.get(zone, 0) + 1
     return sorted(ring, key=ranks.__getitem__)[:replication]
+
+
+def pack_nodes(nodes: Sequence[int]) -> tuple[int, int]:
+    """Return up to 8 node IDs as two counters; zeros if there are more, or an ID is too high."""
+    if len(nodes) > 8 or max(nodes, default=0) > 0xFFFF:
+        return 0, 0
+    first, second = 0, 0
+    for node in nodes[:4]:
+        first = first << 16 | node
+    for node in nodes[4:]:
+        second = second << 16 | node
+    return first, second
+
+
+def unpack_nodes(first: int, second: int) -> set[int]:
+    """Reverse `pack_nodes`."""
+    return {word >> shift & 0xFFFF for word in (first, second) for shift in (0, 16, 32, 48)} - {0}

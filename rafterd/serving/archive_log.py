@@ -1,7 +1,8 @@
 """Delays log compaction for archives, within a bound.
 
 Every replica keeps the entries that an archive still needs. If that takes too much space, the shard
-gives up the oldest position of its largest log, and that archive takes a new full copy.
+gives up the oldest position of its largest log, and that archive takes a new full copy. A
+follower that needs those entries gets a snapshot, as it would without an archive.
 """
 
 import logging
@@ -60,6 +61,8 @@ class ArchiveLog:
             self._has_scanned = True
             self._delayed.update(self._engine.replicas)
         ends = {group: end for group in sorted(self._delayed) if (end := self._end_of(group))}
+        for group in self._delayed & self._engine.replicas.keys():
+            self._engine.replicas[group].node.replay_after(ends.get(group, 0))
         self._delayed = {*ends}
         self._given_up = {group: at for group, at in self._given_up.items() if group in ends}
         for group, index in self._fitted(ends, positions).items():

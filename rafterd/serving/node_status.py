@@ -27,10 +27,13 @@ from rafterd.rpc import REQUESTS_MAX, Answers, RpcTracker
 from rafterd.serving.status_report import (
     MapView,
     StatusReport,
+    judge_groups,
     local_report,
     redundancy_of,
+    replica_rows,
     status_reply,
 )
+from rafterd.serving.usable_replicas import Verdict
 
 WAIT_SECONDS = 1.0
 
@@ -75,7 +78,7 @@ class StatusGatherer:
                 (slot,), (position,), ("-BUSY Too many status requests in flight; retry later",)
             )
             return
-        self._gather(partial(self._reply, slot, position))
+        self.gather(partial(self._reply, slot, position))
 
     def request_redundancy(self, finish: Callable[[Redundancy | None], None]) -> None:
         """Find the healthy replicas; None on a removed node. Make one such request at a time."""
@@ -85,18 +88,21 @@ class StatusGatherer:
             finish(None if self.shared.is_removed else found)
             self.schedule()
 
-        self._gather(judge)
+        self.gather(judge)
 
     def publish_if_requested(self) -> None:
         """Gather a status if the status page has asked for one. Only shard 0 may call this."""
         if not self._is_publishing and self.shared.status.take_request():
             self._is_publishing = True
-            self._gather(self._publish)
+            self.gather(self._publish)
 
     def _publish(self, reports: dict[int, list[Any]]) -> Work:
         reply = yield from self._status(reports)
         reply[b"sharding_decisions"] = self.sharding_decisions()
-        tolerance = (yield from self._redundancy(reports)).failures_tolerated()
+        _, verdicts = yield from self.judge(reports)
+        tolerance = min(each.live.spare for each in verdicts)
+        if tolerance > 0:
+            tolerance = max(0, min(each.usable.spare for each in verdicts))
         if (migration := self.cluster_map.sharding.migration) is not None:
             reply[b"migration"] = {"source": migration.source, "target": migration.target}
         self.shared.status.write(msgspec.msgpack.encode([time.monotonic(), tolerance, reply]))
@@ -112,7 +118,14 @@ class StatusGatherer:
         voters = self.shared.system_voters
         return redundancy_of(self.registry, self.cluster_map, self.places, reports, voters)
 
-    def _gather(self, finish: Callable[[dict[int, list[Any]]], Work]) -> None:
+    def judge(self, reports: Answers) -> Generator[int, None, tuple[Redundancy, list[Verdict]]]:
+        """Return the replicas that the map plans, and the usable ones."""
+        redundancy = yield from self._redundancy(reports)
+        rows = yield from replica_rows(reports)
+        return redundancy, (yield from judge_groups(redundancy, reports, rows))
+
+    def gather(self, finish: Callable[[dict[int, list[Any]]], Work]) -> None:
+        """Run `finish` with the reports of this node, and of those that answer in time."""
         own = self.config.node.id
         number = self._requests.next_number()
         waiting = {

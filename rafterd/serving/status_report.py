@@ -6,6 +6,7 @@ different versions: a later version may add fields at the end of rows, and at th
 
 from collections import Counter as Counts
 from collections.abc import Generator, Mapping, Sequence
+from itertools import chain
 from typing import Annotated, Any, Protocol
 
 from msgspec import Meta
@@ -27,6 +28,9 @@ from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import Condition, GroupState
 from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
 from rafterd.multiraft.shared import TERM_BITS, TERM_MASK, SharedState
+from rafterd.serving.usable_replicas import Verdict, judge_group
+
+_Rows = dict[int, dict[str, int]]
 
 _SHARD_FIELDS = ("shard", "state", "clients", "commands", "cpu_microseconds", "memory_bytes")
 _RATE_FIELDS = ("keyed_per_second", "cross_group_per_second")
@@ -48,6 +52,10 @@ _GROUP_FIELDS = (
 )  # fmt: skip
 _ACTIVITY_FIELDS = ("commands", "snapshot_percent", "migration_percent")
 """Fields of a replica that nodes of earlier versions do not report."""
+_ROW_FIELDS = (
+    *_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS, "applied_earlier", "voters", "more_voters",
+)  # fmt: skip
+_FULL_AT = len(_SHARD_FIELDS) + _NEWER_SHARD_FIELDS.index("disk_full")
 
 _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
 
@@ -68,6 +76,8 @@ class StatusReport(AdminMessage, tag="status-of"):
     condition: Any = 0
     expiry_seconds: Any = 0
     """The Unix time at which the node's first certificate expires."""
+    system: list[Annotated[list[int], Meta(min_length=len(_GROUP_FIELDS))]] = []  # noqa: RUF012
+    """The row of group 0, if the node has a replica."""
 
 
 class MapView(Protocol):
@@ -112,20 +122,49 @@ def local_report(shared: SharedState) -> list[Any]:
         GroupCounter.ROUTE, GroupCounter.COMMIT, GroupCounter.APPLIED, GroupCounter.LAST_INDEX,
         GroupCounter.KEYS, GroupCounter.STATE, GroupCounter.DATA_BYTES, GroupCounter.COMMANDS_TOTAL,
         GroupCounter.SNAPSHOT_PERCENT, GroupCounter.MIGRATION_PERCENT,
+        GroupCounter.APPLIED_EARLIER, GroupCounter.VOTERS, GroupCounter.MORE_VOTERS,
     )  # fmt: skip
     groups = [
         [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last, keys, state, *more]
         for group, (route, commit, applied, last, keys, state, *more) in enumerate(
             zip(*map(shared.of_groups, words), strict=False)
         )
-        if state and group != SYSTEM_GROUP
+        if state
     ]
     condition, state_at = condition_of(shared), _GROUP_FIELDS.index("state")
     for row in groups if condition else ():
         if row[state_at] == GroupState.SERVING:
             row[state_at] = int(GroupState.SICK)
     expiry = min(filter(None, shared.certificate_words().tolist()), default=0)
-    return [__version__, shards, groups, FEATURE_LEVEL, int(condition), expiry]
+    system = [groups.pop(0)] if groups and groups[0][0] == SYSTEM_GROUP else []
+    return [__version__, shards, groups, FEATURE_LEVEL, int(condition), expiry, system]
+
+
+def replica_rows(reports: Mapping[int, list[Any]]) -> Generator[int, None, dict[int, _Rows]]:
+    """Return the fields of each replica, by group and node."""
+    replicas: dict[int, _Rows] = {}
+    for node, report in reports.items():
+        for row in chain(report[2], *report[6:7]):
+            replicas.setdefault(row[0], {})[node] = dict(zip(_ROW_FIELDS, row, strict=False))
+            yield STEPS_OF_ROW
+    return replicas
+
+
+def judge_groups(
+    redundancy: Redundancy, reports: Mapping[int, list[Any]], rows: Mapping[int, _Rows]
+) -> Generator[int, None, list[Verdict]]:
+    """Find the usable replicas of each group, from group 0 on."""
+    up = {node for node, report in reports.items() if not _sickness(report)}
+    full = {
+        node
+        for node, report in reports.items()
+        if any(row[_FULL_AT] for row in report[1] if len(row) > _FULL_AT)
+    }
+    verdicts = []
+    for planned in redundancy.voters:
+        verdicts.append(judge_group(planned, rows.get(planned.group, {}), up, full))
+        yield 4 * STEPS_OF_ROW
+    return verdicts
 
 
 def status_reply(
@@ -166,17 +205,26 @@ def status_reply(
             shards.append(_shard_row(node, fields))
     voters = shared.system_voters
     redundancy = yield from redundancy_of(registry, cluster_map, places, reports, voters)
+    rows = yield from replica_rows(reports)
+    verdicts = yield from judge_groups(redundancy, reports, rows)
+    # Earlier versions do not report the voters.
+    unknown = [
+        item
+        for item in places.unsettled
+        if item.group < len(verdicts) and not verdicts[item.group].usable.is_exact
+    ]
     fatal_nodes, fatal_zones = yield from fatal_failures(
-        [*redundancy.voters, *_before_moves(places.unsettled, redundancy.system.healthy)],
+        [*(each.usable for each in verdicts), *_before_moves(unknown, redundancy.system.healthy)],
         places.zones,
     )
     return {
         b"nodes": nodes,
         b"shards": shards,
-        b"groups": (yield from _group_rows(table, places, reports, shared)),
+        b"groups": (yield from _group_rows(table, places, rows, verdicts, shared)),
         b"feature_level": shared.feature_level,
         b"replication": layout.replication or config.cluster.replication,
         b"system_voters": voters,
+        b"system_usable": sorted(verdicts[0].usable.healthy),
         b"critical_nodes": fatal_nodes,
         b"critical_zones": [*map(str.encode, fatal_zones)],
         b"leader_zones": ",".join(places.leader_zones).encode(),
@@ -286,14 +334,12 @@ def _node_row(info: NodeInfo, report: list[Any] | None) -> dict[bytes, Any]:
 
 
 def _group_rows(
-    table: SlotTable, places: Places, reports: Mapping[int, list[Any]], shared: SharedState
+    table: SlotTable,
+    places: Places,
+    replicas: Mapping[int, _Rows],
+    verdicts: Sequence[Verdict],
+    shared: SharedState,
 ) -> Generator[int, None, list[dict[bytes, Any]]]:
-    replicas: dict[int, dict[int, dict[str, int]]] = {}
-    for node, report in reports.items():
-        for row in report[2]:
-            fields = dict(zip((*_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS), row, strict=False))
-            replicas.setdefault(fields["group"], {})[node] = fields
-            yield STEPS_OF_ROW
     moving = {item.group for item in places.unsettled}
     rows = []
     slots: dict[int, list[str]] = {}
@@ -305,6 +351,10 @@ def _group_rows(
     for group in range(1, max(places.count, table.groups[-1]) + 1):
         found = _group_row(places, group, ",".join(slots.get(group, ())), replicas.get(group, {}))
         found[b"moving"] = int(group in moving)
+        if group < len(verdicts):
+            _, usable, lagging = verdicts[group]
+            found[b"usable"], found[b"lagging"] = sorted(usable.healthy), sorted(lagging)
+            found[b"voters"] = sorted(usable.members)
         found |= zip(_LOAD_FIELDS, shared.load(group), strict=True)
         # The size in the load is some seconds old, and rounded. Older versions report no other.
         sizes = [

@@ -41,6 +41,7 @@ from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.listeners import ClientListeners
 from rafterd.serving.node_status import StatusGatherer
 from rafterd.shard.address_space import AddressSpace
+from rafterd.serving.replica_watch import ReplicaWatch
 from rafterd.shard.backups import ShardBackups
 from rafterd.shard.data_groups import DataGroups, log_script
 from rafterd.shard.draining import ShardDrain
@@ -118,6 +119,7 @@ class ShardServices:
         # Not the slices of the engine: many client commands must not delay the groups.
         slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
         self._status = self._make_status(slices)
+        self._replica_watch = ReplicaWatch(boot.shard, self._status, self.engine.replicas)
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
         seed = config.node.id << 16 | boot.shard
         self._evictor = Evictor(self.host, self._counters, seed, config.node.idle_time_keys_max)
@@ -163,6 +165,7 @@ class ShardServices:
 
     def _open_group(self, group: int, own_id: int) -> None:
         if group != SYSTEM_GROUP:
+            self._replica_watch.expect(group)
             self._data_groups.open(group, own_id)
             return
         initial = initial_membership(self._config, SYSTEM_GROUP)
@@ -573,6 +576,7 @@ class ShardServices:
         if self._evictor.is_on and self._memory.ask_for_space(self.engine.replicas.values()):
             self.engine.schedule()
         self.host.publish()
+        self._replica_watch.tick()
         if self.host.groups.is_replayed():
             self.expiration.release_sleeping()
         self._counters[Counter.GROUPS_ASLEEP] = len(self.engine.replicas) - len(self.engine.active)
@@ -585,6 +589,7 @@ class ShardServices:
         """Publish the state of links, and do the regular work of the host. Called once a second."""
         publish_peers(self._shared, self._boot.shard, self.exchanger)
         self._map.housekeep()
+        self._replica_watch.housekeep()
         if self._boot.shard == 0:
             self._status.publish_if_requested()
             present = self.exchanger.present_hellos()

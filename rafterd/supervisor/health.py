@@ -2,8 +2,9 @@
 
 - Live (/livez): every shard process answers, or is still within its time to start. Restart a node
   that is not live.
-- Ready (/readyz): the node is not sick, every shard serves, and every local replica serves and
-  knows its leader. Send no traffic to a node that is not ready. It may be waiting for other nodes.
+- Ready (/readyz): the node is not sick, every shard serves, and every local replica serves, knows
+  its leader and has caught up since the start. Send no traffic to a node that is not ready. It may
+  be waiting for other nodes.
   One that was removed from the cluster is live, as a restart changes nothing, and never ready.
 """
 
@@ -13,8 +14,9 @@ from collections.abc import Iterable
 from http import HTTPStatus
 from typing import NamedTuple, Protocol
 
+from rafterd.counters import GroupCounter
 from rafterd.multiraft.condition import condition_of
-from rafterd.multiraft.counters import GroupCounter, GroupState
+from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.http_server import HttpRequest, HttpResponse
 
@@ -115,4 +117,6 @@ def _group_problem(shared: SharedState, group: int) -> str:
     if state != GroupState.SERVING:
         return "it has not started yet"
     leader, _term = shared.route(group)
-    return "" if leader else "no leader is known"
+    if not leader:
+        return "no leader is known"
+    return "it is catching up" if shared.get_group(group, GroupCounter.IS_CATCHING_UP) else ""

@@ -7,14 +7,16 @@ import signal
 import subprocess
 import sys
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 
 from tests.cluster.backups import active_pid, archiver, cli
 from tests.cluster.kit import Cluster, running_cluster
+from tests.cluster.recovering import recover
 from tests.cluster.releases import packages_of
 from tests.cluster.workload import connect
 from tests.kv.tools.cli.logged_cluster import opened
@@ -128,3 +130,43 @@ def test_an_archive_of_version_0_3_0_is_continued_before_and_after_the_upgrade(
             assert count == 3
     finally:
         cluster.stop()
+
+
+def test_a_node_that_returns_gets_a_snapshot_and_not_the_log_of_a_late_archive(
+    tmp_path: Path,
+) -> None:
+    (folder := tmp_path / "archive").mkdir()
+    with running_cluster(tmp_path, groups=1, extra={"snapshot": "log_bytes = 100000"}) as cluster:
+        assert cli(cluster, "archive", "--once", str(folder)).returncode == 0
+        absent, others = cluster[3], (cluster[1], cluster[2])
+        absent.terminate()
+        with closing(connect(cluster[1].client_port)) as client:
+
+            def is_kept() -> bool:
+                with suppress(redis.RedisError):
+                    client.set("key", "x" * 100_000)
+                return all(node.metric("rafter_archive_log_bytes") > 500_000 for node in others)
+
+            wait_for(is_kept, "the log is kept for the archive")
+        absent.start()
+        absent.wait_ready()
+        wait_for(lambda: absent.metric("rafter_snapshots_installed_total"), "it gets a snapshot")
+        done = cli(cluster, "archive", "--once", str(folder))
+        assert (done.returncode, len(opened(folder).copies)) == (0, 1), done.stderr
+
+
+def test_a_recovered_node_archives_only_after_a_take_over(tmp_path: Path) -> None:
+    (folder := tmp_path / "archive").mkdir()
+    with running_cluster(tmp_path, groups=1) as cluster:
+        node = cluster[1]
+        assert cli(cluster, "archive", "--once", str(folder)).returncode == 0
+        cluster.stop()
+        assert recover(node, "--yes").returncode == 0
+        node.start()
+        node.wait_ready()
+        wait_for(node.has_all_commands, "it knows its feature level")
+        done = cli(cluster, "archive", "--once", str(folder))
+        assert (done.returncode, b"this one was recovered" in done.stderr) == (1, True)
+        for option in ("--take-over", "--once"):
+            assert cli(cluster, "archive", option, str(folder)).returncode == 0
+        assert cli(cluster, "restore", str(folder)).returncode == 0

@@ -153,11 +153,11 @@ def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         client.execute_command("RAFTER.NODE", "DRILL", "PASSED")
         _expect_alerts(address)
         cluster[3].kill()
-        _expect_alerts(address, "NodeDown", "ReplicaMissing")
+        _expect_alerts(address, "NodeDown", "ReplicaMissing", "RedundancyLost")
         assert "<li>node 3 is down" in _expect_page(cluster[1], tmp_path, "Degraded", 0)
         cluster[2].kill()
         assert "Start node 2, 3" in _expect_page(cluster[1], tmp_path, "Unavailable", -1)
-        _expect_alerts(address, "NodeDown", "ReplicaMissing", "NoLeader")
+        _expect_alerts(address, "NodeDown", "ReplicaMissing", "RedundancyLost", "NoLeader")
 
 
 @pytest.fixture

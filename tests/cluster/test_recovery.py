@@ -20,6 +20,7 @@ from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.cluster.recovering import join_again, recover
 from tests.cluster.states import stop_and_compare
 from tests.cluster.workload import Workload, connect, missing_writes
+from tests.kv.tools.cli.kit import run as run_cli
 from tests.support import warm
 from tests.support.waiting import wait_for
 
@@ -64,6 +65,9 @@ def test_the_last_of_three_nodes_recovers_and_two_empty_nodes_join_it(tmp_path: 
         last.wait_ready()
         assert missing_writes(last.client_port, written) == []
         written |= fill(last.client_port, 100, 10, "alone")
+        health = run_cli(last.endpoint, "health").stdout
+        assert b"does not survive the loss of node 1" in health
+        assert b"no quorum" not in health
 
         counting = Counting(lambda: [last])
         with counting.running():

@@ -28,9 +28,6 @@ def test_a_node_waits_only_while_a_quorum_depends_on_it(tmp_path: Path) -> None:
         finally:
             if waiting.poll() is None:
                 waiting.kill()
-        cluster[1].kill()
-        cluster[2].kill()
-        assert run(own, *WAIT, "3").returncode == 0
 
 
 def test_a_replica_counts_once_it_has_caught_up() -> None:

@@ -121,14 +121,17 @@ def test_heartbeats_are_sent_at_their_interval_with_the_commit_capped_by_match()
     assert [(m.kind, m.to, m.commit) for m in beats] == [(HEARTBEAT, 2, 1), (HEARTBEAT, 3, 0)]
 
 
-def test_a_follower_that_needs_compacted_entries_is_sent_a_snapshot_and_waited_for() -> None:
+@pytest.mark.parametrize("is_compacted", [True, False])
+def test_a_follower_that_needs_compacted_or_unwanted_entries_is_sent_a_snapshot_and_waited_for(
+    is_compacted: bool,
+) -> None:
     driven = Driven()
     driven.lead_replicating()
     for _ in range(5):
         driven.propose()
         driven.acknowledge(2)
     snapshot = driven.storage.create_snapshot(4, THREE, b"image")
-    driven.storage.compact(4)
+    (driven.storage.compact if is_compacted else driven.node.replay_after)(4)
     driven.node.report_unreachable(3)
     (sent,) = driven.step(HEARTBEAT_RESPONSE, 3)
     assert (sent.kind, sent.to, sent.snapshot) == (MessageKind.SNAPSHOT, 3, snapshot)

@@ -60,7 +60,7 @@ class Written(NamedTuple):
 
 
 class Archiver:
-    """Writes to one archive. Methods raise RafterError, and OSError or ForeignArchive for the folder."""
+    """Writes to one archive. Methods raise RafterError, OSError and ForeignArchive."""
 
     def __init__(
         self,

@@ -27,7 +27,9 @@ from rafter_kv.tools.cli.quorum import (
     critical_nodes,
     critical_zones,
     groups_without_quorum,
+    lagging_groups,
     survival_text,
+    usable_nodes,
 )
 
 _ALARMS: Final = {
@@ -179,14 +181,15 @@ def _group_problems(status: ClusterStatus) -> Iterator[str]:
     for groups, what in ((lacking, "replica"), (status.groups_without_leader(), "leader")):
         if groups:
             yield f"group {listed([number_of(row.get('group')) for row in groups])} lacks a {what}"
+    for node, behind in lagging_groups(status).items():
+        yield f"node {node} is catching up in group {listed(behind)}"
     if lost := groups_without_quorum(status):
         yield f"group {listed(lost)} has no quorum. {RECOVERY_ADVICE}"
 
 
 def _complete_replicas(group: Record) -> int:
-    """Count the replicas that serve. While a group moves, one of them does not vote yet."""
-    states = [cell_text(row.get("state")) for row in records_of(group["replicas"])]
-    return states.count("serving") - bool(group.get("moving"))
+    """Count the usable replicas. Earlier versions also count one that moves and has no vote yet."""
+    return len(usable_nodes(group)) - bool(group.get("moving") and "usable" not in group)
 
 
 def archives_of(status: ClusterStatus) -> list[Record]:

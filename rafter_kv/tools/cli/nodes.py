@@ -23,10 +23,12 @@ from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.terminal.output import cell_text
 from rafter_kv.terminal.printing import complain
 from rafter_kv.tools.cli.options import Settings, pass_settings
-from rafter_kv.tools.cli.quorum import groups_that_need
+from rafter_kv.tools.cli.quorum import groups_that_need, groups_without_quorum
 
 COLUMNS: Final = ("id", "state", "stage", "zone", "replicas", "address", "version")
 POLL_SECONDS: Final = 0.5
+NO_QUORUM_SECONDS: Final = 20.0
+"""For this long, a group without a quorum may only have a peer that is paused or restarts."""
 _NODE: Final = click.IntRange(1, 65535)
 _force = click.option("--force", is_flag=True, help="Proceed even if quorum may be lost.")
 _no_wait = click.option("--no-wait", is_flag=True, help="Do not wait until all replicas are moved.")
@@ -75,8 +77,9 @@ def token(settings: Settings, number: int) -> None:
 def wait_safe_to_stop(settings: Settings, name: str) -> None:
     """Wait until a node can stop without costing a quorum.
 
-    HOST is the host of its peer address. Groups that have no quorum anyway, or fewer than three
-    replicas, are ignored. Nothing is reserved, so stop one node at a time.
+    HOST is the host of its peer address. Groups with fewer than three voters are ignored, and so
+    are those that have had no quorum for 20 s although the node is up. Nothing is reserved, so stop
+    one node at a time.
     """
     with settings.client() as client:
         earlier = fetch_status(client)
@@ -88,9 +91,24 @@ def wait_safe_to_stop(settings: Settings, name: str) -> None:
         if len(found) != 1:
             raise click.UsageError(f"{name!r} matches {len(found)} nodes; see rafter-cli node list")
 
+        lost_since: dict[int, float] = {}
+
         def needed(status: ClusterStatus) -> str:
-            nonlocal earlier
-            groups, earlier = groups_that_need(found[0], status, earlier), status
+            nonlocal earlier, lost_since
+            now = time.monotonic()
+            # If the node does not answer, it may have a quorum on the other side of a partition.
+            is_up = any(
+                row.get("id") == found[0] and cell_text(row.get("state")) == "up"
+                for row in status.nodes
+            )
+            lost = groups_without_quorum(status) if is_up else []
+            lost_since = {group: lost_since.get(group, now) for group in lost}
+            groups = [
+                group
+                for group in groups_that_need(found[0], status, earlier)
+                if now - lost_since.get(group, now) < NO_QUORUM_SECONDS
+            ]
+            earlier = status
             return f"group {listed(groups)} needs node {found[0]} for a quorum" if groups else ""
 
         _wait(client, needed)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafter_kv.client.cluster_status import ClusterStatus, members_of, number_of, records_of
+from rafter_kv.client.cluster_status import ClusterStatus, Record, members_of, number_of, records_of
 from rafter_kv.replica_placement.quorum_risks import Replicas, listed
 from rafter_kv.terminal.output import cell_text
 
@@ -53,10 +53,10 @@ def _items(status: ClusterStatus, field: str) -> list[object]:
 
 
 def groups_that_need(node: int, status: ClusterStatus, earlier: ClusterStatus) -> list[int]:
-    """Return the groups that have a quorum, and would stop serving without a node.
+    """Return the groups whose other usable replicas are no quorum, as far as a status shows.
 
-    Another replica counts if it has the entries that were committed in the `earlier` status.
-    Groups with fewer than three members are left out, since they can never spare one.
+    These must also have stored the entries that were committed in the `earlier` status. Groups
+    with fewer than three voters are left out, since they can never spare one.
     """
     committed = {
         group.get("group"): max(
@@ -65,27 +65,52 @@ def groups_that_need(node: int, status: ClusterStatus, earlier: ClusterStatus) -
         for group in earlier.groups
     }
     current = {
-        group.get("group"): {
+        group.get("group"): usable_nodes(group)
+        & {
             number_of(row.get("node"))
             for row in records_of(group["replicas"])
-            if cell_text(row.get("state")) == "serving"
-            and number_of(row.get("last_index")) >= committed.get(group.get("group"), 0)
-            and not group.get("moving")  # the status does not say which replicas vote
+            if number_of(row.get("last_index")) >= committed.get(group.get("group"), 0)
         }
         for group in status.groups
     }
-    replacing = {number_of(row.get("id")) for row in status.nodes if row.get("replacing")}
+    replacing = set()
+    if "system_usable" in status.others:
+        current[0] = _numbers(status.others["system_usable"])
+    else:  # an earlier version, which does not say which replicas vote
+        replacing = {number_of(row.get("id")) for row in status.nodes if row.get("replacing")}
+        current |= {group.get("group"): set() for group in status.groups if group.get("moving")}
     needing = []
     for each in _all_groups(status):
-        if len(each.members) >= 3 and node in each.healthy and not each.lacks_quorum():
-            usable = (each.healthy & current.get(each.group, each.healthy)) - replacing
-            if each._replace(healthy=usable).lacks_quorum(node):
-                needing.append(each.group)
+        usable = (each.healthy & current.get(each.group, each.healthy)) - replacing
+        can_spare = len(each.members) >= 3 and node in each.members
+        if can_spare and each._replace(healthy=usable).lacks_quorum(node):
+            needing.append(each.group)
     return needing
 
 
+def usable_nodes(group: Record) -> set[int]:
+    """Return the nodes whose replica of a group could serve, or for earlier versions does."""
+    if "usable" in group:
+        return _numbers(group["usable"])
+    rows = records_of(group["replicas"])
+    return {number_of(row.get("node")) for row in rows if cell_text(row.get("state")) == "serving"}
+
+
+def lagging_groups(status: ClusterStatus) -> dict[int, list[int]]:
+    """Return, by node, the groups in which it votes, but has to catch up."""
+    found: dict[int, list[int]] = {}
+    for group in status.groups:
+        for node in _numbers(group.get("lagging")) & _numbers(group.get("voters")):
+            found.setdefault(node, []).append(number_of(group.get("group")))
+    return dict(sorted(found.items()))
+
+
+def _numbers(items: object) -> set[int]:
+    return {*map(number_of, items)} if isinstance(items, list) else set()
+
+
 def _all_groups(status: ClusterStatus) -> list[Replicas]:
-    """Return group 0, then the data groups. Invited nodes are not members yet."""
+    """Return the voters of group 0, then of the data groups. Invited nodes are not members yet."""
     up = {number_of(row.get("id")) for row in status.nodes if cell_text(row.get("state")) == "up"}
     joined = {number_of(row.get("id")) for row in status.nodes if row.get("incarnation")}
     damaged = {number_of(row.get("node")) for row in status.shards if row.get("map_damaged")}
@@ -99,6 +124,6 @@ def _all_groups(status: ClusterStatus) -> list[Replicas]:
             for row in records_of(group["replicas"])
             if cell_text(row.get("state")) == "damaged"
         }
-        if members := {*members_of(group)}:
+        if members := _numbers(group.get("voters")) or {*members_of(group)}:
             found.append(Replicas(number_of(group.get("group")), members, (members & up) - damaged))
     return found

@@ -25,7 +25,7 @@ from rafter_core.slices import STEPS_PER_SLICE, Work
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError
 from rafterd.multiraft.counters import GroupCounter, GroupState
-from rafterd.multiraft.placement import node_of, nodes_of, replica_on
+from rafterd.multiraft.placement import node_of, nodes_of, pack_nodes, replica_on
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -132,6 +132,7 @@ class Replica:
         "_machine_index",
         "_membership_index",
         "_proposals",
+        "_published_membership",
         "_reads",
         "_route",
         "_settled",
@@ -198,6 +199,7 @@ class Replica:
         self._reads: deque[ReadState] = deque()
         self.own_reads: dict[bytes, bool] = {}
         """By context: whether a read that the listener has not started is confirmed."""
+        self._published_membership: object = None
         self._leader_term = 0
         self._route = (0, 0)
         self.words = words
@@ -573,6 +575,7 @@ class Replica:
         change = decode(entry.kind, entry.payload)
         self.node.apply_conf_change(change)
         self._membership_index = entry.index
+        self._publish_voters()
         if change.context:
             self.changes.append(change.context)
 
@@ -599,7 +602,14 @@ class Replica:
         words[GroupCounter.APPLIED] = node.applied
         words[GroupCounter.LAST_INDEX] = node.last_index
         words[GroupCounter.STATE] = GroupState.SERVING
+        if node.membership is not self._published_membership:
+            self._publish_voters()
         self.publish_route()
+
+    def _publish_voters(self) -> None:
+        self._published_membership = self.node.membership
+        words = self.words
+        words[GroupCounter.VOTERS], words[GroupCounter.MORE_VOTERS] = pack_nodes(self.voters)
 
     def publish_route(self) -> None:
         """Tell `on_leader` if the leader or the term has changed. Called with each Ready."""

@@ -72,8 +72,8 @@ def test_a_node_reports_its_shared_memory_counters(config: Config, shared: Share
     assert isinstance(version, str)
     assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]]
     assert groups == [
-        [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, 0, 0, 0, 0],
-        [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, 0, 0, 0, 0],
+        [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, *[0] * 7],
+        [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, *[0] * 7],
     ]
 
 
@@ -202,18 +202,13 @@ def test_a_replica_that_is_being_rebuilt_adds_no_tolerance(
     up: set[int], settled: int, rebuilding: int
 ) -> None:
     replicas = [1, 2, replica_id(3, 9)]
-    assert three_nodes(up, [], []).failures_tolerated() == settled
-    assert (
-        three_nodes(up, [Placement(1, 9, replicas, [4], False)], []).failures_tolerated() == settled
-    )
-    assert (
-        three_nodes(up, [Placement(1, 9, replicas, [], False)], []).failures_tolerated()
-        == rebuilding
-    )
-    assert (
-        three_nodes(up, [], [Replacement(3, 5, Phase.JOINING, [1])]).failures_tolerated()
-        == rebuilding
-    )
+
+    def tolerance(unsettled: list[Placement], replacements: list[Replacement]) -> int:
+        return min(each.spare for each in three_nodes(up, unsettled, replacements).voters)
+
+    assert tolerance([], []) == tolerance([Placement(1, 9, replicas, [4], False)], []) == settled
+    assert tolerance([Placement(1, 9, replicas, [], False)], []) == rebuilding
+    assert tolerance([], [Replacement(3, 5, Phase.JOINING, [1])]) == rebuilding
 
 
 def test_a_node_is_not_replaced_while_another_replica_of_its_group_is_rebuilt() -> None:
@@ -229,6 +224,7 @@ def test_a_zone_is_critical_until_the_voters_and_the_replicas_have_left_it(
 ) -> None:
     config = make_config(tmp_path, nodes=4, groups=1)
     plans = {node: NodePlan(node, zone) for node, zone in enumerate("aabc", 1)}
+    shared.set_group(1, GroupCounter.STATE, GroupState.SERVING)
     reports = dict.fromkeys(plans, local_report(shared))
 
     def critical(voters: tuple[int, ...], *, is_moved: bool) -> object:

@@ -32,7 +32,7 @@ def test_each_restore_point_has_the_keys_of_one_cluster_or_is_refused(
     is_older: bool,
 ) -> None:
     (own := tmp_path / "own").mkdir()
-    expected = {}
+    expected: dict[int, dict[int, int]] = {}
 
     def archive(source: LoggedCluster, directory: Path, line: bytes) -> None:
         source.now_ms = max(cluster.now_ms, other.now_ms) + 10

@@ -36,7 +36,7 @@ def test_a_foreign_archiver_changes_nothing_in_the_folder(bench: Bench, is_clone
             cluster.incarnation = "00000000000000bb"
         with pytest.raises(ForeignArchive, match="another cluster"):
             other.archiver().step()
-        assert b"--take-over" in cluster.archives.rows()[0][b"error"]
+        assert "--take-over" in str(cluster.archives.rows()[0][b"error"])
     assert contents(bench.directory) == before
     assert archiver.step() is None
 

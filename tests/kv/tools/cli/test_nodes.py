@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 
+import pytest
+from click.testing import CliRunner
+
+from rafter_kv.tools.cli import nodes as node_commands
+from rafter_kv.tools.cli.commands import cli
 from tests.kv.resp_server import RespServer, encode
 from tests.kv.tools.cli.kit import answer_status, asked, group_row, node_row, run
 
@@ -91,3 +97,35 @@ def test_only_force_overrides_the_refusal_to_risk_a_quorum(server: RespServer) -
     assert run(server, "node", "replace", "2", "--force").returncode == 0
     for command in ("node drain", "node remove", "replicas"):
         assert run(server, *command.split(), "2", "--force", "--no-wait").returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("answers", "waited_seconds"),
+    [
+        ([[2, 3], [2, 3], [3], [3], [3], [2, 3], [1, 2, 3]], 2.5),  # a peer pauses, one is down
+        ([[3]] * 60, 20),  # the peers stay away, so there is no quorum to lose
+        ([[1]] * 60 + [[1, 2]], 29.5),  # the node that is asked may be the one that is cut off
+    ],
+)
+def test_a_node_is_not_safe_to_stop_while_its_peers_are_unknown(
+    server: RespServer,
+    monkeypatch: pytest.MonkeyPatch,
+    answers: list[list[int]],
+    waited_seconds: float,
+) -> None:
+    def status(_: list[bytes]) -> bytes:
+        up = left.pop(0)
+        rows = [{"id": at, "state": "up" if at in up else "unreachable"} for at in (1, 2, 3)]
+        replicas = [{"node": at, "state": "serving"} for at in up]
+        group = {"group": 1, "voters": [1, 2, 3], "usable": up, "replicas": replicas}
+        reply = {"nodes": rows, "groups": [group], "system_voters": [1, 2, 3], "system_usable": up}
+        return encode(reply, resp3=True)
+
+    left, sleeps = [*answers], list[float]()
+    server.handlers[b"RAFTER.STATUS"] = status
+    monkeypatch.setattr(
+        node_commands, "time", SimpleNamespace(sleep=sleeps.append, monotonic=lambda: sum(sleeps))
+    )
+    arguments = ["--endpoints", str(server.endpoint), "node", "wait-safe-to-stop", "3"]
+    assert CliRunner().invoke(cli, arguments).exit_code == 0
+    assert sum(sleeps) == waited_seconds

@@ -1,0 +1,85 @@
+"""Decides which replicas count toward a quorum. Every assurance to the operator rests on this.
+
+A replica is *usable* if it could serve now, should another fail:
+
+- it is a voter in its group's configuration, whatever the cluster map plans;
+- its node has answered, is not sick, and has disk space;
+- it is in service, and is not receiving a snapshot;
+- it does not lag: it has applied all that any replica had applied `LAG_SECONDS` ago. So neither a
+  burst of writes nor a long command makes it unusable, unless it stays behind for that long.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
+
+from rafter_kv.replica_placement.quorum_risks import Replicas
+from rafterd.multiraft.counters import GroupState
+from rafterd.multiraft.placement import unpack_nodes
+
+LAG_SECONDS: Final = 3
+
+Rows = Mapping[int, Mapping[str, int]]
+"""What each node reports of its replica of a group. Earlier versions omit some fields."""
+
+
+class Verdict(NamedTuple):
+    """The voters of a group, and their state."""
+
+    live: Replicas
+    """With those that are up and undamaged: without a quorum of them, waiting does not help."""
+    usable: Replicas
+    lagging: set[int]
+    """The nodes whose replica lags, with or without a vote."""
+
+
+def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[int]) -> Verdict:
+    """Judge a group. `planned` has the voters according to the map, for want of better.
+
+    `up` are the nodes that have answered and are not sick, and `full` those without disk space.
+    """
+    voters = _voters(rows)
+    members, is_exact = voters or planned.members, bool(voters) or planned.is_exact
+    damaged = {node for node, row in rows.items() if row["state"] == GroupState.DAMAGED}
+    live = (members & up - damaged) if voters else planned.healthy
+    behind = lagging(rows)
+    usable = {
+        node
+        for node in live.difference(behind, full)
+        # Earlier versions report nothing of group 0.
+        if (rows[node]["state"] == GroupState.SERVING if node in rows else not planned.group)
+    }
+    group = planned.group
+    return Verdict(
+        Replicas(group, members, live, is_exact), Replicas(group, members, usable, is_exact), behind
+    )
+
+
+def lagging(rows: Rows) -> set[int]:
+    """Return the nodes whose replica is in service, but has to catch up."""
+    rows = {node: row for node, row in rows.items() if serves(row)}
+    due = max((row.get("applied_earlier", 0) for row in rows.values()), default=0)
+    return {
+        node for node, row in rows.items() if row["applied"] < due or row.get("snapshot_percent")
+    }
+
+
+def serves(row: Mapping[str, int]) -> bool:
+    """Return whether a replica has replayed its log, and is undamaged."""
+    return row["state"] in (GroupState.SERVING, GroupState.SICK)
+
+
+def _voters(rows: Rows) -> set[int]:
+    """Return the voters as the leader, or else the most advanced replica, knows them."""
+    known = [
+        (row["term"] if row["leader"] == node else 0, row["applied"], node)
+        for node, row in rows.items()
+        if row.get("voters") and serves(row)
+    ]
+    if not known:
+        return set()
+    # A deposed leader may not know it yet.
+    newest = max(row["term"] for row in rows.values())
+    *_, node = max(known, key=lambda each: (each[0] == newest, each[1]))
+    return unpack_nodes(rows[node]["voters"], rows[node].get("more_voters", 0))

@@ -1,0 +1,145 @@
+"""Which replicas the status counts, and when a node that has started is ready."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from rafter_kv.client.cluster_status import ClusterStatus, parse_status
+from rafter_kv.results import finish
+from rafter_kv.tools.cli.health import problems_of
+from rafter_kv.tools.cli.quorum import groups_that_need, groups_without_quorum, survival_text
+from rafter_transport.registry import Registry
+from rafterd.cluster_map.places import Places
+from rafterd.counters import Counter, GroupCounter
+from rafterd.multiraft.counters import GroupState
+from rafterd.multiraft.placement import pack_nodes, unpack_nodes
+from rafterd.multiraft.shared import SharedState
+from rafterd.serving.replica_watch import ReplicaWatch
+from rafterd.serving.status_report import local_report, status_reply
+from rafterd.serving.usable_replicas import LAG_SECONDS
+from rafterd.supervisor.health import readiness_checks
+from tests.daemon.serving.kit import MapView
+from tests.daemon.shard_kit import make_config
+
+
+class Nodes:
+    """Three nodes with groups 0 and 1, led by node 1. Node 3 has just started."""
+
+    def __init__(self, directory: Path) -> None:
+        self.config = make_config(directory, nodes=3, groups=1)
+        self.shared = {node: SharedState(1, 1) for node in (1, 2, 3)}
+        self.watches = [*map(self._watch, self.shared)]
+        self.watches[2].expect(1)
+        self.vote(1, 2, 3)
+
+    def _watch(self, node: int) -> ReplicaWatch:
+        shared = self.shared[node]
+        for group in (0, 1):
+            shared.set_route(group, 1, 1)
+            shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
+        parts: Any = SimpleNamespace(
+            shared=shared,
+            config=SimpleNamespace(node=SimpleNamespace(id=node)),
+            gather=lambda then: finish(then(self.reports())),
+        )
+        replicas: Any = {
+            group: SimpleNamespace(words=shared.group_words(group)) for group in (0, 1)
+        }
+        return ReplicaWatch(1, parts, replicas)
+
+    def vote(self, *voters: int) -> None:
+        for shared in self.shared.values():
+            shared.set_system_voters(voters)
+            for group in (0, 1):
+                shared.set_group(group, GroupCounter.VOTERS, pack_nodes(voters)[0])
+
+    def second(self, *applied: int, group: int = 1) -> None:
+        for shared, index in zip(self.shared.values(), applied, strict=True):
+            shared.set_group(group, GroupCounter.APPLIED, index)
+        for watch in self.watches:
+            watch.housekeep()
+        self.watches[2].tick()
+
+    def reports(self) -> dict[int, list[Any]]:
+        return {node: local_report(shared) for node, shared in self.shared.items()}
+
+    def status(self) -> ClusterStatus:
+        config = self.config
+        registry = Registry(1, {node: (at.host, at.port) for node, at in config.nodes.items()})
+        parts: Any = config, registry, MapView(), Places(config), self.reports(), self.shared[1]
+        return parse_status(finish(status_reply(*parts)))
+
+    def is_ready(self) -> bool:
+        checks = readiness_checks([], self.shared[3], [1], is_stopping=False)
+        return not any(check.problem for check in checks)
+
+
+@pytest.fixture
+def nodes(tmp_path: Path) -> Nodes:
+    return Nodes(tmp_path)
+
+
+def test_a_replica_that_is_behind_counts_nowhere_until_it_has_caught_up(nodes: Nodes) -> None:
+    nodes.shared[3].set_route(1, 0, 1)
+    for _ in range(LAG_SECONDS):
+        nodes.second(900, 900, 0)
+    nodes.shared[3].set_route(1, 1, 1)
+    nodes.second(900, 900, 500)
+    status = nodes.status()
+    assert not nodes.is_ready()
+    assert problems_of(status) == ["group 1 lacks a replica", "node 3 is catching up in group 1"]
+    assert survival_text(status) == "does not survive the loss of node 1, 2"
+    assert [groups_that_need(node, status, status) for node in (1, 2, 3)] == [[1], [1], []]
+    nodes.second(900, 900, 900)
+    assert nodes.is_ready()
+    assert survival_text(nodes.status()) == "survives the loss of any node"
+
+
+def test_bursts_of_writes_change_nothing_and_later_lag_leaves_a_node_ready(nodes: Nodes) -> None:
+    for second in range(20):
+        nodes.second(10_000 * second, 10_000 * second, 10_000 * max(0, second - 2))
+        assert not problems_of(nodes.status())
+    for _ in range(LAG_SECONDS):
+        nodes.second(900_000, 900_000, 170_000)
+    assert problems_of(nodes.status())
+    assert nodes.is_ready()
+
+
+def lag_in_group_0(nodes: Nodes) -> None:
+    for _ in range(LAG_SECONDS):
+        nodes.second(9, 9, 1, group=0)
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        lambda nodes: nodes.shared[3].set_counter(0, Counter.WAL_IS_DISK_FULL, 1),
+        lambda nodes: nodes.shared[3].set_group(1, GroupCounter.SNAPSHOT_PERCENT, 100),
+        lambda nodes: nodes.shared[3].set_group(1, GroupCounter.STATE, GroupState.STARTING),
+        lambda nodes: nodes.shared[3].set_group(1, GroupCounter.STATE, GroupState.ABSENT),
+        lambda nodes: nodes.vote(1, 2),
+        lag_in_group_0,
+    ],
+)
+def test_a_replica_that_could_not_serve_makes_the_others_critical(
+    nodes: Nodes, fault: Callable[[Nodes], None]
+) -> None:
+    fault(nodes)
+    assert survival_text(nodes.status()) == "does not survive the loss of node 1, 2"
+
+
+def test_the_only_voter_has_a_quorum_whatever_the_map_plans(nodes: Nodes) -> None:
+    nodes.vote(1)
+    del nodes.shared[2], nodes.shared[3]
+    assert groups_without_quorum(nodes.status()) == []
+
+
+def test_voters_that_do_not_fit_into_the_counters_are_unknown() -> None:
+    voters = [1, 2, 3, 4, 5, 6, 7, 65535]
+    assert unpack_nodes(*pack_nodes(voters)) == {*voters}
+    assert unpack_nodes(*pack_nodes([*voters, 9])) == set()
