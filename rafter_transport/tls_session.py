@@ -20,7 +20,9 @@ def describe(error: ssl.SSLError) -> str:
     _, is_alert, alert = reason.partition("_ALERT_")
     if is_alert:
         return f"refused by the peer: TLS alert {_words(alert)}"
-    if reason in ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE"):
+    if "record layer failure" in _words(reason):  # all that OpenSSL 3.2 and later say of either
+        return "the peer does not speak TLS here, or its data was changed (record layer failure)"
+    if reason in ("WRONG_VERSION_NUMBER", "HTTP_REQUEST"):
         return f"the peer does not speak TLS here ({_words(reason)})"
     return f"TLS: {_words(reason)}"
 

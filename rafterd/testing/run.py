@@ -244,13 +244,19 @@ class Run:
 
 @contextlib.contextmanager
 def outside_of_loops() -> Iterator[None]:
-    """Set aside the caller's running event loop, and restore it afterwards."""
+    """Set aside the caller's running event loop and task, and restore them afterwards."""
     running = events._get_running_loop()
+    # From Python 3.14 on, the current task belongs to the thread, and not to the loop.
+    task = None if running is None else asyncio.current_task()
+    if running is not None and task is not None:
+        asyncio._leave_task(running, task)
     events._set_running_loop(None)
     try:
         yield
     finally:
         events._set_running_loop(running)
+        if running is not None and task is not None:
+            asyncio._enter_task(running, task)
 
 
 def _end(hosts: list[Host]) -> None:

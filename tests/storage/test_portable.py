@@ -24,6 +24,7 @@ for module, names in {
 }.items():
     for name in names.split():
         vars(module).pop(name, None)
+os.process_cpu_count = os.cpu_count  # as Python 3.13 defines it without sched_getaffinity
 selectors.DefaultSelector = selectors.PollSelector
 sys.platform = "darwin"
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from rafter_transport.tls_session import TlsSession, describe
-from tests.transport.tls_support import Authority, careless
+from tests.transport.tls_support import CHANGED_DATA, Authority, careless
 
 
 @pytest.fixture
@@ -95,7 +95,7 @@ def test_a_changed_byte_ends_the_session(ends: tuple[TlsSession, TlsSession]) ->
     wire[50] ^= 1
     with pytest.raises(ssl.SSLError) as caught:
         server.receive(bytes(wire))
-    assert describe(caught.value) == "TLS: decryption failed or bad record mac"
+    assert describe(caught.value) in CHANGED_DATA
     assert server.outgoing(), "the alert for the peer"
 
 

@@ -14,7 +14,7 @@ from rafter_transport.tls_session import TlsSession
 from rafter_transport.tls_stream import TlsStream
 from tests.support.waiting import until
 from tests.transport.support import DEADLINE_SECONDS, HOST, RawPeer, every_loop, run
-from tests.transport.tls_support import Authority, SlowSignatures
+from tests.transport.tls_support import CHANGED_DATA, Authority, SlowSignatures
 
 CLEARTEXT_ANSWER = b"-ERR not without TLS\r\n"
 
@@ -328,7 +328,7 @@ def test_a_changed_byte_ends_the_connection_and_nothing_is_sent_after_it(
             assert protocol.received == b"first"
             await client.close()
             await until(lambda: protocol.calls == ["made", "lost"])
-            assert server.refused == [(HOST, "TLS: decryption failed or bad record mac")]
+            assert server.refused in [[(HOST, reason)] for reason in CHANGED_DATA]
 
     run(loop_kind, main())
 

@@ -109,3 +109,10 @@ class SlowSignatures:
 
     def _iterated(self) -> None:
         self._iteration += 1
+
+
+CHANGED_DATA = (
+    "TLS: decryption failed or bad record mac",
+    "the peer does not speak TLS here, or its data was changed (record layer failure)",
+)
+"""The reason for a changed byte, which depends on the version of OpenSSL."""

@@ -7,7 +7,7 @@ has only two thousand, but traversing them would block the event loop for 40 ms.
 import ctypes
 from typing import Any, Final, TypeVar
 
-Container = TypeVar("Container", bound=list[Any] | tuple[Any, ...])
+Container = TypeVar("Container", bound=list[Any] | tuple[Any, ...] | dict[Any, Any])
 
 _untrack: Final = ctypes.PYFUNCTYPE(None, ctypes.py_object)(
     ("PyObject_GC_UnTrack", ctypes.pythonapi)
@@ -15,9 +15,10 @@ _untrack: Final = ctypes.PYFUNCTYPE(None, ctypes.py_object)(
 
 
 def untracked(chunk: Container) -> Container:
-    """Exclude a list or tuple from garbage collection, and return it.
+    """Exclude a container from garbage collection, and return it.
 
-    Reference counting still frees it. Its contents must never refer back to it.
+    Reference counting still frees it. Its contents must never refer back to it. Before Python
+    3.14, a dict is excluded anyway for as long as it holds no container.
     """
     _untrack(chunk)
     return chunk

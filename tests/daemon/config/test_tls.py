@@ -49,6 +49,7 @@ class Meeting:
         server = tls.client_session()
         assert server is not None
         self.server = server
+        context.check_hostname = False  # a session names no host
         self.client = TlsSession(context, is_server=False)
         self.client.begin()
         self.server.receive(self.client.outgoing())

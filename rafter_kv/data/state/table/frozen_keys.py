@@ -12,6 +12,7 @@ from rafter_kv.data.state.table.key_table import KeyTable
 from rafter_kv.data.state.table.pages import page_index
 from rafter_kv.data.state.table.records import decode, end_of, find
 from rafter_kv.data.values.collection import Value
+from rafter_kv.data.values.untracked import untracked
 
 SNAPSHOT: Final = 0
 REPLICA_CHECK: Final = 1
@@ -67,10 +68,15 @@ class FrozenKeys:
         if originals is not None and key not in originals:
             if originals is NO_KEYS:
                 # If the bucket is being read, its keys are kept needlessly until `close`.
-                originals = self._originals[number] = {}
+                empty: dict[bytes, Value | None] = {}
+                originals = self._originals[number] = untracked(empty)
             value = table.get(key)
             if table.found_ms:  # first: a reader takes the key as kept once it sees the value
-                self._deadlines.setdefault(number, {})[key] = table.found_ms
+                deadlines = self._deadlines.get(number)
+                if deadlines is None:
+                    deadlines = {}
+                    self._deadlines[number] = untracked(deadlines)
+                deadlines[key] = table.found_ms
             originals[key] = value
 
     def packed_bucket(

@@ -484,7 +484,9 @@ def test_a_half_closed_tls_client_still_gets_its_replies(
     tls_server.front_end.limits = LONG_LINGER
     tls_server.call(tls_server.front_end.hold)
     with RawClient(tls_server.port) as client:
-        session = TlsSession(client_tls(authority), is_server=False)
+        context = client_tls(authority)
+        context.check_hostname = False  # a session names no host
+        session = TlsSession(context, is_server=False)
         session.begin()
         while not session.is_secure:
             client.send(session.outgoing())
