@@ -12,7 +12,7 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     container:
-      image: buildpack-deps:bookworm
+      image: python:${{ matrix.python }}-bookworm
       options: --init --cap-add SYS_PTRACE --shm-size 1g
     timeout-minutes: 60
     strategy:
@@ -24,14 +24,12 @@ jobs:
         with:
           fetch-depth: 0 # the upgrade tests run old versions
       - uses: ./.github/actions/setup
-        with:
-          python: ${{ matrix.python }}
       - run: make lint test-library test test-slow
   # It compiles nothing, so it need not wait for the build.
   lowest:
     runs-on: ubuntu-24.04
     container:
-      image: buildpack-deps:bookworm
+      image: python:3.11-bookworm
       options: --init --cap-add SYS_PTRACE --shm-size 1g
     timeout-minutes: 30
     steps:
@@ -42,7 +40,7 @@ jobs:
       - run: make test-lowest
   # The library alone. This job has not run yet.
   macos:
-    runs-on: macos-14
+    runs-on: macos-latest
     timeout-minutes: 20
     env:
       RAFTER_COMPILE: "0"

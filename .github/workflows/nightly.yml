@@ -11,13 +11,16 @@ jobs:
   campaign:
     runs-on: ubuntu-24.04
     container:
-      image: buildpack-deps:bookworm
+      image: python:${{ matrix.python }}-bookworm
       options: --init --cap-add SYS_PTRACE --shm-size 1g
     timeout-minutes: 240
     strategy:
       fail-fast: false
       matrix:
         target: [test-all, mutants, sim, nemesis, soak, fuzz, crash, diff-redis]
+        python: ["3.11"]
+        include:
+          - {target: test-all, python: "3.14"}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -27,7 +30,7 @@ jobs:
       - uses: actions/upload-artifact@v4
         if: always()
         with:
-          name: ${{ matrix.target }}
+          name: ${{ matrix.target }}-${{ matrix.python }}
           if-no-files-found: ignore
           path: |
             build/nemesis
