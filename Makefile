@@ -232,6 +232,7 @@ wheel-compiled wheel-interpreted: wheel-%: $(STAMP)
 	$(WHEEL_CHECK)/$*/bin/python -m pip install --quiet "$$(echo $(WHEEL_CHECK)/$*/dist/*.whl)[server]"
 	cd $(WHEEL_CHECK)/$* && bin/rafterd config check '$(CURDIR)/deploy/rafterd.toml'
 	cd $(WHEEL_CHECK)/$* && bin/rafterd --version | grep '^$*'
+	cd $(WHEEL_CHECK)/$* && bin/rafterd unit | grep '^ExecStart='
 	cd $(WHEEL_CHECK)/$* && bin/rafter-cli version
 	cd $(WHEEL_CHECK)/$* && bin/python -c 'import rafter_core, rafter_storage, rafter_transport, rafter_kv, rafterd.shard.main; \
 	  from importlib.metadata import files; \

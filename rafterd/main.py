@@ -22,6 +22,7 @@ from rafterd.multiraft.declarations import Flag
 from rafterd.offline_tools.cert import cert
 from rafterd.offline_tools.library import library
 from rafterd.offline_tools.snapshot import snapshot
+from rafterd.offline_tools.units import unit
 from rafterd.offline_tools.wal import wal
 from rafterd.supervisor.bootstrap import with_stored_groups
 
@@ -141,6 +142,7 @@ def main(
 
 main.add_command(cert)
 main.add_command(library)
+main.add_command(unit)
 main.add_command(wal)
 main.add_command(snapshot)
 
@@ -223,16 +225,23 @@ def config() -> None:
 
 @config.command("check")
 @click.argument("file", type=_CONFIG_FILE)
-def config_check(file: Path) -> None:
+@_SET_OPTION
+@click.option(
+    "--environment",
+    "uses_environment",
+    is_flag=True,
+    help="Apply the RAFTERD_ variables, as a start would.",
+)
+def config_check(file: Path, assignments: tuple[str, ...], uses_environment: bool) -> None:
     """Validate FILE without starting a node.
 
     Also checks the files that it names, and the identity and permissions of the data directory.
-    Ports in use and low disk space are warnings. Flags and environment variables are ignored.
+    Ports in use and low disk space are warnings. By default, environment variables are ignored.
 
     Run it as the service's user or as root, in the service's working directory. Exits with code 2
     if the node could not start.
     """
-    config, origins = _load(file, {}, environment={})
+    config, origins = _load(file, _parse_assignments(assignments), None if uses_environment else {})
     # Not imported at the top, as other commands do not need the supervisor.
     from rafterd.supervisor.start_check import check_start
 

@@ -4,14 +4,20 @@ import re
 import shutil
 import subprocess
 import sys
+import sysconfig
+import tomllib
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from rafterd.config.loading import load_config
+from rafterd.main import main
 from rafterd.multiraft.settings import SHARDS_MAX
 from rafterd.multiraft.snapshot import service as snapshots
+from rafterd.offline_tools.units import UNITS
 from rafterd.shard.control import ShardLinks
+from tests.cluster.manual import example
 from tests.daemon.supervised_node import descriptors_of
 
 ASYNCIO_THREADS_MAX = 32
@@ -61,7 +67,13 @@ def test_the_unit_is_hardened() -> None:
 
 def test_the_unit_notifies_and_runs_as_a_user_of_its_own() -> None:
     lines = UNIT.read_text(encoding="utf-8").splitlines()
-    for line in ("Type=notify", "DynamicUser=yes", "StateDirectory=rafterd", "KillMode=mixed"):
+    for line in (
+        "Type=notify",
+        "DynamicUser=yes",
+        "StateDirectory=rafterd",
+        "RuntimeDirectory=rafterd",
+        "KillMode=mixed",
+    ):
         assert line in lines
 
 
@@ -100,3 +112,39 @@ def test_the_unit_has_room_for_the_largest_node() -> None:
 
 def test_output_without_a_priority_is_logged_as_an_error() -> None:
     assert "SyslogLevel=err" in UNIT.read_text(encoding="utf-8").splitlines()
+
+
+@needs_systemd_analyze
+def test_the_printed_units_verify_with_the_guides_settings_for_tls(tmp_path: Path) -> None:
+    drop_in = example("backup", "[Service]\nLoadCredential")
+    assert {*UNITS} == {path.name for path in UNIT.parent.glob("rafter*.[st][ei]*")}
+    packaged = tomllib.loads((UNIT.parents[1] / "pyproject.toml").read_text())["tool"]["hatch"]
+    for name in UNITS:
+        assert f"deploy/{name}" in packaged["build"]["targets"]["wheel"]["shared-data"]
+        text = CliRunner().invoke(main, ["unit", name]).stdout
+        if name.startswith("rafter-") and name.endswith(".service"):
+            assert all(f"#{line}\n" in text for line in drop_in.splitlines()[1:3])
+            text += drop_in
+        # The tests may run without an installation.
+        (tmp_path / name).write_text(re.sub(r"(?m)^(Exec\w+=)\S+/rafter\S+", r"\1true", text))
+    assert f"ExecStart={sysconfig.get_path('scripts')}/rafterd " in (
+        CliRunner().invoke(main, ["unit"]).stdout
+    )
+    result = analyze("verify", *map(str, sorted(tmp_path.iterdir())))
+    assert (result.returncode, result.stdout + result.stderr) == (0, "")
+
+
+def test_a_reload_fails_before_its_signal_if_the_next_start_would(tmp_path: Path) -> None:
+    check, signal = re.findall(r"(?m)^ExecReload=(.+)$", UNIT.read_text(encoding="utf-8"))
+    assert "kill -HUP" in signal
+    file = tmp_path / "rafterd.toml"
+    check = check.replace("/etc/rafterd/rafterd.toml", str(file))
+    _, *arguments = check.replace("/var/lib/rafterd", str(tmp_path)).split()
+
+    def exit_code(text: str, **variables: str) -> int:
+        file.write_text(f'[node]\ndata_dir = "{file}"\n{text}')  # the unit overrides it
+        return CliRunner().invoke(main, arguments, env=variables).exit_code
+
+    assert exit_code("") == 0
+    assert exit_code("shardz = 1") == 2
+    assert exit_code("", RAFTERD_CLIENT__REQUIREPASS_FILE=str(tmp_path / "missing")) == 2
