@@ -29,7 +29,7 @@ from rafterd.cluster_map.records import (
     unpack_command,
     unpack_image,
 )
-from rafterd.cluster_map.settings_changes import ChangeSettings
+from rafterd.cluster_map.settings_changes import ChangeSettings, PatchSettings
 from rafterd.cluster_map.sharding_changes import change_sharding
 from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
 
@@ -104,7 +104,7 @@ def apply_command(state: MapState, command: Command) -> MapState | str:
         return state._replace(feature_level=max(state.feature_level, command.level))
     if isinstance(command, ReplacementProgress):
         return _record_progress(state, command)
-    if isinstance(command, ChangeSettings):
+    if isinstance(command, ChangeSettings | PatchSettings):
         is_known = state.feature_level >= SETTINGS_LEVEL
         return state._replace(settings=state.settings.after(command)) if is_known else state
     if isinstance(command, LayoutCommand):

@@ -28,7 +28,12 @@ from rafterd.cluster_map.layout import (
     NodeId,
     Uint64,
 )
-from rafterd.cluster_map.settings_changes import NO_SETTINGS, ChangeSettings, Settings
+from rafterd.cluster_map.settings_changes import (
+    NO_SETTINGS,
+    ChangeSettings,
+    PatchSettings,
+    Settings,
+)
 from rafterd.cluster_map.sharding import NEVER_RESHARDED, Sharding, ShardingCommand, Slot
 from rafterd.config.schema import Config
 from rafterd.multiraft.settings import GROUPS_MAX, NODES_MAX
@@ -154,6 +159,7 @@ Command = (
     | LayoutCommand
     | ShardingCommand
     | ChangeSettings
+    | PatchSettings
 )
 
 

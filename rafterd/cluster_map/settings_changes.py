@@ -11,6 +11,7 @@ from rafterd.cluster_map.layout import MapRecord, Uint64
 
 DOCUMENT_BYTES_MAX: Final = 3 << 20
 TOKENS_MAX: Final = 128
+_BLOCK_BYTES: Final = 512
 
 Document = Annotated[bytes, Meta(max_length=DOCUMENT_BYTES_MAX)]
 
@@ -27,6 +28,22 @@ class ChangeSettings(MapRecord, frozen=True, tag="settings"):
         return f"ChangeSettings(version={self.version})"
 
 
+class PatchSettings(MapRecord, frozen=True, tag="settings-patch"):
+    """A `ChangeSettings` that keeps the start of the document, as the leader logs it.
+
+    So the renewal of an archiver's lease does not log all users again. Needs feature level 5.
+    """
+
+    version: Uint64
+    token: Uint64
+    kept_bytes: Uint64
+    rest: Document
+
+    def __repr__(self) -> str:
+        """Leave out the document, which has hashes of passwords."""
+        return f"PatchSettings(version={self.version})"
+
+
 class Settings(MapRecord, frozen=True):
     """The document, and the tokens of the latest changes, by which senders recognize theirs."""
 
@@ -34,12 +51,23 @@ class Settings(MapRecord, frozen=True):
     tokens: Annotated[tuple[Uint64, ...], Meta(max_length=TOKENS_MAX)] = ()
     document: Document = b""
 
-    def after(self, change: ChangeSettings) -> "Settings":
+    def after(self, change: ChangeSettings | PatchSettings) -> "Settings":
         """Return the settings after a change. A change based on another version has no effect."""
         if change.version != self.version:
             return self
         tokens = (*self.tokens, change.token)[-TOKENS_MAX:]
-        return Settings(self.version + 1, tokens, change.document)
+        if isinstance(change, ChangeSettings):
+            return Settings(self.version + 1, tokens, change.document)
+        return Settings(self.version + 1, tokens, self.document[: change.kept_bytes] + change.rest)
+
+    def patch(self, change: ChangeSettings) -> PatchSettings:
+        """Return a change of this version without the bytes at the start that stay the same."""
+        old, new, kept = self.document, change.document, 0
+        while (
+            kept < len(old) and old[kept : kept + _BLOCK_BYTES] == new[kept : kept + _BLOCK_BYTES]
+        ):
+            kept += _BLOCK_BYTES
+        return PatchSettings(change.version, change.token, kept, new[kept:])
 
 
 NO_SETTINGS: Final = Settings()

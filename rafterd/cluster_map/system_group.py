@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from msgspec.structs import replace
 
 from rafter_core import Entry, EntryKind
-from rafter_core.features import FEATURE_LEVEL, LAYOUT_LEVEL
+from rafter_core.features import FEATURE_LEVEL, LAYOUT_LEVEL, SETTINGS_PATCH_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError
@@ -143,7 +143,11 @@ class SystemGroup(ReplicaListener):
         The reporting shard repeats the report until its map shows the progress.
         """
         state = self._machine.state
-        if self._is_ready and apply_command(state, progress) != state:
+        if not self._is_ready or apply_command(state, progress) == state:
+            return
+        if isinstance(progress, ChangeSettings) and state.feature_level >= SETTINGS_PATCH_LEVEL:
+            self._propose(state.settings.patch(progress))
+        else:
             self._propose(progress)
 
     def change_layout(

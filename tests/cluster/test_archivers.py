@@ -170,3 +170,21 @@ def test_a_recovered_node_archives_only_after_a_take_over(tmp_path: Path) -> Non
         for option in ("--take-over", "--once"):
             assert cli(cluster, "archive", option, str(folder)).returncode == 0
         assert cli(cluster, "restore", str(folder)).returncode == 0
+
+
+def test_a_lease_is_renewed_without_logging_the_users_again(tmp_path: Path) -> None:
+    (folder := tmp_path / "archive").mkdir()
+    with running_cluster(tmp_path, 1, groups=1) as cluster:
+        node = cluster[1]
+        with closing(connect(node.client_port)) as client:
+            client.execute_command("ACL", "SETUSER", "wide", "~" + "needle" * 10, "~" + "x" * 5000)
+
+        def logged() -> int:
+            logs = node.data_directory.glob("shards-*/*/wal/*.log")
+            return sum(path.read_bytes().count(b"needle" * 10) for path in logs)
+
+        # The first record adds a field to the document, and so changes its first byte.
+        assert cli(cluster, "archive", "--once", str(folder)).returncode == 0
+        before = logged()
+        assert cli(cluster, "archive", "--once", str(folder)).returncode == 0
+        assert logged() == before > 0

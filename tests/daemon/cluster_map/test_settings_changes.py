@@ -1,11 +1,18 @@
 from unittest.mock import Mock
 
 import msgspec
+import pytest
 
 from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.machine import apply_command
 from rafterd.cluster_map.messages import MessageReader, publication_of
-from rafterd.cluster_map.records import MapState, pack_image, unpack_image
+from rafterd.cluster_map.records import (
+    MapState,
+    pack_command,
+    pack_image,
+    unpack_command,
+    unpack_image,
+)
 from rafterd.cluster_map.settings_changes import ChangeSettings, Settings
 
 CHANGE = ChangeSettings(0, 7, b"users")
@@ -33,3 +40,18 @@ def test_a_replay_brings_back_no_older_users_unless_the_newest_were_discarded() 
     assert distribution.publication.settings == STATE.settings
     distribution.publish_settings(committed, is_log_end=True)
     assert distribution.publication.settings == committed
+
+
+@pytest.mark.parametrize("size", [0, 100, 1024, 100_000])
+@pytest.mark.parametrize(("old", "new"), [(b"", b""), (b"", b"a"), (b"a", b""), (b"ab", b"ba")])
+def test_a_patch_has_the_effect_of_its_change_without_the_users(
+    size: int, old: bytes, new: bytes
+) -> None:
+    state = MapState(feature_level=5, settings=Settings(1, (7,), b"u" * size + old))
+    change = ChangeSettings(1, 8, b"u" * size + new)
+    entry = pack_command(state.settings.patch(change))
+    after = apply_command(state, unpack_command(entry))
+    assert after == apply_command(state, change)
+    assert len(entry) < 600
+    assert isinstance(after, MapState)
+    assert apply_command(after, unpack_command(entry)) == after
