@@ -71,3 +71,41 @@ backup:
   # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID.
   envSecret: ""
   resources: {}
+
+# Continuous archiving, for point-in-time restore.
+archive:
+  enabled: false
+  # One writes, and the others stand by. More than one needs S3 or a shared volume.
+  replicas: 1
+  everySeconds: 10
+  # Days of restore points.
+  keep: 7
+  # As for backups.
+  s3: ""
+  existingClaim: ""
+  envSecret: ""
+  resources: {}
+
+# Restores the newest backup or restore point in a pod of its own, and records the result.
+drill:
+  enabled: false
+  schedule: 0 5 * * 0
+  # backup or archive.
+  source: backup
+  # The drill fails if that is older.
+  ageMaxSeconds: 93600
+  # It needs memory for all data. Default: the resources of a server.
+  resources: {}
+
+# The ServiceAccount of backups, archivers and drills, for access to S3 without keys.
+storageAccount:
+  # Creates one with these, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+  # Or the name of one that exists.
+  existing: ""
+
+# For the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  # The labels by which your Prometheus selects it.
+  labels: {}

@@ -174,6 +174,40 @@ def test_a_pod_has_one_source_for_its_zone(value: str, source: str) -> None:
     assert ("initContainers" in pod) == ("ClusterRole/rafter.shop" in objects) == is_asking
 
 
+def test_archivers_and_drills_share_a_folder_and_an_account_and_get_no_key() -> None:
+    objects = render(
+        *REQUIRED, "archive.enabled=true", "archive.s3=s3://b/a", "drill.enabled=true",
+        "drill.source=archive", "storageAccount.annotations.role=r", "tls.existingSecret=c",
+    )  # fmt: skip
+    archive = objects["Deployment/rafter-archive"]["spec"]
+    drill = objects["CronJob/rafter-drill"]["spec"]["jobTemplate"]["spec"]
+    assert archive["selector"]["matchLabels"] == archive["template"]["metadata"]["labels"]
+    assert objects["ServiceAccount/rafter-storage"]["metadata"]["annotations"] == {"role": "r"}
+    for each, command in (
+        (archive, "rafter-cli archive --keep 7 --every 10 s3://b/a"),
+        (drill, "rafter-cli backup drill --record --age-max 93600 s3://b/a"),
+    ):
+        pod = each["template"]["spec"]
+        assert pod["containers"][0]["command"] == command.split()
+        assert pod["serviceAccountName"] == "rafter-storage"
+        assert [item["key"] for item in pod["volumes"][-1]["secret"]["items"]] == ["ca.crt"]
+    assert "serviceAccountName" not in objects["StatefulSet/rafter"]["spec"]["template"]["spec"]
+
+
+def test_the_service_monitor_finds_the_http_port() -> None:
+    objects = render(*REQUIRED, "serviceMonitor.enabled=true", "serviceMonitor.labels.release=p")
+    monitor, peers = objects["ServiceMonitor/rafter"], objects["Service/rafter-peers"]
+    assert monitor["metadata"]["labels"]["release"] == "p"
+    assert monitor["spec"]["selector"]["matchLabels"] == peers["metadata"]["labels"]
+    assert monitor["spec"]["endpoints"][0]["port"] in [at["name"] for at in peers["spec"]["ports"]]
+
+
+def test_leader_zones_may_be_a_list() -> None:
+    objects = render(*REQUIRED, "config.cluster.leader_zones={a,b}")
+    (container,) = objects["StatefulSet/rafter"]["spec"]["template"]["spec"]["containers"]
+    assert {"name": "RAFTERD_CLUSTER__LEADER_ZONES", "value": "a,b"} in container["env"]
+
+
 def test_a_release_grows_loses_volumes_and_shrinks(network: Network) -> None:
     release = Release(network, *SMALL, *BACKUP, "config.cluster.groups=4")
     release.start(0, 1, 2, resolves=False)

@@ -73,3 +73,56 @@ securityContext:
 {{- define "rafter.zoneFrom" -}}
 {{ ternary "none" (.Values.zoneFrom | default "podLabel") (hasKey (.Values.config.node | default dict) "zone") }}
 {{- end }}
+
+{{/* The pod of a backup, an archiver or a drill. Takes root, name, command, store, storeName and resources.
+
+The store is the values of `backup` or `archive`. Its folder is the command's last argument. */}}
+{{- define "rafter.toolPod" -}}
+{{- $root := .root }}
+{{- $account := $root.Values.storageAccount | default dict }}
+{{- if eq (empty .store.s3) (empty .store.existingClaim) }}
+{{- fail (printf "set either %s.s3 or %s.existingClaim" .storeName .storeName) }}
+{{- end -}}
+metadata:
+  labels: {{- include "rafter.labels" $root | nindent 4 }}
+    app.kubernetes.io/component: {{ .name }}
+spec:
+  {{- include "rafter.pod" $root | nindent 2 }}
+  {{- if or $account.existing $account.annotations }}
+  serviceAccountName: {{ $account.existing | default (print (include "rafter.name" $root) "-storage") }}
+  {{- end }}
+  restartPolicy: {{ ternary "Always" "Never" (eq .name "archive") }}
+  containers:
+    - name: {{ .name }}
+      {{- include "rafter.container" $root | nindent 6 }}
+      command: {{ append .command (.store.s3 | default (print "/" .storeName)) | toJson }}
+      env:
+        - name: RAFTERCLI_ENDPOINTS
+          value: {{ include "rafter.name" $root }}.{{ include "rafter.domain" $root }}:7379
+        {{- include "rafter.cliEnv" $root | nindent 8 }}
+      {{- with .store.envSecret }}
+      envFrom:
+        - secretRef: {name: {{ . }}}
+      {{- end }}
+      resources: {{ toJson (.resources | default dict) }}
+      volumeMounts:
+        - {name: tmp, mountPath: /tmp}
+        {{- if .store.existingClaim }}
+        - {name: {{ .storeName }}, mountPath: /{{ .storeName }}, readOnly: {{ eq .name "drill" }}}
+        {{- end }}
+        {{- if $root.Values.tls.existingSecret }}
+        - {name: tls, mountPath: /tls, readOnly: true}
+        {{- end }}
+  volumes:
+    - {name: tmp, emptyDir: {}}
+    {{- if .store.existingClaim }}
+    - name: {{ .storeName }}
+      persistentVolumeClaim: {claimName: {{ .store.existingClaim }}}
+    {{- end }}
+    {{- with $root.Values.tls.existingSecret }}
+    - name: tls
+      secret:
+        secretName: {{ . }}
+        items: [{key: ca.crt, path: ca.crt}]
+    {{- end }}
+{{- end }}

@@ -86,6 +86,9 @@ spec:
               {{- include "rafter.password" . | nindent 14 }}
             {{- range $section, $keys := mergeOverwrite $defaults .Values.config }}
             {{- range $key, $value := $keys }}
+            {{- if and (eq $key "leader_zones") (kindIs "slice" $value) }}
+            {{- $value = join "," $value }}
+            {{- end }}
             - name: RAFTERD_{{ upper $section }}__{{ upper $key }}
               value: {{ ternary $value (toJson $value) (kindIs "string" $value) | quote }}
             {{- end }}
