@@ -182,7 +182,8 @@ class SocketLink:
 
     def send(self, payload: bytes) -> None:
         """Send one frame. Never blocks; on a link that is closing the frame is lost."""
-        if self._is_closing or self._transport is None:
+        # In Python 3.12.1, `writelines` raises once the peer's end of file has closed a transport.
+        if self._is_closing or self._transport is None or self._transport.is_closing():
             return
         tls = self._tls
         if tls is None:

@@ -303,7 +303,8 @@ def test_a_child_has_no_descriptors_of_the_supervisor(start_node: StartNode, kin
     restarted = node.expect(r"\d descriptors (.*)", 4)[3][1]
     for targets in (*first, restarted):
         # Besides its own sockets a shard holds the directory's lock and the text that all share.
-        others = [each for each in targets.split() if not each.endswith(("/lock", "(deleted)"))]
+        harmless = "/lock", "(deleted)", "/dev/urandom"  # some builds of Python keep that open
+        others = [each for each in targets.split() if not each.endswith(harmless)]
         place = "/memfd" if hasattr(os, "memfd_create") else "/dev/shm/"
         # `user_text` and `file_text` of the shared state
         assert [each.startswith(place) for each in others] == [True, True], others
