@@ -2,11 +2,11 @@
 
 A report is a list of the fields of `StatusReport` from `version` on. It travels between nodes of
 different versions: a later version may add fields at the end of rows, and at the end of the report.
+Earlier versions neither send nor use a row for group 0.
 """
 
 from collections import Counter as Counts
 from collections.abc import Generator, Mapping, Sequence
-from itertools import chain
 from typing import Annotated, Any, Protocol
 
 from msgspec import Meta
@@ -76,8 +76,6 @@ class StatusReport(AdminMessage, tag="status-of"):
     condition: Any = 0
     expiry_seconds: Any = 0
     """The Unix time at which the node's first certificate expires."""
-    system: list[Annotated[list[int], Meta(min_length=len(_GROUP_FIELDS))]] = []  # noqa: RUF012
-    """The row of group 0, if the node has a replica."""
 
 
 class MapView(Protocol):
@@ -136,15 +134,14 @@ def local_report(shared: SharedState) -> list[Any]:
         if row[state_at] == GroupState.SERVING:
             row[state_at] = int(GroupState.SICK)
     expiry = min(filter(None, shared.certificate_words().tolist()), default=0)
-    system = [groups.pop(0)] if groups and groups[0][0] == SYSTEM_GROUP else []
-    return [__version__, shards, groups, FEATURE_LEVEL, int(condition), expiry, system]
+    return [__version__, shards, groups, FEATURE_LEVEL, int(condition), expiry]
 
 
 def replica_rows(reports: Mapping[int, list[Any]]) -> Generator[int, None, dict[int, _Rows]]:
     """Return the fields of each replica, by group and node."""
     replicas: dict[int, _Rows] = {}
     for node, report in reports.items():
-        for row in chain(report[2], *report[6:7]):
+        for row in report[2]:
             replicas.setdefault(row[0], {})[node] = dict(zip(_ROW_FIELDS, row, strict=False))
             yield STEPS_OF_ROW
     return replicas
@@ -207,16 +204,7 @@ def status_reply(
     redundancy = yield from redundancy_of(registry, cluster_map, places, reports, voters)
     rows = yield from replica_rows(reports)
     verdicts = yield from judge_groups(redundancy, reports, rows)
-    # Earlier versions do not report the voters.
-    unknown = [
-        item
-        for item in places.unsettled
-        if item.group < len(verdicts) and not verdicts[item.group].usable.is_exact
-    ]
-    fatal_nodes, fatal_zones = yield from fatal_failures(
-        [*(each.usable for each in verdicts), *_before_moves(unknown, redundancy.system.healthy)],
-        places.zones,
-    )
+    fatal_nodes, fatal_zones = yield from _critical(verdicts, places, redundancy.system.healthy)
     return {
         b"nodes": nodes,
         b"shards": shards,
@@ -273,6 +261,16 @@ def redundancy_of(
         exact = {*system_voters}
         voters[0] = Replicas(SYSTEM_GROUP, exact, exact & groups[0].healthy, is_exact=True)
     return Redundancy(groups[0], groups[1:], up - leaving, voters)
+
+
+def _critical(
+    verdicts: Sequence[Verdict], places: Places, up: set[int]
+) -> Generator[int, None, tuple[list[int], list[str]]]:
+    """Return the nodes and zones that a quorum needs. Earlier versions do not report voters."""
+    groups = [each.usable for each in verdicts]
+    exact = {each.group for each in groups if each.is_exact}
+    unknown = [item for item in places.unsettled if item.group not in exact]
+    return fatal_failures([*groups, *_before_moves(unknown, up)], places.zones)
 
 
 def _before_moves(unsettled: Sequence[Placement], up: set[int]) -> list[Replicas]:

@@ -121,8 +121,7 @@ class ShardServices:
         self._status = self._make_status(slices)
         self._replica_watch = ReplicaWatch(boot.shard, self._status, self.engine.replicas)
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
-        seed = config.node.id << 16 | boot.shard
-        self._evictor = Evictor(self.host, self._counters, seed, config.node.idle_time_keys_max)
+        self._evictor = self._make_evictor()
         self._address_space = self._make_address_space()
         self._memory = memory = self._make_memory()
         self._group_metrics = GroupMetrics(engine=self.engine, counters=counters, memory=memory)
@@ -190,6 +189,11 @@ class ShardServices:
         if self._boot.shard == 0:
             found[SYSTEM_GROUP] = initial_membership(config, SYSTEM_GROUP).nodes
         return found
+
+    def _make_evictor(self) -> Evictor:
+        node = self._config.node
+        seed = node.id << 16 | self._boot.shard
+        return Evictor(self.host, self._counters, seed, node.idle_time_keys_max)
 
     def _make_leader_exchange(self) -> LeaderExchange:
         return LeaderExchange(self._shared, self.exchanger, self.engine.schedule)
