@@ -40,8 +40,8 @@ from rafterd.serving.front import ClientFront
 from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.listeners import ClientListeners
 from rafterd.serving.node_status import StatusGatherer
-from rafterd.shard.address_space import AddressSpace
 from rafterd.serving.replica_watch import ReplicaWatch
+from rafterd.shard.address_space import AddressSpace
 from rafterd.shard.backups import ShardBackups
 from rafterd.shard.data_groups import DataGroups, log_script
 from rafterd.shard.draining import ShardDrain
