@@ -2,6 +2,7 @@
 
 A report is a list of the fields of `StatusReport` from `version` on. It travels between nodes of
 different versions: a later version may add fields at the end of rows, and at the end of the report.
+Earlier versions neither send nor use a row for group 0.
 """
 
 from collections import Counter as Counts
@@ -27,6 +28,9 @@ from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import Condition, GroupState
 from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
 from rafterd.multiraft.shared import TERM_BITS, TERM_MASK, SharedState
+from rafterd.serving.usable_replicas import Verdict, judge_group
+
+_Rows = dict[int, dict[str, int]]
 
 _SHARD_FIELDS = ("shard", "state", "clients", "commands", "cpu_microseconds", "memory_bytes")
 _RATE_FIELDS = ("keyed_per_second", "cross_group_per_second")
@@ -48,6 +52,10 @@ _GROUP_FIELDS = (
 )  # fmt: skip
 _ACTIVITY_FIELDS = ("commands", "snapshot_percent", "migration_percent")
 """Fields of a replica that nodes of earlier versions do not report."""
+_ROW_FIELDS = (
+    *_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS, "applied_earlier", "voters", "more_voters",
+)  # fmt: skip
+_FULL_AT = len(_SHARD_FIELDS) + _NEWER_SHARD_FIELDS.index("disk_full")
 
 _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
 
@@ -112,13 +120,14 @@ def local_report(shared: SharedState) -> list[Any]:
         GroupCounter.ROUTE, GroupCounter.COMMIT, GroupCounter.APPLIED, GroupCounter.LAST_INDEX,
         GroupCounter.KEYS, GroupCounter.STATE, GroupCounter.DATA_BYTES, GroupCounter.COMMANDS_TOTAL,
         GroupCounter.SNAPSHOT_PERCENT, GroupCounter.MIGRATION_PERCENT,
+        GroupCounter.APPLIED_EARLIER, GroupCounter.VOTERS, GroupCounter.MORE_VOTERS,
     )  # fmt: skip
     groups = [
         [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last, keys, state, *more]
         for group, (route, commit, applied, last, keys, state, *more) in enumerate(
             zip(*map(shared.of_groups, words), strict=False)
         )
-        if state and group != SYSTEM_GROUP
+        if state
     ]
     condition, state_at = condition_of(shared), _GROUP_FIELDS.index("state")
     for row in groups if condition else ():
@@ -126,6 +135,33 @@ def local_report(shared: SharedState) -> list[Any]:
             row[state_at] = int(GroupState.SICK)
     expiry = min(filter(None, shared.certificate_words().tolist()), default=0)
     return [__version__, shards, groups, FEATURE_LEVEL, int(condition), expiry]
+
+
+def replica_rows(reports: Mapping[int, list[Any]]) -> Generator[int, None, dict[int, _Rows]]:
+    """Return the fields of each replica, by group and node."""
+    replicas: dict[int, _Rows] = {}
+    for node, report in reports.items():
+        for row in report[2]:
+            replicas.setdefault(row[0], {})[node] = dict(zip(_ROW_FIELDS, row, strict=False))
+            yield STEPS_OF_ROW
+    return replicas
+
+
+def judge_groups(
+    redundancy: Redundancy, reports: Mapping[int, list[Any]], rows: Mapping[int, _Rows]
+) -> Generator[int, None, list[Verdict]]:
+    """Find the usable replicas of each group, from group 0 on."""
+    up = {node for node, report in reports.items() if not _sickness(report)}
+    full = {
+        node
+        for node, report in reports.items()
+        if any(row[_FULL_AT] for row in report[1] if len(row) > _FULL_AT)
+    }
+    verdicts = []
+    for planned in redundancy.voters:
+        verdicts.append(judge_group(planned, rows.get(planned.group, {}), up, full))
+        yield 4 * STEPS_OF_ROW
+    return verdicts
 
 
 def status_reply(
@@ -166,22 +202,24 @@ def status_reply(
             shards.append(_shard_row(node, fields))
     voters = shared.system_voters
     redundancy = yield from redundancy_of(registry, cluster_map, places, reports, voters)
-    fatal_nodes, fatal_zones = yield from fatal_failures(
-        [*redundancy.voters, *_before_moves(places.unsettled, redundancy.system.healthy)],
-        places.zones,
-    )
+    rows = yield from replica_rows(reports)
+    verdicts = yield from judge_groups(redundancy, reports, rows)
+    fatal_nodes, fatal_zones = yield from _critical(verdicts, places, redundancy.system.healthy)
     return {
         b"nodes": nodes,
         b"shards": shards,
-        b"groups": (yield from _group_rows(table, places, reports, shared)),
+        b"groups": (yield from _group_rows(table, places, rows, verdicts, shared)),
         b"feature_level": shared.feature_level,
         b"replication": layout.replication or config.cluster.replication,
         b"system_voters": voters,
+        b"system_usable": sorted(verdicts[0].usable.healthy),
         b"critical_nodes": fatal_nodes,
         b"critical_zones": [*map(str.encode, fatal_zones)],
         b"leader_zones": ",".join(places.leader_zones).encode(),
         b"balanced": int(layout != AS_FOUNDED),
         b"last_backup_ms": shared.get(0, Counter.LAST_BACKUP_MS),
+        b"last_drill_ms": shared.get(0, Counter.LAST_DRILL_MS),
+        b"drill_failed": shared.get(0, Counter.DRILL_FAILED),
         b"slot_table": table.pack(),
         b"sharding": sharding.mode.name.lower().encode(),
         b"resharding": int(sharding.is_running),
@@ -223,6 +261,16 @@ def redundancy_of(
         exact = {*system_voters}
         voters[0] = Replicas(SYSTEM_GROUP, exact, exact & groups[0].healthy, is_exact=True)
     return Redundancy(groups[0], groups[1:], up - leaving, voters)
+
+
+def _critical(
+    verdicts: Sequence[Verdict], places: Places, up: set[int]
+) -> Generator[int, None, tuple[list[int], list[str]]]:
+    """Return the nodes and zones that a quorum needs. Earlier versions do not report voters."""
+    groups = [each.usable for each in verdicts]
+    exact = {each.group for each in groups if each.is_exact}
+    unknown = [item for item in places.unsettled if item.group not in exact]
+    return fatal_failures([*groups, *_before_moves(unknown, up)], places.zones)
 
 
 def _before_moves(unsettled: Sequence[Placement], up: set[int]) -> list[Replicas]:
@@ -284,14 +332,12 @@ def _node_row(info: NodeInfo, report: list[Any] | None) -> dict[bytes, Any]:
 
 
 def _group_rows(
-    table: SlotTable, places: Places, reports: Mapping[int, list[Any]], shared: SharedState
+    table: SlotTable,
+    places: Places,
+    replicas: Mapping[int, _Rows],
+    verdicts: Sequence[Verdict],
+    shared: SharedState,
 ) -> Generator[int, None, list[dict[bytes, Any]]]:
-    replicas: dict[int, dict[int, dict[str, int]]] = {}
-    for node, report in reports.items():
-        for row in report[2]:
-            fields = dict(zip((*_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS), row, strict=False))
-            replicas.setdefault(fields["group"], {})[node] = fields
-            yield STEPS_OF_ROW
     moving = {item.group for item in places.unsettled}
     rows = []
     slots: dict[int, list[str]] = {}
@@ -303,6 +349,10 @@ def _group_rows(
     for group in range(1, max(places.count, table.groups[-1]) + 1):
         found = _group_row(places, group, ",".join(slots.get(group, ())), replicas.get(group, {}))
         found[b"moving"] = int(group in moving)
+        if group < len(verdicts):
+            _, usable, lagging = verdicts[group]
+            found[b"usable"], found[b"lagging"] = sorted(usable.healthy), sorted(lagging)
+            found[b"voters"] = sorted(usable.members)
         found |= zip(_LOAD_FIELDS, shared.load(group), strict=True)
         # The size in the load is some seconds old, and rounded. Older versions report no other.
         sizes = [

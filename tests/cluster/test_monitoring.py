@@ -125,7 +125,7 @@ def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         pytest.skip("chromium or prometheus is not installed")
     panels = json.loads((ROOT / "deploy/dashboard.json").read_text())["panels"]
     queries = [panel["targets"][0]["expr"].replace("$__rate_interval", "1m") for panel in panels]
-    queries += re.findall(r"expr: (.+?) (?:>|==) \d+", RULES)
+    queries += re.findall(r"expr: (.+?) (?:>|==) \d+", RULES.replace(" != 0", ""))
     queries += ["rafter_memory_limit_ratio", "rafter_evicted_keys_total", "rafter_node_info"]
     with (
         running_cluster(tmp_path, extra={"node": 'zone = "<i>"'}) as cluster,
@@ -148,12 +148,16 @@ def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         _expect_alerts(address, "BackupOld")
         client.execute_command("RAFTER.NODE", "BACKUP", int(time.time() * 1000))
         _expect_alerts(address)
+        client.execute_command("RAFTER.NODE", "DRILL", "FAILED")
+        _expect_alerts(address, "DrillFailed")
+        client.execute_command("RAFTER.NODE", "DRILL", "PASSED")
+        _expect_alerts(address)
         cluster[3].kill()
-        _expect_alerts(address, "NodeDown", "ReplicaMissing")
+        _expect_alerts(address, "NodeDown", "ReplicaMissing", "RedundancyLost")
         assert "<li>node 3 is down" in _expect_page(cluster[1], tmp_path, "Degraded", 0)
         cluster[2].kill()
         assert "Start node 2, 3" in _expect_page(cluster[1], tmp_path, "Unavailable", -1)
-        _expect_alerts(address, "NodeDown", "ReplicaMissing", "NoLeader")
+        _expect_alerts(address, "NodeDown", "ReplicaMissing", "RedundancyLost", "NoLeader")
 
 
 @pytest.fixture

@@ -27,7 +27,9 @@ from rafter_kv.tools.cli.quorum import (
     critical_nodes,
     critical_zones,
     groups_without_quorum,
+    lagging_groups,
     survival_text,
+    usable_nodes,
 )
 
 _ALARMS: Final = {
@@ -61,8 +63,8 @@ def health(
 ) -> None:
     """Check the health of the cluster.
 
-    Exits with code 1 if a node is down, sick or has an alarm, a group lacks a leader or replica, or
-    an archive is late.
+    Exits with code 1 if a node is down, sick or has an alarm, a group lacks a leader or replica, an
+    archive is late, or the last recorded restore drill failed.
     """
     with settings.client() as client:
         status = fetch_status(client)
@@ -72,6 +74,8 @@ def health(
     warnings = [line for line in warnings_of(status) if line not in problems]
     backup_ms = number_of(status.others.get("last_backup_ms"))
     age = max(0, round(time.time() - backup_ms / 1000)) if backup_ms else None
+    drill_ms = number_of(status.others.get("last_drill_ms"))
+    drill_age = max(0, round(time.time() - drill_ms / 1000)) if drill_ms else None
     if backup_age_max is not None and (age is None or age > backup_age_max):
         problems.append(f"no backup within {backup_age_max:g} s")
     output = settings.output()
@@ -84,6 +88,7 @@ def health(
                 "critical_nodes": status.others.get("critical_nodes"),
                 "critical_zones": status.others.get("critical_zones"),
                 "last_backup_age_seconds": age,
+                "last_drill_age_seconds": drill_age,
                 "archives": archives_of(status),
             }
         )
@@ -91,6 +96,8 @@ def health(
         for line in problems or ["healthy"]:
             output.line(line)
         output.line("last backup: " + ("none recorded" if age is None else f"{age} s ago"))
+        if drill_age is not None:
+            output.line(f"last drill that passed: {drill_age} s ago")
         for line in archive_details(status):
             output.line(line)
         if survival := survival_text(status):
@@ -109,6 +116,7 @@ def problems_of(status: ClusterStatus, certificate_days_min: int | None = None) 
         *_node_problems(status),
         *_group_problems(status),
         *archive_problems(status),
+        *(["the last restore drill failed"] if status.others.get("drill_failed") else []),
         *(() if certificate_days_min is None else _expiring(status, certificate_days_min)),
     ]
 
@@ -173,14 +181,15 @@ def _group_problems(status: ClusterStatus) -> Iterator[str]:
     for groups, what in ((lacking, "replica"), (status.groups_without_leader(), "leader")):
         if groups:
             yield f"group {listed([number_of(row.get('group')) for row in groups])} lacks a {what}"
+    for node, behind in lagging_groups(status).items():
+        yield f"node {node} is catching up in group {listed(behind)}"
     if lost := groups_without_quorum(status):
         yield f"group {listed(lost)} has no quorum. {RECOVERY_ADVICE}"
 
 
 def _complete_replicas(group: Record) -> int:
-    """Count the replicas that serve. While a group moves, one of them does not vote yet."""
-    states = [cell_text(row.get("state")) for row in records_of(group["replicas"])]
-    return states.count("serving") - bool(group.get("moving"))
+    """Count the usable replicas. Earlier versions also count one that moves and has no vote yet."""
+    return len(usable_nodes(group)) - bool(group.get("moving") and "usable" not in group)
 
 
 def archives_of(status: ClusterStatus) -> list[Record]:
