@@ -43,6 +43,7 @@ from rafterd.library.api.machine import Capture, DurableMachine, Machine, Observ
 from rafterd.library.api.observer import MachineObserver
 from rafterd.library.api.values import ValueRefused, pack_value, unpack_value
 from rafterd.multiraft.reconciler import NOTHING, VOTER
+from rafterd.multiraft.snapshot.service import WrongProgram
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -462,8 +463,13 @@ class SessionMachine(ServedMachine):
         index, timestamp_ms, initial_members, wanted, sessions, forgotten = fields
         machine = self.machine
         if not isinstance(machine, DurableMachine) or machine.applied_index() < index:
-            with contained():
-                machine.restore(rest)
+            try:
+                with contained():
+                    machine.restore(rest)
+            except ProgramRefused as error:
+                for _ in rest:
+                    pass  # this raises if the cause is damage
+                raise WrongProgram(str(error)) from error
         else:
             for _ in rest:
                 pass  # its checksums are still to be seen

@@ -11,7 +11,7 @@ from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.multiraft.engine.replica import LeaderListener, Replica
 from rafterd.multiraft.host.component_configs import core_config
 from rafterd.multiraft.settings import HostConfig
-from rafterd.multiraft.snapshot.service import recover
+from rafterd.multiraft.snapshot.service import WrongProgram, recover
 
 Machine = TypeVar("Machine", bound=StateMachine)
 
@@ -53,7 +53,10 @@ def make_replica(
     if damage is not None:
         raise Unservable(f"its log is damaged: {damage}")
     log = store.group_log(group, initial)
-    recovered = recover(snapshot_store, log, make_machine, progress)
+    try:
+        recovered = recover(snapshot_store, log, make_machine, progress)
+    except WrongProgram as error:
+        raise Unservable(str(error)) from error
     if recovered is None:
         raise Unservable(
             f"its log begins at index {log.first_index()}, and no valid snapshot "

@@ -42,6 +42,10 @@ THREADS = 2
 """One takes snapshots, one installs them."""
 
 
+class WrongProgram(Exception):
+    """A state machine raises this for an intact snapshot that needs another program."""
+
+
 class Recovered(NamedTuple, Generic[Machine]):
     """A state machine at the start, its position in the log, and the configuration there.
 
@@ -82,7 +86,7 @@ def recover(
     A snapshot that was received and not installed belongs to a log that this node does not have. It
     is set aside, and the present leader sends another. Without any snapshot the machine is new, if
     the log has all entries. Otherwise the result is None: the group cannot be served. `progress` is
-    called for each chunk. Raises StorageError if the disk cannot be read.
+    called for each chunk. Raises StorageError if the disk cannot be read, and WrongProgram.
     """
     group = log.group
     for info in reversed(store.snapshots(group)):
@@ -108,6 +112,9 @@ def recover(
             machine.close()
             continue
         except (StorageError, MemoryError):
+            raise
+        except WrongProgram:
+            machine.close()
             raise
         except Exception as error:
             # A later version may have written it. The other groups go on.

@@ -6,12 +6,15 @@ import sys
 
 import pytest
 
+from rafter_core import Membership
 from rafterd import GroupFailed
 from rafterd.objects import Unsupported, proxy, replicated
 from rafterd.objects.agreements import VersionError
 from rafterd.objects.classes import version_of
+from rafterd.objects.machine import TICK
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import PRELUDE, Replica, create, module_of
+from tests.support.waiting import until
 
 TILL = """
 import functools
@@ -257,3 +260,20 @@ async def test_an_edited_node_refuses_to_open_the_group(nodes, edited):
     await nodes.stop(1)
     (group,) = await create(nodes, replicated(cls), (1,))
     assert await proxy(cls, group, timeout=30).current() == 198
+
+
+@with_nodes
+async def test_an_edit_is_explained_and_harms_no_snapshot_once_the_log_is_compacted(nodes, edited):
+    cls = edited()
+    (group,) = await create(nodes, replicated(cls), (1,))
+    for _ in range(3):
+        await proxy(cls, group, timeout=30).pay(100)
+        await group.snapshot()
+    log = nodes[1].runtime.host.store.group_log(1, Membership((1,)))
+    await until(lambda: log.first_index() > 1)
+    await group.propose(TICK, timeout=30)  # syncs the compaction
+    await nodes.stop(1)
+    with pytest.raises(GroupFailed, match=r"^group 1: Till was edited in `FEE`"):
+        await create(nodes, replicated(edited(("FEE = 1", "FEE = 5"))), (1,))
+    group = await nodes[1].create_group(1, replicated(cls))
+    assert await proxy(cls, group, timeout=30).current() == 297
