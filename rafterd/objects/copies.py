@@ -64,6 +64,8 @@ class Copier:
         self._order = order
         self.made: dict[int, Any] = {}
         """The copies so far, by the `id` of the original."""
+        self.shared: set[int] = set()
+        """The `id`s of the copies that are in several places."""
         self._shallow: list[Any] = []
 
     def copy(self, value: T) -> Steps[T]:
@@ -102,6 +104,7 @@ class Copier:
             return value
         made = self.made.get(id(value))
         if made is not None:
+            self.shared.add(id(made))
             return made
         if self._order and (cls is set or cls is frozenset):
             made = tuple(sorted(map(self._begin, value), key=self._order))
@@ -142,6 +145,7 @@ class Checkpoint:
     def __init__(self, state: object, flat: Iterable[str] = ()) -> None:
         copier, attributes = Copier(), {**attributes_of(state)}
         copier.made.update({id(attributes[name]): attributes[name].copy() for name in flat})
+        self.shared = copier.shared
         self.seconds = 0.0
         """How long the copying has taken."""
         self.is_complete = False

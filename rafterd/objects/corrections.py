@@ -6,13 +6,14 @@ A correction is `[kind, detail, corrections of the items]`. It is stored in logs
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from collections.abc import Container
 from datetime import UTC, datetime, time, timedelta, timezone
 from decimal import Decimal
 from typing import Any, Final, TypeAlias
 from zoneinfo import ZoneInfo
 
 from rafterd.objects.copies import ATOMS, DICTS
-from rafterd.objects.records import attributes_of, is_frozen, is_record, set_attribute
+from rafterd.objects.records import attributes_of, is_record, set_attribute
 from rafterd.objects.shapes import canonical
 
 Correction: TypeAlias = list[Any]
@@ -22,6 +23,8 @@ NUMBER: Final = "number"
 ZONE: Final = "zone"
 COUNTER: Final = "counter"
 DEFAULT: Final = "default"
+SHARED: Final = "shared"
+"""One place of an object that has several. The detail is its number and its own correction."""
 
 _FACTORIES: Final[dict[str, Any]] = {
     each.__name__: each
@@ -35,34 +38,45 @@ class Comparer:
     """Compares values with their decoded copies.
 
     With `kinds`, it finds only these corrections and ignores other differences. Otherwise it raises
-    ValueError for a difference that it cannot correct, and for a mutable object that it meets
-    twice. The values must then stay alive as long as it does.
+    ValueError for a difference that it cannot correct. `shared` are the `id`s of the objects that
+    are in several places.
     """
 
-    def __init__(self, *kinds: str) -> None:
+    def __init__(self, *kinds: str, shared: Container[int] = ()) -> None:
         self._kinds = kinds
-        self._seen: set[int] = set()
+        self._shared = shared
+        self._numbers: dict[int, int] = {}
 
-    def find(self, value: Any, decoded: Any, *, is_temporary: bool = False) -> Correction | None:
+    def find(self, value: Any, decoded: Any) -> Correction | None:
         """Return what turns `decoded` into `value`, or None if they are the same."""
         cls = type(value)
         if cls is type(decoded) and cls in _PLAIN and value == decoded:
             return None
+        return self.placed(value, self._find(value, decoded))
+
+    def placed(self, value: object, correction: Correction | None) -> Correction | None:
+        """Return the correction for one place of a value, given its own."""
+        if id(value) not in self._shared:
+            return correction
+        return [SHARED, [self._numbers.setdefault(id(value), len(self._numbers)), correction], {}]
+
+    def has_placed(self, value: object) -> bool:
+        """Tell whether a shared object was met before."""
+        return id(value) in self._numbers
+
+    def _find(self, value: Any, decoded: Any) -> Correction | None:
+        cls = type(value)
         if cls is datetime or cls is time:
             return self._find_zone(value, decoded)
         if cls in (int, float) and type(decoded) in (float, Decimal) and cls is not type(decoded):
             return self._own(NUMBER, value)
         if cls in DICTS and type(decoded) is dict:
-            if not is_temporary:
-                self.meet(value)
             return self._find_in_dict(value, decoded)
         if cls is not type(decoded) and not (self._kinds and _are_alike(value, decoded)):
             return self._differ(f"a {cls.__name__} would become a {type(decoded).__name__}")
         if cls in ATOMS:
             is_same = repr(value) == repr(decoded)
             return None if is_same else self._differ(f"{value!r} would become {decoded!r}")
-        if not (is_temporary or isinstance(value, tuple | frozenset) or is_frozen(cls)):
-            self.meet(value)
         if isinstance(value, list | tuple):
             items = self._find_each(value, decoded)
         elif isinstance(value, set | frozenset):
@@ -72,14 +86,6 @@ class Comparer:
         else:
             return None if value == decoded else self._differ(f"a {cls.__name__} would change")
         return [ITEMS, None, items] if items else None
-
-    def meet(self, value: object) -> None:
-        """Note a mutable object."""
-        cls = type(value)
-        if not self._kinds and (cls in DICTS or cls in (list, set, bytearray) or is_record(cls)):
-            if id(value) in self._seen:
-                self._differ(f"one {cls.__name__} is in two places of the state; copy it")
-            self._seen.add(id(value))
 
     def _differ(self, reason: str) -> Correction | None:
         if not self._kinds:
@@ -173,12 +179,22 @@ def _are_alike(value: object, decoded: object) -> bool:
     return any(isinstance(value, each) and isinstance(decoded, each) for each in kinds)
 
 
-def corrected(value: Any, correction: Correction | None) -> Any:
-    """Return a freshly decoded value with its correction. The value may be changed."""
+def corrected(
+    value: Any, correction: Correction | None, shared: dict[int, Any] | None = None
+) -> Any:
+    """Return a freshly decoded value with its correction. The value may be changed.
+
+    `shared` collects the objects of a snapshot that are in several places, by their numbers.
+    """
     if correction is None:
         return value
     kind, detail, items = correction
     cls: Any = type(value)
+    if kind == SHARED and shared is not None:
+        number, own = detail
+        if number not in shared:
+            shared[number] = corrected(value, own, shared)
+        return shared[number]
     if kind == NUMBER:
         return detail
     if kind == ZONE:
@@ -189,13 +205,13 @@ def corrected(value: Any, correction: Correction | None) -> Any:
         return cls.fromisoformat(text).replace(tzinfo=zone, fold=fold)
     if is_record(cls):
         for name in items.keys() & attributes_of(value).keys():
-            set_attribute(value, name, corrected(getattr(value, name), items[name]))
+            set_attribute(value, name, corrected(getattr(value, name), items[name], shared))
         return value
     if isinstance(value, set | frozenset):
-        return cls(corrected(each, items.get(canonical(each))) for each in value)
+        return cls(corrected(each, items.get(canonical(each)), shared) for each in value)
     parts = [*value, *value.values()] if cls is dict else [*value]
     for at, each in items.items():
-        parts[at] = corrected(parts[at], each)
+        parts[at] = corrected(parts[at], each, shared)
     if cls is not dict:
         return getattr(cls, "_make", cls)(parts)
     value = dict(zip(parts[: len(value)], parts[len(value) :], strict=True))

@@ -59,24 +59,26 @@ class Field:
         if self._container not in (None, cls) and not is_dict:
             raise self._mismatch(f"it is a {cls.__name__}")
         try:
-            if self._container is None or not value:
-                yield self._checked(value, comparer, is_temporary=False)
+            if self._container is None or not value or (comparer and comparer.has_placed(value)):
+                yield self._checked(value, comparer)
                 return
-            if comparer is not None:
-                comparer.meet(value)
-            items, count = iter(value.items() if cls in DICTS else value), 16
+            items, count, is_first = iter(value.items() if cls in DICTS else value), 16, True
             while part := self._container(islice(items, count)):
                 if cls is not self._container:
                     part = cls(value.default_factory, part) if cls is defaultdict else cls(part)
-                packed, correction = self._checked(part, comparer, is_temporary=True)
+                packed, correction = self._checked(part, comparer)
+                if is_first and comparer is not None:
+                    correction, is_first = comparer.placed(value, correction), False
                 count = max(1, min(2 * count, count * PART_BYTES // len(packed), PART_ITEMS_MAX))
                 yield packed, correction
         except CODING_ERRORS as error:
             raise self._mismatch(error) from None
 
-    def add_part(self, value: Any, packed: bytes, correction: Correction | None) -> Any:
+    def add_part(
+        self, value: Any, packed: bytes, correction: Correction | None, shared: dict[int, Any]
+    ) -> Any:
         """Return `value`, which is None at first, with the next of its `parts`."""
-        part = corrected(self.shape.decode(packed), correction)
+        part = corrected(self.shape.decode(packed), correction, shared)
         if value is None:
             return part
         if isinstance(value, list):
@@ -85,13 +87,11 @@ class Field:
             (dict if isinstance(value, dict) else set).update(value, part)
         return value
 
-    def _checked(
-        self, value: Any, comparer: Comparer | None, *, is_temporary: bool
-    ) -> tuple[bytes, Correction | None]:
+    def _checked(self, value: Any, comparer: Comparer | None) -> tuple[bytes, Correction | None]:
         packed = encode(value)
         decoded = self.shape.decode(packed)
         if comparer is not None:
-            return packed, comparer.find(value, decoded, is_temporary=is_temporary)
+            return packed, comparer.find(value, decoded)
         # NaN, and instances without __eq__, differ from their copies.
         if decoded != value and canonical(decoded) != canonical(value):
             raise ValueError("a snapshot would change it, such as a tuple to a list")

@@ -352,7 +352,8 @@ class ObjectMachine:
             return StateCapture(self._header(), fields, None, None)
         active.check_attributes(self.state)
         if journal is not None:
-            return StateCapture(self._header(), fields, journal.freeze(), Comparer())
+            frozen = journal.freeze()
+            return StateCapture(self._header(), fields, frozen, Comparer(shared=frozen.shared))
         flat = [name for name, field in fields.items() if field.is_flat and active.is_ready_type]
         self._captured = self._captured or Checkpoint(self.state, flat)
         return StateCapture(self._header(), fields, self._captured, None)
@@ -397,7 +398,7 @@ class ObjectMachine:
         fields = self._fields()
         values = {name: getattr(self.state, name) for name in fields}
         try:
-            canonical(values, set())
+            canonical(values, set() if self._journal is None else None)
         except ValueError as error:
             raise ValueError(f"{error}, and a snapshot would separate them: copy it") from None
         if self._terms.active is not None:

@@ -107,10 +107,11 @@ class Reader:
     def values(self, fields: Mapping[str, Field]) -> dict[str, Any]:
         """Return the attributes, which must be `fields`."""
         found: dict[str, Any] = {}
+        shared: dict[int, Any] = {}
         for name, packed, correction in map(_read_part, self._frames):
             if name not in fields:
                 raise VersionError(f"the snapshot has `{name}`, which its version lacks")
-            found[name] = fields[name].add_part(found.get(name), packed, correction)
+            found[name] = fields[name].add_part(found.get(name), packed, correction, shared)
         return {name: found[name] for name in fields}
 
 

@@ -92,7 +92,6 @@ class Loose:
         ("extra", {"a": (1, 2)}),
         ("extra", collections.OrderedDict()),
         ("extra", {"a": collections.defaultdict(lambda: 1)}),
-        ("lists", [[1]] * 2),
         ("other", 1),
     ],
 )
@@ -103,8 +102,11 @@ def test_no_snapshot_is_taken_of_a_state_that_it_would_lose_or_change(name, valu
         restored(machine, Loose)
 
 
-def test_the_simulator_is_told_of_an_object_in_two_places():
+def test_the_simulator_is_told_of_an_object_in_two_places_only_if_a_snapshot_separates_it():
     machine = Replica(Loose).machine
+    machine.state.lists = [[1]] * 2
+    machine.comparable()
+    machine = Replica(Loose, beside_old_release=True).machine
     machine.state.lists = [[1]] * 2
     with pytest.raises(ValueError, match="two places"):
         machine.comparable()

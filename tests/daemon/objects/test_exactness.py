@@ -229,3 +229,37 @@ def test_a_snapshot_fails_for_data_that_is_not_in_a_field():
     call.machine.state.noted.notes.append("new")
     with pytest.raises(TypeError, match=r"Calendar.noted .* in `notes` of a Noted"):
         call.restart()
+
+
+@dataclass
+class Board:
+    batch: list[Job] = field(default_factory=list)
+    batches: list[list[Job]] = field(default_factory=list)
+    by_name: dict[str, Job] = field(default_factory=dict)
+    last: Job | None = None
+    pairs: list[Pair] = field(default_factory=list)
+    same: list[Job] = field(default_factory=list)
+
+    @command
+    def step(self, n: int) -> None:
+        if n % 50 == 0:
+            self.same = self.batch = []
+            self.batches.append(self.batch)
+            self.pairs += [Pair(n, [])] * 2
+        self.last = self.by_name.setdefault(str(n % 7), Job(moment(n)))
+        self.batch.append(self.last)
+        self.last.counts[str(n % 3)] += 1
+        self.pairs[0].items.append(n)
+        if n % 11 == 10:
+            raise KeyError(n)
+
+
+def test_an_object_in_several_places_stays_one_through_failures_and_snapshots():
+    call, plain = Replica(Board), Board()
+    for n in range(80):
+        with contextlib.suppress(KeyError):
+            call(Board.step, n)
+            plain.step(n)
+        if n % 9 == 0:
+            call.restart()
+    assert exact(call.machine.state) == exact(plain)

@@ -205,8 +205,8 @@ class Large:
         raise KeyError
 
     @command
-    def share(self) -> None:
-        self.rows.append(self.rows[0])
+    def spoil(self) -> None:
+        self.rows.append((1,))
 
     @query
     def size(self) -> int:
@@ -230,7 +230,7 @@ async def test_a_snapshot_that_fails_names_the_attribute_in_the_status(nodes):
     (group,) = await create(nodes, replicated(Large), (1,))
     large = proxy(Large, group, timeout=30)
     await large.grow(1)
-    await large.share()
-    with pytest.raises(GroupError, match="two places"):
+    await large.spoil()
+    with pytest.raises(GroupError, match="a tuple would become a list"):
         await group.snapshot()
     assert "Large.rows cannot be stored" in group.status().warning
