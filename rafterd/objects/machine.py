@@ -274,7 +274,15 @@ class ObjectMachine:
 
     def _agree(self, agreement: Agreement) -> Steps[None]:
         terms, progress = self._terms, self._progress
-        agreed, is_exact = terms.version_for(agreement), agreement.rules is not None
+        try:
+            agreed, is_exact = terms.version_for(agreement), agreement.rules is not None
+        except VersionError:
+            is_next = terms.active is not None and agreement.version == terms.active.number + 1
+            is_upgrade = is_next and agreement.version in terms.versions
+            if not is_upgrade or self._journal is None or progress.is_unsettled:
+                raise
+            self._postpone_upgrade()  # its types were edited, as `upgrade` may be
+            return
         if progress.is_unsettled and agreed is not terms.active:
             terms.adopt(agreement, (), terms.count)  # this explains an edit
             raise VersionError(
@@ -295,13 +303,18 @@ class ObjectMachine:
         elif self._journal is None:
             state = self._run(agreed.upgraded, self.state, is_exact)
         elif (state := (yield from self._upgraded(agreed, agreement, self._journal))) is None:
-            progress.upgrade_failures += 1
-            progress.upgrade_seconds = self._clock.now + _pause_seconds(progress.upgrade_failures)
-            terms.count += 1
+            self._postpone_upgrade()
             return
         terms.adopt(agreement, (), terms.count + 1)
         progress.upgrade_failures, progress.upgrade_seconds = 0, 0.0
         self._begin(state)
+
+    def _postpone_upgrade(self) -> None:
+        progress = self._progress
+        progress.is_unsettled = True
+        progress.upgrade_failures += 1
+        progress.upgrade_seconds = self._clock.now + _pause_seconds(progress.upgrade_failures)
+        self._terms.count += 1
 
     def _upgraded(self, agreed: Version, agreement: Agreement, journal: Journal) -> Steps[Any]:
         """Return the state of the next version, or None if `upgrade` has failed.

@@ -277,3 +277,25 @@ async def test_an_edit_is_explained_and_harms_no_snapshot_once_the_log_is_compac
         await create(nodes, replicated(edited(("FEE = 1", "FEE = 5"))), (1,))
     group = await nodes[1].create_group(1, replicated(cls))
     assert await proxy(cls, group, timeout=30).current() == 297
+
+
+def test_a_version_whose_upgrade_raises_can_get_other_types(till, edited):
+    def next_with(annotation):
+        text = f"""self.entries.clear()
+@version(2, previous=Till)
+class Next(Till):
+    half: {annotation} = 0
+    def upgrade(self, old):
+        self.half = old.total / 2
+"""
+        return edited(("self.entries.clear()", text), name="Next")
+
+    till.replay(next_with("int"))
+    till.settle()
+    assert till.machine.query("version") == 1
+    till.replay(next_with("float"))
+    till.now += 1
+    till.settle()
+    assert (till.machine.query("version"), till(till.cls.pay, 2)) == (2, 100)
+    with pytest.raises(VersionError, match="`half` is float in version 2"):
+        till.replay(next_with("int"))
