@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sized
 from typing import Any, ClassVar, Final, NamedTuple, TypeVar, get_origin
 
 from rafterd.objects.defaults import is_mutable
@@ -117,9 +117,15 @@ class Version:
         if len(timers) > 1:
             raise TypeError(f"{self.name} has several timers: one can do the work of all")
         self.timer: Callable[[Any], None] | None = timers[0] if timers else None
-        self._refuse(
-            name for name, each in attributes.items() if name not in hints and _is_data(name, each)
-        )
+        undeclared = {
+            name: each
+            for name, each in attributes.items()
+            if name not in hints and not (name.isupper() or name.startswith("__"))
+        }
+        self._refuse(name for name, each in undeclared.items() if _is_data(each))
+        self._constants = {
+            name: repr(each) for name, each in undeclared.items() if is_mutable(each)
+        }
         if self.previous is not None and self._upgrade is None:
             lost = self.previous.layout.items() - self.layout.items()
             if lost:
@@ -135,15 +141,23 @@ class Version:
         first = [*self.fields, "__init__", "__post_init__", *["upgrade"] * bool(self._upgrade)]
         self.start_parts = Search(self.cls, classes).fingerprint(first)
         """The code of the initial state and of `upgrade`."""
-        self._fixed = self.start_parts | Search(self.cls, classes).fingerprint((), self.timer)
+        self._fixed = self.start_parts | self._search(classes, (), self.timer)
         self._parts = {
-            each.key: Search(self.cls, [*classes, *each._shapes[1].classes]).fingerprint([name])
+            each.key: self._search([*classes, *each._shapes[1].classes], [name])
             for name, each in methods.items()
             if each.is_command
         }
         parts = [one for each in (self._fixed, *self._parts.values()) for one in each.items()]
         self.code: Fingerprint = dict(sorted(parts))
         self.code_hash = hashed(self.code)
+
+    def _search(
+        self, classes: list[type], members: Iterable[str], timer: object = None
+    ) -> Fingerprint:
+        search = Search(self.cls, classes)
+        found = search.fingerprint(members, timer)
+        self._refuse(search.changed & self._constants.keys())
+        return found
 
     def parts(self, keys: Iterable[str]) -> set[str]:
         """Return the names of the code that the state, the timer and some commands depend on."""
@@ -183,11 +197,16 @@ class Version:
         return self._converted(state, keeps_kinds)
 
     def check_attributes(self, state: object) -> None:
-        """Raise TypeError if a snapshot would lose an attribute."""
+        """Raise TypeError if a snapshot would lose an attribute, or the change of a constant."""
+        self._check_declared(state)
+        texts = self._constants.items()
+        self._refuse(name for name, text in texts if repr(getattr(self.cls, name)) != text)
+
+    def _check_declared(self, state: object) -> None:
         self._refuse({*getattr(state, "__dict__", ()), *slot_names(self.cls)} - self.fields.keys())
 
     def _converted(self, state: object, keeps_kinds: bool) -> object:
-        self.check_attributes(state)
+        self._check_declared(state)
         for name, field in self.fields.items():
             if not hasattr(state, name):
                 raise TypeError(f"{self.name}.{name} has no initial value")
@@ -206,10 +225,12 @@ def _formerly(key: str, methods: dict[str, Method[..., Any]]) -> Method[..., Any
     return next((each for each in methods.values() if each._had_key(key)), None)
 
 
-def _is_data(name: str, value: object) -> bool:
+def _is_data(value: object) -> bool:
     """Tell whether a class attribute looks like state, and not like a constant or a method."""
-    is_value = isinstance(value, int | float | str | bytes | tuple | None) or is_mutable(value)
-    return is_value and not (name.isupper() or name.startswith("__"))
+    is_empty = is_mutable(value) and isinstance(value, Sized) and len(value) == 0
+    return is_empty or isinstance(
+        value, int | float | str | bytes | list | dict | set | tuple | None
+    )
 
 
 @functools.cache

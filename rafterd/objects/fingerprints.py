@@ -23,6 +23,8 @@ from rafterd.objects.syntax import Code, code_of_function, code_of_nodes, hashed
 Fingerprint: TypeAlias = dict[str, str]
 
 TIMER: Final = "@timer"
+_SPECIAL: Final = "__*__"
+"""The part with the names of a class's special methods, since adding one changes other code."""
 _RAFTER: Final = frozenset({"rafterd", "rafter_core", "rafter_storage", "rafter_transport"})
 _PLAIN: Final = (type(None), bool, int, float, str, bytes)
 
@@ -53,6 +55,8 @@ class Search:
     """
 
     def __init__(self, cls: type, records: Iterable[type]) -> None:
+        self.changed: set[str] = set()
+        """The attributes of `cls` whose values these parts visibly modify."""
         self._parts: Fingerprint = {}
         self._cls = cls
         self._modules = {base.__module__ for base in cls.__mro__}
@@ -68,7 +72,8 @@ class Search:
         for name in members:
             self._add_member(self._cls, name)
         if timer is not None:
-            self._add(TIMER, self._functions(timer))
+            self._add(TIMER, self._functions(timer, self._cls))
+        self._add_special("self", self._cls, {"__init__", "__post_init__"})
         while True:
             while self._pending:
                 self._follow(*self._pending.pop())
@@ -97,9 +102,24 @@ class Search:
             prefix = max(("".join(each[:2]) for each in hashes), default="")
             self._parts[name] = prefix + hashed([each[2] for each in hashes], *more)
 
+    def _add_special(self, name: str, cls: type, names: Iterable[str]) -> None:
+        functions = ((each, inspect.getattr_static(cls, each, None)) for each in names)
+        written = (
+            each
+            for each, value in functions
+            if _is_implicit(each, value) and self._is_written(value)
+        )
+        self._add(f"{name}.{_SPECIAL}", (), sorted(written))
+
+    def _is_written(self, value: object) -> bool:
+        """Tell whether a value is a function in the application's source."""
+        if not isinstance(value, FunctionType):
+            return False
+        return self._is_own(value.__globals__.get("__name__")) and not _is_generated(value)
+
     def _follow(self, code: Code, namespace: dict[str, Any], cells: dict[str, Any]) -> None:
         self._attributes |= code.attributes
-        for name in sorted(code.members):
+        for name in sorted(code.members | code.others):
             self._add_member(self._cls, name)
         for name in sorted(code.names):
             if name not in cells:
@@ -130,7 +150,7 @@ class Search:
             return
         self._add_owner(type(value))
         if codes := [*self._functions(value)]:
-            self._add(part, codes)
+            self._add(part, [*codes, *self._values(namespace, "", name, value)])
         elif name in source.imports:
             origin, original = source.imports[name]
             with contextlib.suppress(ImportError, KeyError):
@@ -151,6 +171,8 @@ class Search:
                     for name, each in [*vars(base).items()]:
                         if _is_implicit(name, each):
                             self._add_member(value, name)
+                names = {name for base in value.__mro__ for name in vars(base)}
+                self._add_special(value.__name__, value, names)
                 for name in _fields(value):
                     self._add_member(value, name)
         return True
@@ -167,9 +189,9 @@ class Search:
             if not self._is_own(base.__module__):
                 continue
             value = vars(base).get(name, _PLAIN)
-            if functions := [*self._functions(value)]:
-                codes += functions
-            elif not self._add_owner(value):
+            is_plain = isinstance(value, FunctionType | Method | property) and name != "upgrade"
+            codes += self._functions(value, owner if is_plain else None)
+            if not self._add_owner(value):
                 namespace = getattr(sys.modules.get(base.__module__), "__dict__", {})
                 codes += self._values(namespace, base.__qualname__, name, value)
             if isinstance(value, Method) and value.keeps_changes:
@@ -192,12 +214,20 @@ class Search:
             self._pending.append((Code("", members=code.names & values.keys()), namespace, {}))
         return [code]
 
-    def _functions(self, value: Any, depth: int = 0) -> Iterator[Code]:
-        """Describe a function of the application, with those that it wraps."""
-        if isinstance(value, FunctionType) and self._is_own(value.__globals__.get("__name__")):
-            if _is_generated(value):
-                return
+    def _functions(self, value: Any, owner: type | None = None, depth: int = 0) -> Iterator[Code]:
+        """Describe a function of the application, with those that it wraps.
+
+        For a method of `owner`, it is known which parameters cannot be the replicated instance.
+        """
+        if isinstance(value, FunctionType) and _is_generated(value):
+            return
+        if self._is_written(value):
             code, cells = _code_of(value), {}
+            if owner is self._cls:
+                code = code._replace(others=frozenset())
+                self.changed |= code.changed
+            elif owner is not None:
+                code = code._replace(members=frozenset())
             for name, cell in zip(value.__code__.co_freevars, value.__closure__ or (), strict=True):
                 with contextlib.suppress(ValueError):
                     cells[name] = cell.cell_contents
@@ -206,7 +236,7 @@ class Search:
             self._pending.append((code, value.__globals__, cells))
             yield code
         for inner in _wrapped(value) if depth < 10 else ():
-            yield from self._functions(inner, depth + 1)
+            yield from self._functions(inner, owner, depth + 1)
 
 
 _code_of: Final = functools.lru_cache(maxsize=4096)(code_of_function)

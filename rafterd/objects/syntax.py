@@ -12,7 +12,7 @@ import linecache
 import sys
 import warnings
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from types import CodeType, FunctionType
 from typing import Any, Final, NamedTuple
@@ -21,6 +21,12 @@ from xxhash import xxh32_hexdigest
 
 _IGNORED: Final = frozenset({"ctx", "kind", "type_comment", "annotation", "returns", "type_params"})
 _FUNCTIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
+_MUTATORS: Final = frozenset(
+    {
+        "add", "append", "appendleft", "clear", "discard", "extend", "extendleft", "insert", "pop",
+        "popitem", "popleft", "remove", "setdefault", "update",
+    }
+)  # fmt: skip
 _BYTECODE: Final = f"{sys.implementation.cache_tag} "
 _sources: dict[str, str] = {}
 
@@ -29,13 +35,16 @@ class Code(NamedTuple):
     """The hash of some code, and what that names.
 
     Hashes are comparable only if they have the same prefix, up to a space. Those of source code
-    have none. `members` are the `attributes` that are taken from a parameter, such as `self`.
+    have none. `members` are the `attributes` that are taken from the first parameter or the class,
+    and `others` those of further parameters. `changed` are the members that it visibly modifies.
     """
 
     hash: str
     names: frozenset[str] = frozenset()
     attributes: frozenset[str] = frozenset()
     members: frozenset[str] = frozenset()
+    others: frozenset[str] = frozenset()
+    changed: frozenset[str] = frozenset()
 
 
 def hashed(*parts: object) -> str:
@@ -83,6 +92,8 @@ class Source:
                     for each in ast.walk(target):
                         if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Store):
                             values[each.id].append(child.value)
+                    if isinstance(target, ast.Subscript) and isinstance(target.value, ast.Name):
+                        values[target.value.id].append(child)
             self._read(child, inner)
 
 
@@ -114,10 +125,11 @@ def code_of_function(function: FunctionType) -> Code:
     return found._replace(names=found.names - {*code.co_varnames, *code.co_cellvars})
 
 
-def code_of_nodes(nodes: list[Any], parameters: Iterable[str] = ()) -> Code:
+def code_of_nodes(nodes: list[Any], parameters: Sequence[str] = ()) -> Code:
     """Describe statements or expressions."""
-    names, attributes, members = set(), set(), set()
-    owners = {*parameters, "super", "type"}
+    names, attributes, members, others = set(), set(), set(), set()
+    changed: set[str] = set()
+    owners = {*parameters[:1], "super", "type"}
 
     def plain(node: Any) -> Any:
         if isinstance(node, list):
@@ -126,6 +138,7 @@ def code_of_nodes(nodes: list[Any], parameters: Iterable[str] = ()) -> Code:
             return ascii(node.value)
         if not isinstance(node, ast.AST):
             return node
+        changed.update(_changed_members(node, owners))
         if isinstance(node, ast.Name):
             names.add(node.id)
         elif isinstance(node, ast.Attribute):
@@ -133,6 +146,8 @@ def code_of_nodes(nodes: list[Any], parameters: Iterable[str] = ()) -> Code:
             base = node.value.func if isinstance(node.value, ast.Call) else node.value
             if getattr(base, "id", None) in owners or getattr(base, "attr", "") == "__class__":
                 members.add(node.attr)
+            elif getattr(base, "id", None) in parameters:
+                others.add(node.attr)
         elif isinstance(node, ast.AnnAssign) and node.value:
             node = ast.Assign([node.target], node.value)
         elif isinstance(node, ast.JoinedStr):  # some versions add empty parts
@@ -140,7 +155,20 @@ def code_of_nodes(nodes: list[Any], parameters: Iterable[str] = ()) -> Code:
         fields = [(key, plain(each)) for key, each in ast.iter_fields(node) if key not in _IGNORED]
         return type(node).__name__, sorted(each for each in fields if each[1] not in (None, []))
 
-    return Code(hashed(plain(nodes)), frozenset(names), frozenset(attributes), frozenset(members))
+    found = hashed(plain(nodes))
+    return Code(found, *map(frozenset, (names, attributes, members, others, changed)))
+
+
+def _changed_members(node: Any, owners: set[str]) -> Iterator[str]:
+    """Yield `x` if a node modifies a part of `self.x`, as `self.x.count += 1` does."""
+    if isinstance(node, ast.Call) and getattr(node.func, "attr", "") in _MUTATORS:
+        node = node.func
+    elif not isinstance(getattr(node, "ctx", None), ast.Store | ast.Del):
+        return
+    while isinstance(node, ast.Attribute | ast.Subscript):
+        node = node.value
+        if isinstance(node, ast.Attribute) and getattr(node.value, "id", None) in owners:
+            yield node.attr
 
 
 def _has_no_effect(node: object) -> bool:
@@ -162,13 +190,16 @@ def _instructions(code: CodeType) -> Iterator[tuple[str, Any]]:
 
 def _code_of_bytecode(code: CodeType, parameters: tuple[str, ...]) -> Code:
     instructions = [*_instructions(code)]
-    names, attributes, members = {*code.co_freevars}, set(), set()
+    names, attributes = {*code.co_freevars}, set()
+    members: set[str] = set()
+    others: set[str] = set()
     for (_, before), (operation, name) in pairwise(instructions):
         if operation in ("LOAD_GLOBAL", "LOAD_NAME"):
             names.add(name)
         elif operation in ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR"):
             attributes.add(name)
-            if (before[-1] if before and isinstance(before, tuple) else before) in parameters:
-                members.add(name)
+            owner = before[-1] if before and isinstance(before, tuple) else before
+            if owner in parameters:
+                (members if owner == parameters[0] else others).add(name)
     found = _BYTECODE + hashed(instructions)
-    return Code(found, frozenset(names), frozenset(attributes), frozenset(members))
+    return Code(found, *map(frozenset, (names, attributes, members, others)))

@@ -118,12 +118,21 @@ def test_a_wrong_result_says_that_the_command_was_executed(is_encodable):
         Replica(Loose)(Loose.odd, is_encodable)
 
 
+def pay_owner(self) -> None:
+    self.owner.balance += 1
+
+
+def tag_owner(self) -> None:
+    self.owner.tags.add("new")
+
+
 @pytest.mark.parametrize(
     ("body", "message"),
     [
         ({"total": 0}, "total is not declared"),
         ({"waiting": collections.deque()}, "waiting is not declared"),
-        ({"owner": Account(0, set())}, "owner is not declared"),
+        ({"owner": Account(0, set()), "pay": command(pay_owner)}, "owner is not declared"),
+        ({"owner": Account(0, set()), "tag": command(tag_owner)}, "owner is not declared"),
         ({"__init__": lambda self: setattr(self, "cache", {})}, "cache is not declared"),
         ({"__annotations__": {"total": int}}, "no initial value"),
         ({"__annotations__": {"line": collections.deque[int]}}, "line cannot be encoded"),
@@ -134,6 +143,25 @@ def test_a_wrong_result_says_that_the_command_was_executed(is_encodable):
 def test_a_class_that_cannot_be_replicated_is_refused_at_once(body, message):
     with pytest.raises(TypeError, match=message):
         replicated(type("Faulty", (Bank,), body))
+
+
+def test_an_undeclared_record_is_a_constant_until_it_changes():
+    class Shop:
+        terms = Account(3, set())
+        rates = collections.ChainMap({"a": 2})
+        total: int = 0
+
+        @command
+        def sell(self, name: str) -> int:
+            self.total += self.terms.balance * self.rates.get(name, 1)
+            return self.total
+
+    call = Replica(Shop)
+    call.restart()
+    assert call(Shop.sell, "a") == 6
+    Shop.terms.tags.add("changed")
+    with pytest.raises(TypeError, match=r"Shop\.terms is not declared"):
+        call.restart()
 
 
 def test_a_class_may_have_a_logger_and_a_pattern():

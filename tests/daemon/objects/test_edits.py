@@ -235,7 +235,7 @@ def test_a_lazy_global_is_not_evaluated(edited):
 
 
 def test_the_stored_hashes_of_code_do_not_change(edited):
-    assert version_of(edited()).code_hash == "0838830d"
+    assert version_of(edited()).code_hash == "095c38c0"
 
 
 @pytest.mark.slow
@@ -277,6 +277,47 @@ async def test_an_edit_is_explained_and_harms_no_snapshot_once_the_log_is_compac
         await create(nodes, replicated(edited(("FEE = 1", "FEE = 5"))), (1,))
     group = await nodes[1].create_group(1, replicated(cls))
     assert await proxy(cls, group, timeout=30).current() == 297
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "part"),
+    [
+        ("    def total", "    def __post_init__(self): self.amount += 1\n    def total", "Entry"),
+        ("BONUS = 0", "BONUS = 0\n    def __init__(self): self.total = 5", "self"),
+    ],
+)
+def test_a_special_method_cannot_be_added_or_removed(till, edited, old, new, part):
+    other = Replica(edited((old, new)))
+    other(other.cls.pay, 1)
+    for call, cls in (till, other.cls), (other, till.cls):
+        with pytest.raises(VersionError, match=rf"edited in `{part}\.__\*__`"):
+            call.replay(cls)
+
+
+@pytest.mark.parametrize(
+    ("lines", "fee"),
+    [
+        ("fee = functools.partial(rounded, {})", "fee()"),
+        ("def make(n): return lambda: n\nfee = make({})", "fee()"),
+        ("FEES = dict()\nFEES['all'] = {}", "FEES['all']"),
+    ],
+)
+def test_values_count_that_a_module_binds_or_stores_later(edited, lines, fee):
+    def with_fee(amount):
+        return edited(("@dataclass", f"{lines.format(amount)}\n@dataclass"), ("- FEE", f"- {fee}"))
+
+    call = Replica(with_fee(1))
+    assert call(call.cls.pay, 100) == 99
+    with pytest.raises(VersionError, match="edited in"):
+        call.replay(with_fee(5))
+
+
+def test_a_query_is_free_although_a_field_of_a_record_has_its_name(edited):
+    names = ("def get", "def amount"), ("append(entry)", "append(Entry(entry.amount))")
+    call = Replica(edited(*names))
+    call(call.cls.pay, 1)
+    call(call.cls.add, {"amount": 1})
+    call.replay(edited(*names, ("in all", "so far")))
 
 
 def test_a_version_whose_upgrade_raises_can_get_other_types(till, edited):
