@@ -293,10 +293,7 @@ class ObjectMachine:
         if (rules := agreement.rules) and terms.rules and rules.program != terms.rules.program:
             progress.outcomes = 0  # a harmless edit may replay a failed call without failing
         if agreed is terms.active:
-            had_rules = terms.rules is not None
-            terms.adopt(agreement, terms.used, terms.count + 1)
-            if not had_rules:
-                self._begin(self.state)
+            yield from self._amend(agreed, agreement)
             return
         if terms.active is None:
             state = self._run(agreed.new, is_exact)
@@ -308,6 +305,20 @@ class ObjectMachine:
         terms.adopt(agreement, (), terms.count + 1)
         progress.upgrade_failures, progress.upgrade_seconds = 0, 0.0
         self._begin(state)
+
+    def _amend(self, active: Version, agreement: Agreement) -> Steps[None]:
+        """Put an agreement in force within a version. Added attributes get their values here."""
+        terms, journal = self._terms, self._journal
+        had_rules, added = terms.rules is not None, agreement.layout.keys() - terms.layout.keys()
+        if added and journal is not None and not journal.is_ready:
+            yield from journal.prepare()  # a snapshot may still be copying the state
+        terms.adopt(agreement, terms.used, terms.count + 1)
+        if added:
+            initial = self._run(active.new, True)
+            for name in added:
+                setattr(self.state, name, getattr(initial, name))
+        if added or not had_rules:
+            self._begin(self.state)
 
     def _postpone_upgrade(self) -> None:
         progress = self._progress

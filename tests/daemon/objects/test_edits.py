@@ -340,3 +340,19 @@ class Next(Till):
     assert (till.machine.query("version"), till(till.cls.pay, 2)) == (2, 100)
     with pytest.raises(VersionError, match="`half` is float in version 2"):
         till.replay(next_with("int"))
+
+
+def test_an_added_attribute_begins_alike_after_a_replay_and_after_a_snapshot(edited):
+    call = Replica(edited(), beside_old_release=True)
+    call.settle()
+    call(call.cls.pay, 100)
+    new = edited(
+        ("import functools", "import collections, functools"),
+        ("total: int = 0", "total: int = 0\n    seen: dict[int, int] = collections.Counter()"),
+        ("self.entries.append(entry)", "self.seen[entry.amount] += 1"),
+    )
+    for restart in (call.restart, call.replay):
+        restart(new)
+        call.settle()
+        call(new.add, {"amount": 7})
+    assert call.machine.state.seen == {7: 2}
