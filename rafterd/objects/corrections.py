@@ -52,7 +52,27 @@ class Comparer:
         cls = type(value)
         if cls is type(decoded) and cls in _PLAIN and value == decoded:
             return None
-        return self.placed(value, self._find(value, decoded))
+        try:
+            return self.placed(value, self._find(value, decoded))
+        except RecursionError:
+            if self._is_same_document(value, decoded):
+                return None
+            raise
+
+    def _is_same_document(self, value: Any, decoded: Any) -> bool:
+        """Tell without recursion whether two values are the same dicts, lists and plain items."""
+        pending = [(value, decoded)]
+        while pending:
+            one, other = pending.pop()
+            cls = type(one)
+            if cls is not type(other) or id(one) in self._shared:
+                return False
+            if cls in (dict, list) and len(one) == len(other):
+                pending += zip(one, other, strict=True)
+                pending += zip(one.values(), other.values(), strict=True) if cls is dict else ()
+            elif not (cls is float or (cls in _PLAIN and one == other)):
+                return False
+        return True
 
     def placed(self, value: object, correction: Correction | None) -> Correction | None:
         """Return the correction for one place of a value, given its own."""

@@ -263,3 +263,20 @@ def test_an_object_in_several_places_stays_one_through_failures_and_snapshots():
         if n % 9 == 0:
             call.restart()
     assert exact(call.machine.state) == exact(plain)
+
+
+class Documents:
+    kept: list[Any] = []  # noqa: RUF012
+
+    @command
+    def keep(self, document: Any) -> None:
+        self.kept.append(document)
+
+
+def test_a_deeply_nested_document_of_a_caller_does_not_end_the_snapshots():
+    call, document = Replica(Documents), [1.5, None]
+    for _ in range(400):
+        document = {"inner": document}
+    call(Documents.keep, document)
+    call.restart()
+    assert call.machine.state.kept == [document]
