@@ -6,12 +6,13 @@ import asyncio
 import errno
 import gc
 import itertools
+from types import SimpleNamespace
 from typing import ClassVar
 
 import pytest
 
 from rafterd import GroupError
-from rafterd.objects import command, now, proxy, query, replicated, timer, undo, wake_at
+from rafterd.objects import command, copies, now, proxy, query, replicated, timer, undo, wake_at
 from rafterd.objects.machine import TICK
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import Account, Bank, BankWithClose, Replica, create
@@ -143,7 +144,9 @@ def test_success_copies_nothing_and_an_undo_takes_short_steps(monkeypatch):
     assert call(Bank.balance, "0") == 10
 
 
-def test_the_record_of_commands_is_bounded():
+def test_the_record_of_commands_is_bounded(monkeypatch):
+    # The bound grows with the time that a copy has taken.
+    monkeypatch.setattr(copies, "time", SimpleNamespace(perf_counter=lambda: 0.0))
     call = Replica(Bank)
     call.machine.apply([Bank.deposit.encode("a")])
     before = len(gc.get_objects())
