@@ -209,7 +209,7 @@ class Large:
 
     @command
     def spoil(self) -> None:
-        self.rows.append((1,))
+        self.rows.append((1,))  # type: ignore[arg-type]
 
     @query
     def size(self) -> int:
