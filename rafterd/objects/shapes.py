@@ -5,15 +5,17 @@ from __future__ import annotations
 import copy
 import functools
 from collections.abc import Iterator
+from datetime import datetime, time, timezone
 from itertools import islice, takewhile
 from typing import Annotated, Any, Final, Generic, TypeAlias, TypeVar, cast, get_type_hints
+from zoneinfo import ZoneInfo
 
 import msgspec
 import msgspec.inspect as kinds
 from msgspec import Meta
 
 from rafterd.objects.errors import InvalidArgument, UndecodableValue
-from rafterd.objects.records import field_names, is_frozen, is_record
+from rafterd.objects.records import field_names, is_frozen, is_record, set_attribute
 
 CODING_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 """What msgspec raises for a value that it cannot encode or decode."""
@@ -46,7 +48,23 @@ def _encode_model(value: Any) -> Any:
 
 
 def _decode_model(cls: Any, value: Any) -> Any:
-    return value if cls is object else cls.model_validate_json(value)
+    return value if cls is object else _with_plain_zones(cls.model_validate_json(value))
+
+
+def _with_plain_zones(value: Any) -> Any:
+    """Replace pydantic's time zones in a new model, since a snapshot could not restore them."""
+    cls = type(value)
+    if isinstance(value, datetime | time):
+        offset = None if isinstance(value.tzinfo, ZoneInfo | timezone) else value.utcoffset()
+        return value if offset is None else value.replace(tzinfo=timezone(offset))
+    if cls is dict:
+        return dict(map(_with_plain_zones, value.items()))
+    if cls in (list, tuple, set, frozenset):
+        return cls(map(_with_plain_zones, value))
+    if is_record(cls) or hasattr(cls, "model_validate_json"):
+        for name in field_names(cls) if is_record(cls) else [*vars(value)]:
+            set_attribute(value, name, _with_plain_zones(getattr(value, name)))
+    return value
 
 
 _encode_with_models: Final = msgspec.msgpack.Encoder(enc_hook=_encode_model).encode

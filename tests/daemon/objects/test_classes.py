@@ -6,6 +6,7 @@ import collections
 import logging
 import re
 from dataclasses import dataclass, field
+from datetime import datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, ClassVar
 
@@ -234,6 +235,38 @@ def test_models_are_arguments_and_results_but_no_state():
         Doubler.double.encode([Model("two")])
     with pytest.raises(TypeError, match="keep its data in a dataclass"):
         replicated(type("Keeper", (Doubler,), {"__annotations__": {"kept": list[Model]}}))
+
+
+class Offset(tzinfo):
+    """Stands for the class of the time zones that pydantic parses."""
+
+    def utcoffset(self, _moment):
+        return timedelta(hours=2)
+
+    def dst(self, _moment): ...
+
+    def tzname(self, _moment): ...
+
+
+class Booking(Model):
+    def __init__(self, size):
+        super().__init__(size)
+        self.times = {"start": [datetime(2030, 1, size, tzinfo=Offset())]}
+
+
+class Diary:
+    times: dict[str, list[datetime]] = {}
+
+    @command
+    def book(self, booking: Booking) -> None:
+        self.times = booking.times
+
+
+def test_a_time_from_a_model_can_be_kept_in_the_state():
+    call = Replica(Diary)
+    call(Diary.book, Booking(5))
+    call.restart()
+    assert call.machine.state.times["start"][0].isoformat() == "2030-01-05T00:00:00+02:00"
 
 
 def test_methods_must_be_plain_and_time_needs_a_group():
