@@ -12,7 +12,14 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 from rafter_core import Membership, ReadDropped
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.outcome import Status, status_of
-from rafterd.library.api.calls import PATIENCE_SECONDS_MAX, ByteBudget, Call, in_time, value_of
+from rafterd.library.api.calls import (
+    PATIENCE_SECONDS_MAX,
+    ByteBudget,
+    Call,
+    in_time,
+    result_before,
+    value_of,
+)
 from rafterd.library.api.config import NodeConfig, check_node_id, parse_address
 from rafterd.library.api.errors import (
     GroupError,
@@ -59,6 +66,7 @@ class GroupNode(Protocol):
     config: NodeConfig
     room: ByteBudget
     lives: Lives
+    creations: dict[int, asyncio.Task[None]]
 
     @property
     def runtime(self) -> Runtime:
@@ -192,6 +200,9 @@ class Group:
         if isinstance(machine, ThreadedMachine):
             async with in_time(timeout, NotExecuted("the machine has not answered in time")):
                 (answer,) = await machine.lookup_later(([[QUERY, packed]], 0))
+        elif machine.is_within_entry:
+            async with in_time(timeout, NotExecuted("the machine has not answered in time")):
+                answer = await _answer_after_entry(replica, machine, packed)
         else:
             answer = machine.answer(packed)
         result: Result = value_of(answer)
@@ -202,7 +213,7 @@ class Group:
     ) -> Result:
         """Wait until this replica's answer to `question` meets `condition`, and return the answer.
 
-        The machine is asked at once, then every two ticks if it has applied commands, so
+        The machine is asked at once, and again when it has applied commands, often several, so
         intermediate states can be missed. Without a replica that is a member, the leader is asked
         every two ticks. Raises NotExecuted after `timeout` seconds.
         """
@@ -217,13 +228,17 @@ class Group:
     async def _next_answer(self, question: object, seen: int, timeout: float) -> tuple[int, Result]:
         """Return the applied index and the local answer, once that index is not `seen`."""
         async with in_time(timeout, NotExecuted("the condition was not met in time")):
-            if seen >= 0:
-                await self._node.next_look()
             runtime = self._node.runtime
             while (replica := self._replica_if_any()) and not runtime.is_removed(self.number):
-                applied = replica.node.applied
-                if applied != seen and runtime.admission.is_current(replica):
-                    return applied, await self.read(question, stale=True, timeout=timeout)
+                if not runtime.admission.is_current(replica):
+                    await self._node.next_look()
+                    continue
+                machine = self._machine()
+                observer, topic = machine.observer, machine.topic_of(question)
+                if observer.has_news(topic, seen):
+                    return observer.applied, await self.read(question, stale=True, timeout=timeout)
+                await observer.wait(topic, seen)
+            if seen >= 0:
                 await self._node.next_look()
             return 0, await self.read(question, timeout=timeout)
 
@@ -238,18 +253,8 @@ class Group:
         self._node.check_loop()
         while True:
             term = await self._wait_elected()
-            running = asyncio.ensure_future(task(term))
-            watch = asyncio.ensure_future(self._wait_deposed(term))
-            try:
-                await asyncio.wait([running, watch], return_when=asyncio.FIRST_COMPLETED)
-                if running.done():
-                    return running.result()
-            finally:
-                running.cancel()
-                watch.cancel()
-                await asyncio.wait([running, watch])
-            if not running.cancelled():
-                running.result()  # raises if its cleanup failed
+            if results := await result_before(task(term), self._wait_deposed(term)):
+                return results[0]
 
     async def add(
         self, node: int, address: str, *, learner: bool = False, timeout: float = 60.0
@@ -463,6 +468,8 @@ class Group:
         call: Call | None = None
         try:
             async with asyncio.timeout(timeout):
+                while creation := self._node.creations.get(self.number):
+                    await asyncio.wait([creation])
                 while True:
                     await room.take(size_bytes)
                     until_seconds = loop.time() + PATIENCE_SECONDS_MAX
@@ -487,6 +494,9 @@ class Group:
         return self._outcome_at_timeout(call, is_write)
 
     def _outcome_at_timeout(self, call: Call | None, is_write: bool) -> Any:  # noqa: ANN401
+        if call is None and self.number in self._node.creations:
+            reason = self.status().warning or "waiting for all members to open the group"
+            raise NotExecuted(f"group {self.number} is not created yet: {reason}")
         if call is None:
             raise NotExecuted("no answer in time: too many commands wait")
         warning = ""
@@ -501,6 +511,21 @@ class Group:
         is_unknown = is_write and status_of(answer) is Status.UNKNOWN
         error = OutcomeUnknown if is_unknown else NotExecuted
         raise error(f"{reason}: {warning}" if warning else reason)
+
+
+async def _answer_after_entry(replica: Replica, machine: SessionMachine, packed: bytes) -> object:
+    answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+
+    def read() -> None:
+        if answer.done():
+            return
+        if replica.is_condemned or machine.is_within_entry:
+            answer.set_exception(GroupFailed(f"group {replica.group}: the replica has stopped"))
+        else:
+            answer.set_result(machine.answer(packed))
+
+    replica.call_between_entries(read)
+    return await answer
 
 
 def check_command(command: bytes) -> bytes:
