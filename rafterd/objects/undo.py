@@ -64,6 +64,8 @@ class Journal:
         """Revert the changes that were not recorded. Raises if a recorded call now fails."""
         assert self._checkpoint is not None, "it was ready"
         state = self._state
+        for name in [*attributes_of(state)]:  # so that there are never three copies
+            set_attribute(state, name, None)
         attributes = yield from Copier().copy((yield from self._checkpoint.finish()))
         for name in attributes_of(state).keys() - attributes.keys():
             object.__delattr__(state, name)
