@@ -23,7 +23,8 @@ def test_no_job_needs_a_retired_runner() -> None:
 
 def test_a_release_waits_for_the_tests_and_builds_in_a_manylinux_image() -> None:
     jobs = yaml.safe_load((WORKFLOWS / "release.yml").read_text())["jobs"]
-    assert jobs[jobs["assets"]["needs"]]["uses"] == "./.github/workflows/ci.yml"
+    wheels = jobs[jobs["assets"]["needs"]]
+    assert jobs[wheels["needs"]]["uses"] == "./.github/workflows/ci.yml"
     assert "workflow_call:" in (WORKFLOWS / "ci.yml").read_text()
-    (build,) = [step["run"] for step in jobs["assets"]["steps"] if "dist.sh" in step.get("run", "")]
+    (build,) = [step["run"] for step in wheels["steps"] if "dist.sh" in step.get("run", "")]
     assert "quay.io/pypa/manylinux" in build
