@@ -20,7 +20,9 @@ def describe(error: ssl.SSLError) -> str:
     _, is_alert, alert = reason.partition("_ALERT_")
     if is_alert:
         return f"refused by the peer: TLS alert {_words(alert)}"
-    if reason in ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE"):
+    if "record layer failure" in _words(reason):  # all that OpenSSL 3.2 and later say of either
+        return "the peer does not speak TLS here, or its data was changed (record layer failure)"
+    if reason in ("WRONG_VERSION_NUMBER", "HTTP_REQUEST"):
         return f"the peer does not speak TLS here ({_words(reason)})"
     return f"TLS: {_words(reason)}"
 
@@ -36,12 +38,20 @@ class TlsSession:
     peer.
     """
 
-    __slots__ = ("_incoming", "_object", "_outgoing", "is_closed_by_peer", "is_secure")
+    __slots__ = (
+        "_certificate",
+        "_incoming",
+        "_object",
+        "_outgoing",
+        "is_closed_by_peer",
+        "is_secure",
+    )
 
     def __init__(self, context: ssl.SSLContext, *, is_server: bool) -> None:
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._object = context.wrap_bio(self._incoming, self._outgoing, server_side=is_server)
+        self._certificate: dict[str, Any] | None = None
         self.is_secure = False
         """Whether the handshake is done; then `peer_certificate` has a result."""
         self.is_closed_by_peer = False
@@ -99,7 +109,7 @@ class TlsSession:
 
     def peer_certificate(self) -> dict[str, Any] | None:
         """Return the verified certificate of the peer as `ssl` decodes it, None without one."""
-        return self._object.getpeercert() if self.is_secure else None
+        return self._certificate
 
     def version(self) -> str | None:
         """Return the negotiated version of TLS."""
@@ -111,3 +121,4 @@ class TlsSession:
         except ssl.SSLWantReadError:
             return
         self.is_secure = True
+        self._certificate = self._object.getpeercert()  # after an alert, this would raise

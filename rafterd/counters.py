@@ -118,7 +118,7 @@ class Counter(engine.Counter):
         "Memory growth of the process since startup, excluding mapped files."
     )
     MEMORY_USED_BYTES = counter(
-        "Memory in use, without that of clients; node.maxmemory limits the sum over all shards."
+        "Memory of the data and the cached log; node.maxmemory limits the sum over all shards."
     )
     MEMORY_DATA_BYTES = counter()
     MEMORY_CLAIMED_BYTES = counter()
@@ -187,6 +187,13 @@ class Counter(engine.Counter):
         divisor=1000,
         join=_first,
     )
+    LAST_DRILL_MS = counter(
+        "Unix time of the last restore drill that passed; 0 if none is recorded.",
+        "last_drill_timestamp_seconds",
+        divisor=1000,
+        join=_first,
+    )
+    DRILL_FAILED = counter("1 if the last recorded restore drill failed.", join=_first)
     ARCHIVE_NEWEST_MS = counter()
     """The Unix time from which the age of the most recent archive counts; 0 without any."""
     ARCHIVE_DUE_MS = counter()
@@ -200,6 +207,16 @@ class Counter(engine.Counter):
     NODES_DOWN = counter("Nodes of the cluster that are not connected to this one.", join=_first)
     GROUPS_UNDERREPLICATED = counter(
         "Data groups with a replica that is missing, unreachable or being rebuilt.", join=_first
+    )
+    NODE_REDUNDANCY_LOST = counter(
+        "1 if the loss of one node would cost a quorum, although every data group is to have at"
+        " least three replicas.",
+        join=_first,
+    )
+    ZONE_REDUNDANCY_LOST = counter(
+        "1 if the loss of one zone would cost a quorum, although the data groups are placed to"
+        " survive it.",
+        join=_first,
     )
     FORMER_PEER = counter()
     """Shard 0: a node that has called as a member, although this cluster has never grown."""
@@ -217,6 +234,10 @@ class GroupCounter(engine.GroupCounter):
     EXPIRES_OF_DATABASE = counter(width=DATABASES)
     """The same for the keys with an expiry time."""
     DATA_BYTES = counter()
+    APPLIED_EARLIER = counter()
+    """The applied index some seconds ago: see `rafterd.serving.usable_replicas`."""
+    IS_CATCHING_UP = counter()
+    """1 from the start of the shard until the replica first does not lag."""
     MIGRATION_PERCENT = counter()
     """The progress of a slot migration, at the leader of its source; otherwise 0."""
 

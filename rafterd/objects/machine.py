@@ -274,7 +274,15 @@ class ObjectMachine:
 
     def _agree(self, agreement: Agreement) -> Steps[None]:
         terms, progress = self._terms, self._progress
-        agreed, is_exact = terms.version_for(agreement), agreement.rules is not None
+        try:
+            agreed, is_exact = terms.version_for(agreement), agreement.rules is not None
+        except VersionError:
+            is_next = terms.active is not None and agreement.version == terms.active.number + 1
+            is_upgrade = is_next and agreement.version in terms.versions
+            if not is_upgrade or self._journal is None or progress.is_unsettled:
+                raise
+            self._postpone_upgrade()  # its types were edited, as `upgrade` may be
+            return
         if progress.is_unsettled and agreed is not terms.active:
             terms.adopt(agreement, (), terms.count)  # this explains an edit
             raise VersionError(
@@ -285,23 +293,39 @@ class ObjectMachine:
         if (rules := agreement.rules) and terms.rules and rules.program != terms.rules.program:
             progress.outcomes = 0  # a harmless edit may replay a failed call without failing
         if agreed is terms.active:
-            had_rules = terms.rules is not None
-            terms.adopt(agreement, terms.used, terms.count + 1)
-            if not had_rules:
-                self._begin(self.state)
+            yield from self._amend(agreed, agreement)
             return
         if terms.active is None:
             state = self._run(agreed.new, is_exact)
         elif self._journal is None:
             state = self._run(agreed.upgraded, self.state, is_exact)
         elif (state := (yield from self._upgraded(agreed, agreement, self._journal))) is None:
-            progress.upgrade_failures += 1
-            progress.upgrade_seconds = self._clock.now + _pause_seconds(progress.upgrade_failures)
-            terms.count += 1
+            self._postpone_upgrade()
             return
         terms.adopt(agreement, (), terms.count + 1)
         progress.upgrade_failures, progress.upgrade_seconds = 0, 0.0
         self._begin(state)
+
+    def _amend(self, active: Version, agreement: Agreement) -> Steps[None]:
+        """Put an agreement in force within a version. Added attributes get their values here."""
+        terms, journal = self._terms, self._journal
+        had_rules, added = terms.rules is not None, agreement.layout.keys() - terms.layout.keys()
+        if added and journal is not None and not journal.is_ready:
+            yield from journal.prepare()  # a snapshot may still be copying the state
+        terms.adopt(agreement, terms.used, terms.count + 1)
+        if added:
+            initial = self._run(active.new, True)
+            for name in added:
+                setattr(self.state, name, getattr(initial, name))
+        if added or not had_rules:
+            self._begin(self.state)
+
+    def _postpone_upgrade(self) -> None:
+        progress = self._progress
+        progress.is_unsettled = True
+        progress.upgrade_failures += 1
+        progress.upgrade_seconds = self._clock.now + _pause_seconds(progress.upgrade_failures)
+        self._terms.count += 1
 
     def _upgraded(self, agreed: Version, agreement: Agreement, journal: Journal) -> Steps[Any]:
         """Return the state of the next version, or None if `upgrade` has failed.
@@ -352,7 +376,8 @@ class ObjectMachine:
             return StateCapture(self._header(), fields, None, None)
         active.check_attributes(self.state)
         if journal is not None:
-            return StateCapture(self._header(), fields, journal.freeze(), Comparer())
+            frozen = journal.freeze()
+            return StateCapture(self._header(), fields, frozen, Comparer(shared=frozen.shared))
         flat = [name for name, field in fields.items() if field.is_flat and active.is_ready_type]
         self._captured = self._captured or Checkpoint(self.state, flat)
         return StateCapture(self._header(), fields, self._captured, None)
@@ -397,7 +422,7 @@ class ObjectMachine:
         fields = self._fields()
         values = {name: getattr(self.state, name) for name in fields}
         try:
-            canonical(values, set())
+            canonical(values, set() if self._journal is None else None)
         except ValueError as error:
             raise ValueError(f"{error}, and a snapshot would separate them: copy it") from None
         if self._terms.active is not None:

@@ -40,6 +40,8 @@ from rafterd.serving.front import ClientFront
 from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.listeners import ClientListeners
 from rafterd.serving.node_status import StatusGatherer
+from rafterd.serving.replica_watch import ReplicaWatch
+from rafterd.shard.address_space import AddressSpace
 from rafterd.shard.backups import ShardBackups
 from rafterd.shard.data_groups import DataGroups, log_script
 from rafterd.shard.draining import ShardDrain
@@ -87,9 +89,8 @@ class ShardServices:
         make_host: Callable[..., KvHost] = KvHost,
     ) -> None:
         """Recover the log and build the services. Raises StorageError and OSError."""
-        self._boot = boot
+        self._boot, self._loop = boot, loop
         self._config = config = boot.config
-        self._loop = loop
         self._shared = shared = boot.shared
         self._counters = counters = shared.counter_words(boot.shard)
         self._map: ShardMap
@@ -118,9 +119,10 @@ class ShardServices:
         # Not the slices of the engine: many client commands must not delay the groups.
         slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
         self._status = self._make_status(slices)
+        self._replica_watch = ReplicaWatch(boot.shard, self._status, self.engine.replicas)
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
-        seed = config.node.id << 16 | boot.shard
-        self._evictor = Evictor(self.host, self._counters, seed, config.node.idle_time_keys_max)
+        self._evictor = self._make_evictor()
+        self._address_space = self._make_address_space()
         self._memory = memory = self._make_memory()
         self._group_metrics = GroupMetrics(engine=self.engine, counters=counters, memory=memory)
         self._messages = self._make_messages(slices)
@@ -155,13 +157,14 @@ class ShardServices:
         services = (
             self._status, self._leader_exchange, self._load_exchange, self._memory, self._settings,
             self._sentinel, self.checker, self._sharding.survey, self.front.watch,
-            self.backups.requests,
+            self.backups.requests, self._address_space,
         )  # fmt: skip
         self.host.admin.add(*(service.handlers for service in services if service is not None))
         self.front.watch.answers[BEGIN_SAVE] = self.backups.saves.begin
 
     def _open_group(self, group: int, own_id: int) -> None:
         if group != SYSTEM_GROUP:
+            self._replica_watch.expect(group)
             self._data_groups.open(group, own_id)
             return
         initial = initial_membership(self._config, SYSTEM_GROUP)
@@ -186,6 +189,11 @@ class ShardServices:
         if self._boot.shard == 0:
             found[SYSTEM_GROUP] = initial_membership(config, SYSTEM_GROUP).nodes
         return found
+
+    def _make_evictor(self) -> Evictor:
+        node = self._config.node
+        seed = node.id << 16 | self._boot.shard
+        return Evictor(self.host, self._counters, seed, node.idle_time_keys_max)
 
     def _make_leader_exchange(self) -> LeaderExchange:
         return LeaderExchange(self._shared, self.exchanger, self.engine.schedule)
@@ -280,7 +288,7 @@ class ShardServices:
     def _make_front(self, slices: Slices) -> ClientFront:
         host = self.host
         host.rerouter.listeners.append(self._table_changed)
-        return ClientFront(
+        front = ClientFront(
             config=self._config,
             places=self.places,
             shard=self._boot.shard,
@@ -310,6 +318,8 @@ class ShardServices:
             now_seconds=self._loop.time,
             call_later=self._loop.call_later,
         )
+        front.limits = front.limits._replace(fits=self._address_space.may_receive)
+        return front
 
     def _make_data_groups(self) -> DataGroups:
         self.front.coordinator.environment.buggify = self.host.buggify
@@ -340,6 +350,7 @@ class ShardServices:
             loop=self._loop,
         )
         self._map.node_requests.record_backup = settings.record_backup
+        self._map.node_requests.record_drill = settings.record_drill
         self._map.node_requests.change_archive = settings.change_archive
         self._status.archives = settings.archives.rows
         self.backups.log.positions = settings.archives.positions
@@ -349,6 +360,21 @@ class ShardServices:
         if zones_in(text) != self.places.leader_zones:
             self.places.leader_zones = zones_in(text)
             self.host.leadership.use_ranks(self.places.leader_rank)
+
+    def _make_address_space(self) -> AddressSpace:
+        space = AddressSpace(
+            node=self._config.node.id,
+            shard=self._boot.shard,
+            shared=self._shared,
+            services=self.host.services,
+            members=self.places.members,
+            links=self.exchanger,
+            registry=self.host.registry,
+            schedule=self.engine.schedule,
+            now_seconds=self._loop.time,
+        )
+        self.host.inbound.has_memory = space.may_decode
+        return space
 
     def _make_memory(self) -> ShardMemory:
         config = self._config
@@ -363,6 +389,7 @@ class ShardServices:
             shard_counts=self.host.registry,
             shrink_tails=self.host.store.shrink_tails,
             evictor=self._evictor,
+            may_propose=self._address_space.may_propose,
             now_seconds=self._loop.time,
         )
 
@@ -548,10 +575,12 @@ class ShardServices:
         self._evictor.poll(self.front.settings, self._shared.feature_level, self._loop.time())
         self.host.measure_feeds(self._config.node.maxmemory_bytes)
         self._memory.publish()
+        self._address_space.report()
         self.host.trim_feeds(self._config.node.maxmemory_bytes)
         if self._evictor.is_on and self._memory.ask_for_space(self.engine.replicas.values()):
             self.engine.schedule()
         self.host.publish()
+        self._replica_watch.tick()
         if self.host.groups.is_replayed():
             self.expiration.release_sleeping()
         self._counters[Counter.GROUPS_ASLEEP] = len(self.engine.replicas) - len(self.engine.active)
@@ -564,6 +593,7 @@ class ShardServices:
         """Publish the state of links, and do the regular work of the host. Called once a second."""
         publish_peers(self._shared, self._boot.shard, self.exchanger)
         self._map.housekeep()
+        self._replica_watch.housekeep()
         if self._boot.shard == 0:
             self._status.publish_if_requested()
             present = self.exchanger.present_hellos()

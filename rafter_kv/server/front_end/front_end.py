@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from mypy_extensions import mypyc_attr
@@ -25,8 +25,6 @@ from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatis
 from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, WatchSettings
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from rafter_core.slices import Slices
     from rafter_kv.data.commands.scan_walks import ScanWalks
     from rafter_kv.password import Password
@@ -74,6 +72,7 @@ class ClientLimits(NamedTuple):
     subscriber_bytes_max: int = 32 * 1024 * 1024
     orders_across_groups: bool = True
     announced_mode: str = "cluster"
+    fits: Callable[[int, int], bool] | None = None  # see `ParserLimits`
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -292,6 +291,7 @@ class ClientRegistry:
         "connections_max",
         "connections_total",
         "is_shut_out",
+        "kept_users",
         "memory",
         "pause",
         "protocol_errors_total",
@@ -318,6 +318,8 @@ class ClientRegistry:
         self.memory = ClientMemory()
         self.users: Mapping[bytes, User] = {}
         """By name, with `default` unless that is EVERYTHING with `FrontEnd.password`."""
+        self.kept_users: Mapping[bytes, User] = {}
+        """The `users` before the last change, if that kept the connections of changed users."""
         self.user_list = UserList()
         self.sentinel = SentinelView()
         self.awaits_users = False
@@ -343,7 +345,7 @@ class ClientRegistry:
         With `keeps_changed`, a connection of a changed user continues with the new permissions,
         unless these forbid one of its subscriptions or its MONITOR.
         """
-        self.users = users
+        self.kept_users, self.users = self.users if keeps_changed else {}, users
         for connection in [*self.connections.values()]:
             before = connection.user
             user = users.get(before.name)

@@ -6,6 +6,7 @@ import collections
 import logging
 import re
 from dataclasses import dataclass, field
+from datetime import datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, ClassVar
 
@@ -92,7 +93,6 @@ class Loose:
         ("extra", {"a": (1, 2)}),
         ("extra", collections.OrderedDict()),
         ("extra", {"a": collections.defaultdict(lambda: 1)}),
-        ("lists", [[1]] * 2),
         ("other", 1),
     ],
 )
@@ -103,8 +103,11 @@ def test_no_snapshot_is_taken_of_a_state_that_it_would_lose_or_change(name, valu
         restored(machine, Loose)
 
 
-def test_the_simulator_is_told_of_an_object_in_two_places():
+def test_the_simulator_is_told_of_an_object_in_two_places_only_if_a_snapshot_separates_it():
     machine = Replica(Loose).machine
+    machine.state.lists = [[1]] * 2
+    machine.comparable()
+    machine = Replica(Loose, beside_old_release=True).machine
     machine.state.lists = [[1]] * 2
     with pytest.raises(ValueError, match="two places"):
         machine.comparable()
@@ -116,12 +119,21 @@ def test_a_wrong_result_says_that_the_command_was_executed(is_encodable):
         Replica(Loose)(Loose.odd, is_encodable)
 
 
+def pay_owner(self) -> None:
+    self.owner.balance += 1
+
+
+def tag_owner(self) -> None:
+    self.owner.tags.add("new")
+
+
 @pytest.mark.parametrize(
     ("body", "message"),
     [
         ({"total": 0}, "total is not declared"),
         ({"waiting": collections.deque()}, "waiting is not declared"),
-        ({"owner": Account(0, set())}, "owner is not declared"),
+        ({"owner": Account(0, set()), "pay": command(pay_owner)}, "owner is not declared"),
+        ({"owner": Account(0, set()), "tag": command(tag_owner)}, "owner is not declared"),
         ({"__init__": lambda self: setattr(self, "cache", {})}, "cache is not declared"),
         ({"__annotations__": {"total": int}}, "no initial value"),
         ({"__annotations__": {"line": collections.deque[int]}}, "line cannot be encoded"),
@@ -132,6 +144,25 @@ def test_a_wrong_result_says_that_the_command_was_executed(is_encodable):
 def test_a_class_that_cannot_be_replicated_is_refused_at_once(body, message):
     with pytest.raises(TypeError, match=message):
         replicated(type("Faulty", (Bank,), body))
+
+
+def test_an_undeclared_record_is_a_constant_until_it_changes():
+    class Shop:
+        terms = Account(3, set())
+        rates = collections.ChainMap({"a": 2})
+        total: int = 0
+
+        @command
+        def sell(self, name: str) -> int:
+            self.total += self.terms.balance * self.rates.get(name, 1)
+            return self.total
+
+    call = Replica(Shop)
+    call.restart()
+    assert call(Shop.sell, "a") == 6
+    Shop.terms.tags.add("changed")
+    with pytest.raises(TypeError, match=r"Shop\.terms is not declared"):
+        call.restart()
 
 
 def test_a_class_may_have_a_logger_and_a_pattern():
@@ -204,6 +235,38 @@ def test_models_are_arguments_and_results_but_no_state():
         Doubler.double.encode([Model("two")])
     with pytest.raises(TypeError, match="keep its data in a dataclass"):
         replicated(type("Keeper", (Doubler,), {"__annotations__": {"kept": list[Model]}}))
+
+
+class Offset(tzinfo):
+    """Stands for the class of the time zones that pydantic parses."""
+
+    def utcoffset(self, _moment):
+        return timedelta(hours=2)
+
+    def dst(self, _moment): ...
+
+    def tzname(self, _moment): ...
+
+
+class Booking(Model):
+    def __init__(self, size):
+        super().__init__(size)
+        self.times = {"start": [datetime(2030, 1, size, tzinfo=Offset())]}
+
+
+class Diary:
+    times: dict[str, list[datetime]] = {}
+
+    @command
+    def book(self, booking: Booking) -> None:
+        self.times = booking.times
+
+
+def test_a_time_from_a_model_can_be_kept_in_the_state():
+    call = Replica(Diary)
+    call(Diary.book, Booking(5))
+    call.restart()
+    assert call.machine.state.times["start"][0].isoformat() == "2030-01-05T00:00:00+02:00"
 
 
 def test_methods_must_be_plain_and_time_needs_a_group():

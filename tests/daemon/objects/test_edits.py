@@ -6,12 +6,15 @@ import sys
 
 import pytest
 
+from rafter_core import Membership
 from rafterd import GroupFailed
 from rafterd.objects import Unsupported, proxy, replicated
 from rafterd.objects.agreements import VersionError
 from rafterd.objects.classes import version_of
+from rafterd.objects.machine import TICK
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import PRELUDE, Replica, create, module_of
+from tests.support.waiting import until
 
 TILL = """
 import functools
@@ -232,7 +235,7 @@ def test_a_lazy_global_is_not_evaluated(edited):
 
 
 def test_the_stored_hashes_of_code_do_not_change(edited):
-    assert version_of(edited()).code_hash == "0838830d"
+    assert version_of(edited()).code_hash == "095c38c0"
 
 
 @pytest.mark.slow
@@ -257,3 +260,99 @@ async def test_an_edited_node_refuses_to_open_the_group(nodes, edited):
     await nodes.stop(1)
     (group,) = await create(nodes, replicated(cls), (1,))
     assert await proxy(cls, group, timeout=30).current() == 198
+
+
+@with_nodes
+async def test_an_edit_is_explained_and_harms_no_snapshot_once_the_log_is_compacted(nodes, edited):
+    cls = edited()
+    (group,) = await create(nodes, replicated(cls), (1,))
+    for _ in range(3):
+        await proxy(cls, group, timeout=30).pay(100)
+        await group.snapshot()
+    log = nodes[1].runtime.host.store.group_log(1, Membership((1,)))
+    await until(lambda: log.first_index() > 1)
+    await group.propose(TICK, timeout=30)  # syncs the compaction
+    await nodes.stop(1)
+    with pytest.raises(GroupFailed, match=r"^group 1: Till was edited in `FEE`"):
+        await create(nodes, replicated(edited(("FEE = 1", "FEE = 5"))), (1,))
+    group = await nodes[1].create_group(1, replicated(cls))
+    assert await proxy(cls, group, timeout=30).current() == 297
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "part"),
+    [
+        ("    def total", "    def __post_init__(self): self.amount += 1\n    def total", "Entry"),
+        ("BONUS = 0", "BONUS = 0\n    def __init__(self): self.total = 5", "self"),
+    ],
+)
+def test_a_special_method_cannot_be_added_or_removed(till, edited, old, new, part):
+    other = Replica(edited((old, new)))
+    other(other.cls.pay, 1)
+    for call, cls in (till, other.cls), (other, till.cls):
+        with pytest.raises(VersionError, match=rf"edited in `{part}\.__\*__`"):
+            call.replay(cls)
+
+
+@pytest.mark.parametrize(
+    ("lines", "fee"),
+    [
+        ("fee = functools.partial(rounded, {})", "fee()"),
+        ("def make(n): return lambda: n\nfee = make({})", "fee()"),
+        ("FEES = dict()\nFEES['all'] = {}", "FEES['all']"),
+    ],
+)
+def test_values_count_that_a_module_binds_or_stores_later(edited, lines, fee):
+    def with_fee(amount):
+        return edited(("@dataclass", f"{lines.format(amount)}\n@dataclass"), ("- FEE", f"- {fee}"))
+
+    call = Replica(with_fee(1))
+    assert call(call.cls.pay, 100) == 99
+    with pytest.raises(VersionError, match="edited in"):
+        call.replay(with_fee(5))
+
+
+def test_a_query_is_free_although_a_field_of_a_record_has_its_name(edited):
+    names = ("def get", "def amount"), ("append(entry)", "append(Entry(entry.amount))")
+    call = Replica(edited(*names))
+    call(call.cls.pay, 1)
+    call(call.cls.add, {"amount": 1})
+    call.replay(edited(*names, ("in all", "so far")))
+
+
+def test_a_version_whose_upgrade_raises_can_get_other_types(till, edited):
+    def next_with(annotation):
+        text = f"""self.entries.clear()
+@version(2, previous=Till)
+class Next(Till):
+    half: {annotation} = 0
+    def upgrade(self, old):
+        self.half = old.total / 2
+"""
+        return edited(("self.entries.clear()", text), name="Next")
+
+    till.replay(next_with("int"))
+    till.settle()
+    assert till.machine.query("version") == 1
+    till.replay(next_with("float"))
+    till.now += 1
+    till.settle()
+    assert (till.machine.query("version"), till(till.cls.pay, 2)) == (2, 100)
+    with pytest.raises(VersionError, match="`half` is float in version 2"):
+        till.replay(next_with("int"))
+
+
+def test_an_added_attribute_begins_alike_after_a_replay_and_after_a_snapshot(edited):
+    call = Replica(edited(), beside_old_release=True)
+    call.settle()
+    call(call.cls.pay, 100)
+    new = edited(
+        ("import functools", "import collections, functools"),
+        ("total: int = 0", "total: int = 0\n    seen: dict[int, int] = collections.Counter()"),
+        ("self.entries.append(entry)", "self.seen[entry.amount] += 1"),
+    )
+    for restart in (call.restart, call.replay):
+        restart(new)
+        call.settle()
+        call(new.add, {"amount": 7})
+    assert call.machine.state.seen == {7: 2}
