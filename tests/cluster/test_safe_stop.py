@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from rafter_kv.client.cluster_status import ClusterStatus
 from rafter_kv.tools.cli.quorum import groups_that_need
 from tests.cluster.kit import HOST, running_cluster
@@ -43,3 +45,33 @@ def test_a_replica_counts_once_it_has_caught_up() -> None:
     assert groups_that_need(3, status(50, 99, 99), earlier) == [1]
     assert groups_that_need(1, status(50, 99, 99), earlier) == []
     assert groups_that_need(3, status(95, 99, 99), earlier) == []
+
+
+@pytest.mark.parametrize(
+    ("planned", "voters", "up", "needing"),
+    [
+        ([1, 2, 3], [1, 2], [1, 2], [0, 1]),  # node 3 is being replaced
+        ([1, 2, 3], [1, 2], [1, 2, 3], [0, 1]),  # its successor is a learner
+        ([1, 2, 3], [1, 2], [1], [0, 1]),  # node 2 pauses meanwhile
+        ([1, 2, 3], [1], [1, 2], [0, 1]),  # the others join a recovered node
+        ([1, 2, 3], [1], [1], []),  # a recovered node is alone
+        ([1, 2], [1, 2], [1, 2], []),
+    ],
+)
+def test_a_group_that_is_short_of_voters_needs_those_that_it_has(
+    planned: list[int], voters: list[int], up: list[int], needing: list[int]
+) -> None:
+    usable = [node for node in voters if node in up]
+    replicas = [{"node": node, "state": "serving"} for node in up]
+    group = {"group": 1, "members": planned, "voters": voters, "usable": usable}
+    status = ClusterStatus(
+        [
+            {"id": node, "state": "up" if node in up else "unreachable"}
+            | ({"incarnation": "0a"} if node in voters else {"replacing": "joining"})
+            for node in planned
+        ],
+        [],
+        [group | {"replicas": replicas}],
+        {"system_voters": voters, "system_usable": usable},
+    )
+    assert groups_that_need(1, status, status) == needing

@@ -77,7 +77,7 @@ def token(settings: Settings, number: int) -> None:
 def wait_safe_to_stop(settings: Settings, name: str) -> None:
     """Wait until a node can stop without costing a quorum.
 
-    HOST is the host of its peer address. Groups with fewer than three voters are ignored, and so
+    HOST is the host of its peer address. Groups with fewer than three replicas are ignored, and so
     are those that have had no quorum for 20 s although the node is up. Nothing is reserved, so stop
     one node at a time.
     """

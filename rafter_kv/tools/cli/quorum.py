@@ -56,7 +56,8 @@ def groups_that_need(node: int, status: ClusterStatus, earlier: ClusterStatus) -
     """Return the groups whose other usable replicas are no quorum, as far as a status shows.
 
     These must also have stored the entries that were committed in the `earlier` status. Groups
-    with fewer than three voters are left out, since they can never spare one.
+    that are planned with fewer than three replicas are left out, since they can never spare one.
+    So is a sole voter while no other node of its group is up, as after a recovery.
     """
     committed = {
         group.get("group"): max(
@@ -79,11 +80,17 @@ def groups_that_need(node: int, status: ClusterStatus, earlier: ClusterStatus) -
     else:  # an earlier version, which does not say which replicas vote
         replacing = {number_of(row.get("id")) for row in status.nodes if row.get("replacing")}
         current |= {group.get("group"): set() for group in status.groups if group.get("moving")}
+    up = {number_of(row.get("id")) for row in status.nodes if cell_text(row.get("state")) == "up"}
+    planned = {group.get("group"): {*members_of(group)} for group in status.groups}
+    joined = [row for row in status.nodes if row.get("incarnation") or row.get("replacing")]
+    planned[0] = up | {number_of(row.get("id")) for row in joined}
     needing = []
     for each in _all_groups(status):
         usable = (each.healthy & current.get(each.group, each.healthy)) - replacing
-        can_spare = len(each.members) >= 3 and node in each.members
-        if can_spare and each._replace(healthy=usable).lacks_quorum(node):
+        # A replica that is being replaced or rebuilt has no vote for a while.
+        expected = each.members | planned[each.group]
+        can_spare = len(expected) >= 3 and len(each.members | (expected & up)) > 1
+        if can_spare and node in each.members and each._replace(healthy=usable).lacks_quorum(node):
             needing.append(each.group)
     return needing
 
