@@ -10,7 +10,12 @@ from typing import Final, NamedTuple, NoReturn
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, Unavailable
-from rafter_kv.tools.backup.archive_folder import ArchiveFolder, is_archive_name, request_name
+from rafter_kv.tools.backup.archive_folder import (
+    ArchiveFolder,
+    is_archive_name,
+    moment_in,
+    request_name,
+)
 from rafter_kv.tools.backup.archive_lease import ArchiveLease, NotHolder
 from rafter_kv.tools.backup.archive_owner import ForeignArchive, check_owner
 from rafter_kv.tools.backup.archive_source import ArchiveSource
@@ -28,6 +33,8 @@ _REMOVALS_MIN: Final = 8
 _FILES_PER_STEP: Final = 1000
 """A larger folder is listed less often than at each step. S3 lists this many in a request."""
 _UNCHECKED_STEPS_MAX: Final = 30
+_COPIES_PER_CHECK: Final = 4
+"""The copies of this many groups are opened at each check of the folder, in turns."""
 
 
 class Schedule(NamedTuple):
@@ -152,7 +159,7 @@ class ArchiveService:
             self._tell(change)
             return False
         try:
-            archiver.check_copy()
+            archiver.check_copy(_COPIES_PER_CHECK)
         except BackupError:
             return False
         return True
@@ -172,8 +179,11 @@ class ArchiveService:
             keep_log=lambda positions: lease.renew(positions=positions),
             takes_over=takes_over,
         )
+        allowed_ms = moment_in(lease.last_file) or 0
         if archiver.damage or not folder.chunks:
             lease.withdraw(archiver.damage)
+        elif ".log" in lease.last_file and allowed_ms > folder.newest_chunk_ms:
+            lease.renew(folder.newest_chunk_ms)  # the one that was reported may be lost
         return folder, archiver
 
 

@@ -100,6 +100,7 @@ class Archiver:
         self._quiet: dict[int, int] = {}
         self._has_more = False
         self._must_copy = takes_over
+        self._checked_files = 0
         self._last_mark = b""
         self._users_digest = b""
         self._settings: dict[str, str] | None = None
@@ -186,13 +187,19 @@ class Archiver:
             raise BackupError("files that the newest restore point needs are missing or changed")
         self.check_copy()
 
-    def check_copy(self) -> None:
-        """Raise BackupError if the full copy in use cannot be opened, as in cold storage."""
+    def check_copy(self, files_max: int | None = None) -> None:
+        """Raise BackupError if the full copy in use cannot be opened, as in cold storage.
+
+        With `files_max`, only so many of its files are opened, and the next call continues.
+        """
         folder = self._folder
         for copies_ms in folder.copies_before(folder.newest_chunk_ms)[:1]:
-            with folder.reading(min(folder.copies[copies_ms].values())) as file:
-                if ArchiveReader(file, CopyHeader).header.history != self._history:
-                    raise BackupError("it belongs to another cluster")
+            names = sorted(folder.copies[copies_ms].values())
+            for _ in names[:files_max]:
+                self._checked_files += 1
+                with folder.reading(names[self._checked_files % len(names)]) as file:
+                    if ArchiveReader(file, CopyHeader).header.history != self._history:
+                        raise BackupError("it belongs to another cluster")
 
     def _take_copy(self, name: str) -> None:
         with self._folder.reading(name) as file:

@@ -301,6 +301,39 @@ def test_a_copy_in_cold_storage_is_replaced_and_blocks_neither_restore_nor_reten
         restored(bench.directory, first_ms)
 
 
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_the_copy_of_any_one_group_in_cold_storage_is_replaced(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch, is_restarted: bool
+) -> None:
+    archiver, read = bench.archiver(), LocalFolder.read
+    archiver.step()
+    cold = max(bench.directory.glob("*.copy")).name  # lifecycle rules leave small objects alone
+    monkeypatch.setattr(
+        LocalFolder, "read", lambda store, name: deny() if name == cold else read(store, name)
+    )
+    if is_restarted:
+        bench.expire()
+        archiver = bench.archiver()
+    bench.cluster.write(1, b"INCR n")
+    archiver.step()
+    assert restored(bench.directory) == bench.cluster.expected(names_of_marks(bench.cluster)[-1])
+    assert cold in bench.told[0]
+
+
+def test_the_restore_point_goes_back_while_the_newest_log_chunk_is_lost(bench: Bench) -> None:
+    archiver = bench.archiver()
+    for _ in range(2):
+        bench.cluster.now_ms += 1000
+        bench.cluster.write(1, b"INCR n")
+        archiver.step()
+    max(bench.directory.glob("*.log")).unlink()
+    bench.cluster.refusals = [b"-ERR the log cannot be read\r\n"]
+    with pytest.raises(ServerError):
+        archiver.step()
+    (row,) = bench.cluster.archives.rows()
+    assert row[b"restorable_ms"] == opened(bench.directory).newest_chunk_ms
+
+
 def test_the_active_archiver_takes_one_full_copy_on_request(bench: Bench) -> None:
     archiver = bench.archiver()
     archiver.step()
