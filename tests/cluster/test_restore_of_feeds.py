@@ -42,3 +42,27 @@ def test_the_stream_gives_way_to_the_keys(tmp_path: Path) -> None:
             assert client.xrevrange("changes", count=1) == newest
             client.set("key:0", "new")
             wait_for(lambda: client.xrevrange("changes", count=1) != newest, "the feed runs")
+
+
+def test_a_stream_with_noevict_is_restored_whole_or_the_restore_fails(tmp_path: Path) -> None:
+    backup = str(tmp_path / "backup")
+    with running_cluster(tmp_path, 1, groups=1) as cluster:
+        client: Any = connect(cluster[1].client_port)
+        with closing(client):
+            client.execute_command("RAFTER.FEED", "CREATE", "outbox", "VALUES", "NOEVICT")
+            pipeline = client.pipeline(transaction=False)
+            for number in range(CHANGES):
+                pipeline.set(f"key:{number % KEYS}", os.urandom(20_000))
+            pipeline.execute()
+            wait_for(lambda: client.xlen("outbox") == CHANGES, "the changes are delivered")
+            assert cli(cluster, "backup", backup).returncode == 0
+            client.execute_command("RAFTER.FEED", "DROP", "outbox")
+            client.flushall()
+            client.config_set("maxmemory", "6mb")
+
+            done = cli(cluster, "restore", backup)
+            if done.returncode:
+                assert b"raise maxmemory" in done.stderr
+                client.config_set("maxmemory", 0)
+                assert cli(cluster, "restore", backup, "--continue").returncode == 0
+            assert (client.xlen("outbox"), client.dbsize()) == (CHANGES, KEYS + 1)

@@ -103,9 +103,10 @@ def snapshot_content(
             yield [(b"FUNCTION", b"LOAD", b"REPLACE", source) for source in fields[0][1::2]]
 
 
-def is_feed_stream(entry: Entry, feeds: FeedSet) -> bool:
-    """Return whether an entry is the stream of a feed."""
-    return isinstance(entry.value, StreamData) and feeds.find(entry.database, entry.key) is not None
+def may_be_trimmed(entry: Entry, feeds: FeedSet) -> bool:
+    """Return whether an entry is the stream of a feed without NOEVICT."""
+    feed = feeds.find(entry.database, entry.key) if isinstance(entry.value, StreamData) else None
+    return feed is not None and not feed.definition.is_noevict
 
 
 def is_temporary(entry: Entry, feeds: FeedSet) -> bool:

@@ -216,8 +216,8 @@ class Restoring:
         """Send all that is in a backup. Raises BackupError and RafterError."""
         from rafter_kv.data.state.feed_set import FeedSet
         from rafter_kv.tools.backup.backup_entries import (
-            is_feed_stream,
             is_temporary,
+            may_be_trimmed,
             snapshot_content,
         )
         from rafter_kv.tools.backup.backup_feeds import FirstDeadlines, live_streams, restore_feeds
@@ -246,7 +246,7 @@ class Restoring:
                         self._expired += 1
                     elif (found.database, found.key) in streams:
                         self._kept += 1
-                    elif is_feed_stream(found, feeds[-1]):
+                    elif may_be_trimmed(found, feeds[-1]):
                         last.add(entry)
                         evictions.add(found, found.database)
                     else:
