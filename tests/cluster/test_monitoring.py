@@ -120,6 +120,32 @@ def test_each_alert_has_a_runbook_entry() -> None:
     assert re.findall(r"\.md#(\w+)", RULES) == [entry.lower() for entry in entries]
 
 
+def test_the_page_names_a_log_only_when_that_log_can_help(tmp_path: Path) -> None:
+    if not shutil.which("chromium"):
+        pytest.skip("chromium is not installed")
+    late = {
+        "tolerance": 1, "problems": ["archive 0a is late"], "warnings": [], "nodes": [],
+        "shards": [], "groups": [],
+    }  # fmt: skip
+    script = f"""
+        const seen = [], note = () => seen.push($("verdict").textContent, $("advice").textContent);
+        for (const time of [100, 104, 105]) {{ show({{time, memory_bytes: 0}}); note(); }}
+        showHealth({json.dumps(late)});
+        note();
+        document.title = seen.join("|");
+    """
+    page = (ROOT / "rafterd/supervisor/status_page.html").read_text()
+    file = tmp_path / "page.html"
+    file.write_text(page.replace("\npoll();", script))
+    (title,) = re.findall(r"<title>(.*?)</title>", _render(file.as_uri(), tmp_path))
+    assert title.split("|") == [
+        "Loading", "",
+        "Loading", "",
+        "Waiting", "If this persists, read this node's log.",
+        "Degraded", "Read the archiver's log.",
+    ]  # fmt: skip
+
+
 def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
     if not (shutil.which("chromium") and shutil.which("prometheus")):
         pytest.skip("chromium or prometheus is not installed")

@@ -4,6 +4,7 @@ import asyncio
 import socket
 from collections import Counter
 from typing import cast
+from unittest.mock import Mock
 
 import pytest
 
@@ -57,6 +58,26 @@ def test_frames_go_both_ways_and_closure_is_reported_once(loop_kind: str) -> Non
         pair.link.close()
         pair.link.abort()
         assert pair.log[-1] == "lost"
+
+    run(loop_kind, main())
+
+
+@every_loop
+def test_nothing_is_written_to_a_transport_that_has_closed_itself(loop_kind: str) -> None:
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        link = SocketLink(
+            1000, on_made=lambda _: None, on_frame=print, on_lost=lambda _: None, loop=loop
+        )
+        # As between the peer's end of file and `connection_lost`, in Python 3.12.1.
+        transport = Mock(asyncio.Transport)
+        transport.get_extra_info.return_value = None
+        transport.is_closing.return_value = False
+        link.connection_made(transport)
+        link.send(b"in time")
+        transport.is_closing.return_value = True
+        link.send(b"too late")
+        assert [call.args[0][1] for call in transport.writelines.call_args_list] == [b"in time"]
 
     run(loop_kind, main())
 
