@@ -4,7 +4,6 @@ import asyncio
 import socket
 from collections import Counter
 from typing import cast
-from unittest.mock import Mock
 
 import pytest
 
@@ -62,6 +61,21 @@ def test_frames_go_both_ways_and_closure_is_reported_once(loop_kind: str) -> Non
     run(loop_kind, main())
 
 
+class ClosingTransport(asyncio.Transport):
+    """Keeps the payloads that it is given, whether or not it `has_closed`."""
+
+    def __init__(self):
+        super().__init__()
+        self.has_closed = False
+        self.payloads = []
+
+    def is_closing(self):
+        return self.has_closed
+
+    def writelines(self, list_of_data):
+        self.payloads.append(list_of_data[1])
+
+
 @every_loop
 def test_nothing_is_written_to_a_transport_that_has_closed_itself(loop_kind: str) -> None:
     async def main() -> None:
@@ -70,14 +84,12 @@ def test_nothing_is_written_to_a_transport_that_has_closed_itself(loop_kind: str
             1000, on_made=lambda _: None, on_frame=print, on_lost=lambda _: None, loop=loop
         )
         # As between the peer's end of file and `connection_lost`, in Python 3.12.1.
-        transport = Mock(asyncio.Transport)
-        transport.get_extra_info.return_value = None
-        transport.is_closing.return_value = False
+        transport = ClosingTransport()
         link.connection_made(transport)
         link.send(b"in time")
-        transport.is_closing.return_value = True
+        transport.has_closed = True
         link.send(b"too late")
-        assert [call.args[0][1] for call in transport.writelines.call_args_list] == [b"in time"]
+        assert transport.payloads == [b"in time"]
 
     run(loop_kind, main())
 
