@@ -263,11 +263,12 @@ class _Download(io.RawIOBase):
         self._bucket = bucket
         self._key = key
         self._offset = 0
+        self._body: Any = None  # `close` is called even if the request fails
         answer = bucket.ask("get_object", Key=key)
         self._size_bytes: int = answer["ContentLength"]
         # Resume only the same object, not a replacement.
         self._tag: str = answer["ETag"]
-        self._body: Any = answer["Body"]
+        self._body = answer["Body"]
         self._body_offset = 0
 
     def readable(self) -> bool:
