@@ -209,7 +209,7 @@ class ObjectMachine:
         active, clock = self._terms.active, self._clock
         if question == "version":
             return 0 if active is None else active.number
-        try:
+        try:  # Anything but bytes raises one of CODING_ERRORS.
             key, arguments, zones = _read_request(question)  # type: ignore[arg-type]
         except CODING_ERRORS:
             return *NOT_A_CALL, math.inf
@@ -225,7 +225,7 @@ class ObjectMachine:
 
     def topic_of(self, question: object) -> Hashable:
         """Return the signal after which the answer to a query may have changed; None for any."""
-        try:
+        try:  # Anything but bytes raises one of CODING_ERRORS.
             key, arguments, _ = _read_request(question)  # type: ignore[arg-type]
             method = self._terms.active.query(key) if self._terms.active else None
             is_signalled = method is not None and hasattr(method.function, "is_rafter_signalled")

@@ -18,7 +18,7 @@ from rafterd.multiraft.shared import SharedState
 
 RESERVE_BYTES_MIN: Final = 16 << 20
 """On a full node, clients may use an eighth of the limit, or this."""
-STANDING_BYTES_MIN: Final = 64 << 20
+STANDING_QUOTA_BYTES_MIN: Final = 64 << 20
 """The default quota holds at least 130,000 subscriptions."""
 CONFIGURED_BYTES_MIN: Final = 128 << 10
 _ALL: Final = (Counter.MEMORY_USED_BYTES, Counter.MEMORY_CLIENTS_BYTES)
@@ -119,7 +119,7 @@ class ClientBudget:
             memory.limit_bytes = memory.standing_bytes_max = budget_bytes
         else:
             budget_bytes = self._room(self._node_bytes(), Counter.MEMORY_USED_BYTES)
-            memory.standing_bytes_max = max(budget_bytes, STANDING_BYTES_MIN)
+            memory.standing_bytes_max = max(budget_bytes, STANDING_QUOTA_BYTES_MIN)
             memory.limit_bytes = self._room(self._node_bytes(), *_NO_BACKLOG)
         self._counters[Counter.CLIENT_BUDGET_BYTES] = budget_bytes
         tracked.keys_max = self._share(self._keys_max, Counter.TRACKED_KEYS)

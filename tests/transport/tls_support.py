@@ -105,7 +105,7 @@ class SlowSignatures:
     def _sign(self, *_: object) -> None:
         self.iterations.append(self._iteration)
         asyncio.get_running_loop().call_soon(self._iterated)
-        time.sleep(1.1 * TURN_SECONDS)
+        time.sleep(1.1 * TURN_SECONDS)  # A slow signature blocks the loop for real.
 
     def _iterated(self) -> None:
         self._iteration += 1
