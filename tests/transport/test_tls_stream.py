@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import socket
 import ssl
 from pathlib import Path
@@ -424,12 +425,13 @@ def test_a_client_that_does_not_read_pauses_the_protocol(
 
 
 async def waiting_clients(server: Server, context: ssl.SSLContext, count: int) -> list[Client]:
-    """Return clients whose hellos the server finds in one iteration."""
+    """Return clients whose hellos the server finds in one iteration, in this order."""
     before = len(server.protocols)
     clients = [Client(await RawPeer.dial(server.port), context) for _ in range(count)]
     await until(lambda: len(server.protocols) == before + count)
     for client in clients:
-        client.flush()
+        # Not through the transport: uvloop 0.21 reorders the writes of one iteration.
+        os.write(client.raw.writer.get_extra_info("socket").fileno(), client.session.outgoing())
     return clients
 
 
