@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import io
 import subprocess
 import tarfile
@@ -19,11 +20,14 @@ RELEASES = {
     3: "b84c94de57ed9eca68a04cf99545ff3d53d3ec30",
     4: "576feabed5781c1c20a47d08b2dc37958f2a5d2f",
 }
+LEVEL_0_COMMIT = "84dbba363fe15a994b15d067695dd5eb7dfb5cbf"
 LEVEL_1_COMMIT = "ffa101df99a5dacbb3e68891607336600dae2ff9"
 
 
 def packages_of(commit: str, directory: Path) -> Path:
     """Extract the packages of a commit from the history of git, and return their directory."""
+    if commit in (LEVEL_0_COMMIT, LEVEL_1_COMMIT) and not hasattr(fcntl, "F_SEAL_SHRINK"):
+        pytest.skip("that release needs file seals, which this build of Python lacks")
     command = ["git", "archive", "--format=tar", commit, *OLD_PACKAGES]
     try:
         archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout

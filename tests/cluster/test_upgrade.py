@@ -19,6 +19,7 @@ from tests.cluster.growing import join, settled
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.releases import (
     INSTALLED,
+    LEVEL_0_COMMIT,
     level_of,
     packages_of,
     with_data_of,
@@ -26,14 +27,12 @@ from tests.cluster.releases import (
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.support.waiting import wait_for
 
-OLD_COMMIT = "84dbba363fe15a994b15d067695dd5eb7dfb5cbf"
-"""Its nodes know feature level 0."""
 GROUPS = 3
 
 
 @pytest.fixture(scope="module")
 def old_version(module_path: Path) -> Path:
-    return packages_of(OLD_COMMIT, module_path)
+    return packages_of(LEVEL_0_COMMIT, module_path)
 
 
 def test_the_old_version_applies_the_commands_of_level_0_and_no_others(old_version: Path) -> None:

@@ -8,7 +8,7 @@ import os
 import random
 import threading
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
@@ -91,7 +91,8 @@ class Disk(RealFileSystem):
             super().sync_data(descriptor)
 
     def write_synced(self, descriptor: int, buffers: Sequence[Buffer], offset: int) -> int:
-        with self._syncing():
+        # A Python without this call refuses it at once, and the writer then calls `sync_data`.
+        with self._syncing() if hasattr(os, "RWF_DSYNC") else nullcontext():
             return super().write_synced(descriptor, buffers, offset)
 
     @contextmanager

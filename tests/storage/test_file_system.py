@@ -259,6 +259,8 @@ def test_a_write_through_o_dsync_is_a_write(volume: Volume) -> None:
 
 def test_a_synced_write_is_a_write(volume: Volume) -> None:
     files = volume.files
+    if isinstance(files, RealFileSystem) and not hasattr(os, "RWF_DSYNC"):
+        pytest.skip("this build of Python has no RWF_DSYNC")
     descriptor = files.open(volume.base / "file", NEW)
     assert files.write_synced(descriptor, [b"abc", b"", bytearray(b"de")], 1) == 5
     assert files.write_synced(descriptor, [b"X"], 2) == 1
