@@ -57,16 +57,20 @@ class Split:
         self._owners: list[int] = []
 
     def add_keys(self, spec: CommandSpec, command: list[bytes], owners: list[int]) -> None:
-        """Add the next keys of a command, with their values; `owners` has the group of each."""
-        step, name = spec.key_step, spec.name
+        """Add the next keys of a command, with their values; `owners` has the group of each.
+
+        Every subcommand ends with the arguments that follow the keys, such as a JSON path.
+        """
+        step, name, tail = spec.key_step, spec.name, command[_end_of_keys(spec, command) :]
         # MSETNX sets all keys or none, which no subcommand can decide.
         arguments_max = len(command) if name == b"MSETNX" else ARGUMENTS_PER_PART_MAX
         at = spec.first_key + step * len(self._owners)
         for group in owners:
             parts = self.by_group.setdefault(group, [])
             if not parts or len(parts[-1]) + step > arguments_max:
-                parts.append([name])
-            parts[-1].extend(command[at : at + step])
+                parts.append([name, *tail])
+            end = len(parts[-1]) - len(tail)
+            parts[-1][end:end] = command[at : at + step]
             at += step
         self._owners += owners
 
@@ -106,11 +110,17 @@ def splitting(
         split.by_group[group] = as_one_command(parts) if split.is_enclosed else parts
         return split
     split = Split(SPLIT_BY_KEYS[spec.routing])
-    for begin in range(spec.first_key, len(command), ARGUMENTS_PER_PART_MAX):
-        keys = command[begin : begin + ARGUMENTS_PER_PART_MAX : spec.key_step]
+    end = _end_of_keys(spec, command)
+    for begin in range(spec.first_key, end, ARGUMENTS_PER_PART_MAX):
+        keys = command[begin : min(begin + ARGUMENTS_PER_PART_MAX, end) : spec.key_step]
         split.add_keys(spec, command, [group_by_slot[slot_of(key)] for key in keys])
         yield 2 * len(keys)
     return split
+
+
+def _end_of_keys(spec: CommandSpec, command: list[bytes]) -> int:
+    """Return the position after the keys and values of a command that is split by keys."""
+    return len(command) + spec.last_key + 1
 
 
 def _by_members(
