@@ -24,10 +24,12 @@ from rafter_kv.data.commands.plain_values import (
 from rafter_kv.data.commands.stream_access import has_new_options
 from rafter_kv.data.rdb.errors import FooterError, RdbError
 from rafter_kv.data.rdb.inflation import inflated_bytes
+from rafter_kv.data.rdb.modules import UnreadEncodingError
 from rafter_kv.data.rdb.payload import (
     dump,
     dump_in_slices,
     dump_stream_in_slices,
+    format_level,
     level_of,
     load,
     load_in_slices,
@@ -70,6 +72,10 @@ _INVALID_IDLE_TIME: Final = "-ERR Invalid IDLETIME value, must be >= 0"
 _INVALID_FREQUENCY: Final = "-ERR Invalid FREQ value, must be >= 0 and <= 255"
 _BAD_FOOTER: Final = "-ERR DUMP payload version or checksum are wrong"
 _BAD_DATA: Final = "-ERR Bad data format"
+_BINARY_DOCUMENT: Final = (
+    "-ERR Bad data format: the JSON document has a binary encoding; copy it with JSON.GET and "
+    "JSON.SET, or with rafter-cli import --follow"
+)
 
 _IDLE_SECONDS_MAX: Final = 1 << 31
 _WHOLE_BYTES_MAX: Final = 32 << 10
@@ -147,17 +153,19 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     deadline_ms = 0
     if ttl_ms:
         deadline_ms = ttl_ms if b"ABSTTL" in options else min(ttl_ms + now_ms, INTEGER_MAX)
-    level = level_of(payload)
-    if level >= NEWER_PAYLOADS_LEVEL and NEWER not in options:
+    if format_level(payload) >= NEWER_PAYLOADS_LEVEL and NEWER not in options:
         return _BAD_FOOTER
+    level = level_of(payload)
+    # Such an entry fails as when it was first applied, before its type existed.
+    is_too_early = level >= ENTRY_RULES_LEVEL and level > entry_level(keyspace)
     try:
         value = _small_value(payload, keyspace.may_pack_densely)
         if value is None:
             value = yield from _loaded(payload, options.get(AHEAD, 0), has_new_options(keyspace))
     except RdbError as error:
-        return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA
-    if level >= ENTRY_RULES_LEVEL and level > entry_level(keyspace):
-        return _BAD_DATA  # as when the entry was first applied, before its type existed
+        return _refusal(error, is_too_early)
+    if is_too_early:
+        return _BAD_DATA
     # Only decompression is bound by the setting: a longer string may be moving between groups.
     limit = max(write_limit(keyspace), min(len(payload), existing_limit(keyspace)))
     if isinstance(value, bytes) and len(value) > limit:
@@ -174,6 +182,12 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     if deadline_ms:
         keyspace.set_deadline(key, deadline_ms, b"")
     return OK
+
+
+def _refusal(error: RdbError, is_too_early: bool) -> str:
+    if isinstance(error, UnreadEncodingError) and not is_too_early:
+        return _BINARY_DOCUMENT
+    return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA
 
 
 def _small_value(payload: bytes, may_be_dense: bool) -> Value | None:
@@ -233,7 +247,7 @@ def _options(arguments: Arguments) -> dict[bytes, int]:
         elif option == AHEAD and has_field_deadlines(arguments[3]):
             found[option] = parse_integer(next(remaining, b"")) or 0
         elif option in (b"REPLACE", b"ABSTTL") or (
-            option == NEWER and level_of(arguments[3]) >= NEWER_PAYLOADS_LEVEL
+            option == NEWER and format_level(arguments[3]) >= NEWER_PAYLOADS_LEVEL
         ):
             found[option] = 0
         else:

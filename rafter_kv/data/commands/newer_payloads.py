@@ -7,7 +7,7 @@ accepts these payloads only with an option that leaders add from level 2 on.
 from typing import Final
 
 from rafter_core.features import NEWER_PAYLOADS_LEVEL
-from rafter_kv.data.rdb.payload import level_of
+from rafter_kv.data.rdb.payload import format_level
 from rafter_kv.data.state.databases import split_database, with_database
 from rafter_kv.results import Arguments
 
@@ -20,7 +20,7 @@ def permitted(marked: Arguments) -> Arguments:
     database, command = split_database(marked)
     if (
         command[0] not in RESTORING
-        or level_of(command[3]) < NEWER_PAYLOADS_LEVEL
+        or format_level(command[3]) < NEWER_PAYLOADS_LEVEL
         or NEWER in command[4:]
     ):
         return marked

@@ -16,7 +16,7 @@ from rafter_kv.data.commands.declare import (
     counted_keys,
     data_commands,
 )
-from rafter_kv.data.rdb.payload import level_of
+from rafter_kv.data.rdb.payload import format_level
 
 if TYPE_CHECKING:
     from rafter_kv.data.state.keyspace import KeySpace
@@ -92,7 +92,7 @@ command: Final = data_commands(group="scripting", positions=NONE)
 @command(b"FUNCTION|RESTORE", -3, _GROW, "7.0.0", "Restores libraries serialized by FUNCTION DUMP.",
          "O(N) where N is the number of functions.", routing=Routing.ALL_SAME,
          tips=(*EVERY_SHARD, *ALL_SUCCEEDED),
-         find_level=lambda arguments: level_of(arguments[2]))  # fmt: skip
+         find_level=lambda arguments: format_level(arguments[2]))  # fmt: skip
 @command(b"FUNCTION|STATS", 2, (*_SCRIPT, "allow_busy"), "7.0.0",
          "Returns the number of libraries and functions.", routing=Routing.ANY_GROUP,
          tips=("nondeterministic_output", *EVERY_SHARD, "response_policy:special"))  # fmt: skip

@@ -19,7 +19,7 @@ from rafter_kv.data.lua_runtime.runtime import load_library
 from rafter_kv.data.lua_runtime.sources import FLAGS, read_library
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.errors import RdbError
-from rafter_kv.data.rdb.payload import INFLATED_BYTES_MAX, is_known, level_of, version_of
+from rafter_kv.data.rdb.payload import INFLATED_BYTES_MAX, format_level, is_known, version_of
 from rafter_kv.data.rdb.primitives import read_string, write_length
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.types import REDIS_7_0
@@ -251,7 +251,7 @@ class Functions:
             return (
                 "-ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
             )
-        if tick is None and level_of(arguments[2]) > 1:  # from the log, where level 1 refused it
+        if tick is None and format_level(arguments[2]) > 1:  # from the log: level 1 refused it
             raise CommandError(_BAD_FOOTER)
         libraries = [self._new(source, tick) for source in _restored(arguments[2])]
         if policy == b"FLUSH":

@@ -9,6 +9,13 @@ from dataclasses import dataclass
 from typing import BinaryIO, Final
 
 from rafter_kv.data.rdb.errors import RdbError, RdbFileError
+from rafter_kv.data.rdb.modules import (
+    DOCUMENT_ID,
+    INDEX_TYPES,
+    JSON_TYPE,
+    read_module_id,
+    skip_module_data,
+)
 from rafter_kv.data.rdb.payload import is_known
 from rafter_kv.data.rdb.primitives import read_integer, read_length, read_string
 from rafter_kv.data.rdb.source import Source
@@ -28,8 +35,10 @@ _END_OF_TRANSFER: Final = re.compile(rb"([0-9a-f]{%d})?" % _MARK_BYTES)
 NAMED_KEYS_MAX: Final = 10
 MODULE_KEYS: Final = "keys of modules"
 ARRAYS: Final = "arrays"
+BINARY_DOCUMENTS: Final = "JSON documents in a binary encoding"
 EMPTY_KEYS: Final = "keys without members"
 FUNCTIONS: Final = "libraries of functions"
+INDEXES: Final = "definitions of search indexes"
 MODULE_DATA: Final = "auxiliary module data"
 COMMANDS: Final = "trailing commands, as in an append-only file"
 
@@ -54,7 +63,8 @@ class RdbFile:
     `size_bytes` is the file's length, if known. Raises RdbFileError for another format or for
     corruption, possibly after many keys; the checksum is verified last. The base file of an
     append-only directory is incomplete by itself, and needs `may_be_base`. A key of a type that
-    rafter lacks is counted only if it `is_chosen`, given its database and name.
+    rafter lacks is counted only if it `is_chosen`, given its database and name. A JSON document
+    in an encoding that rafter lacks counts as such, unless there is `take_binary_document`.
     """
 
     def __init__(
@@ -64,15 +74,17 @@ class RdbFile:
         *,
         may_be_base: bool = False,
         is_chosen: Callable[[int, bytes], bool] | None = None,
+        take_binary_document: Callable[[int, bytes], object] | None = None,
     ) -> None:
         self._may_be_base = may_be_base
         self._is_chosen = is_chosen
+        self._take_binary_document = take_binary_document
         self._source = Source(b"", file, size_bytes)
         self._key: bytes | None = None
         self.passed_over: Counter[str] = Counter()
         """The number of skipped records that are not keys, by kind."""
         self.unread_keys: list[bytes] = []
-        """The first keys whose types rafter lacks."""
+        """The first keys of each type or encoding that rafter lacks."""
         self.libraries: list[bytes] = []
         """The sources of the function libraries so far."""
         self.is_of_cluster = False
@@ -137,17 +149,16 @@ class RdbFile:
         self, kind: int, database: int, key: bytes, expires_ms: int | None
     ) -> Iterator[Entry]:
         check_dialect(kind, self.version)
-        if kind in (ValueType.MODULE, ValueType.ARRAY):
-            if kind == ValueType.ARRAY:
-                self._pass_over_array()
+        if kind == ValueType.ARRAY:
+            self._pass_over_array()
+            self._leave_out(ARRAYS, database, key)
+            return
+        if kind == ValueType.MODULE and not self._source.is_next(DOCUMENT_ID):
+            is_document = self._pass_over_module_data() == JSON_TYPE
+            if is_document and self._take_binary_document is not None:
+                self._take_binary_document(database, key)
             else:
-                read_length(self._source)  # The name of the module's type, in 54 bits.
-                self._pass_over_module_data()
-            if self._is_chosen is not None and not self._is_chosen(database, key):
-                return
-            self.passed_over[ARRAYS if kind == ValueType.ARRAY else MODULE_KEYS] += 1
-            if len(self.unread_keys) < NAMED_KEYS_MAX:
-                self.unread_keys.append(key)
+                self._leave_out(BINARY_DOCUMENTS if is_document else MODULE_KEYS, database, key)
             return
         parts = self._located_parts(read_value(kind, self._source, PART_BYTES))
         value = next(parts)
@@ -157,6 +168,12 @@ class RdbFile:
         yield Entry(database, key, expires_ms, value, parts)
         for _ in parts:
             pass
+
+    def _leave_out(self, what: str, database: int, key: bytes) -> None:
+        if self._is_chosen is None or self._is_chosen(database, key):
+            self.passed_over[what] += 1
+            if self.passed_over[what] <= NAMED_KEYS_MAX:
+                self.unread_keys.append(key)
 
     def _located_parts(self, parts: Iterator[Value]) -> Iterator[Value]:
         try:
@@ -179,9 +196,8 @@ class RdbFile:
             case Record.FUNCTION:
                 self.libraries.append(read_string(source))
             case Record.MODULE:
-                read_length(source)
-                self._pass_over_module_data()
-                self.passed_over[MODULE_DATA] += 1
+                has_indexes = self._pass_over_module_data() in INDEX_TYPES
+                self.passed_over[INDEXES if has_indexes else MODULE_DATA] += 1
             case Record.SLOT:
                 self.is_of_cluster = True
                 for _ in range(3):
@@ -212,20 +228,11 @@ class RdbFile:
             else:
                 read_string(source)
 
-    def _pass_over_module_data(self) -> None:
-        source = self._source
-        while form := read_length(source):
-            match form:
-                case 1 | 2:
-                    read_length(source)
-                case 3:
-                    source.take(4)
-                case 4:
-                    source.take(8)
-                case 5:
-                    read_string(source)
-                case _:
-                    raise RdbError(f"data of a module have the unknown form {form}")
+    def _pass_over_module_data(self) -> str:
+        """Return the name of their type."""
+        name, _ = read_module_id(self._source)
+        skip_module_data(self._source)
+        return name
 
     def _finish(self) -> None:
         source = self._source

@@ -6,11 +6,13 @@ import sys
 from collections.abc import Generator, Iterable, Iterator
 from typing import Final
 
+from rafter_core.features import NEWER_PAYLOADS_LEVEL
 from rafter_core.long_bytes import views_of
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.errors import FooterError, RdbError
 from rafter_kv.data.rdb.expiring_hashes import redis_fields, redis_head
+from rafter_kv.data.rdb.modules import is_document, write_document
 from rafter_kv.data.rdb.packed import unpack_listpack
 from rafter_kv.data.rdb.primitives import read_count, read_string, write_length
 from rafter_kv.data.rdb.source import Source
@@ -34,6 +36,7 @@ _VERSIONS: Final[dict[int, int]] = {
     ValueType.SET: 6,
     ValueType.HASH: 6,
     ValueType.SORTED_SET_2: 8,
+    ValueType.MODULE: 8,
     ValueType.STREAM: 9,
     ValueType.STREAM_2: 10,
     ValueType.EXPIRING_HASH: REDIS_7_4,
@@ -57,13 +60,19 @@ def is_known(version: int) -> bool:
     return version <= REDIS_NEWEST or version == VALKEY_9
 
 
-def level_of(payload: bytes) -> int:
-    """Return the feature level at which all nodes treat a payload alike."""
+def format_level(payload: bytes) -> int:
+    """Return the feature level that the format version of a payload needs."""
     version = version_of(payload)
-    if version <= REDIS_7_2 or not is_known(version):
-        return 1
-    data_type = BY_RDB_TYPE.get(payload[0])
-    return 2 if data_type is None else max(2, data_type.level)
+    return NEWER_PAYLOADS_LEVEL if version > REDIS_7_2 and is_known(version) else 1
+
+
+def level_of(payload: bytes) -> int:
+    """Return the feature level at which all nodes treat the payload of a value alike."""
+    level = format_level(payload)
+    is_of_module = bool(payload) and payload[0] == ValueType.MODULE
+    is_typed = is_document(payload) if is_of_module else level > 1
+    data_type = BY_RDB_TYPE.get(payload[0]) if is_typed else None
+    return level if data_type is None else max(level, data_type.level)
 
 
 def dump(value: Value) -> bytes:
@@ -71,9 +80,18 @@ def dump(value: Value) -> bytes:
 
     Redis restores it from version 2.6 on, sorted sets from 4.0 and streams from 5.0 on; a stream
     from which entries were removed, or that counts more, needs 7.0, and expiring fields need 7.4.
-    The state of XADD IDMP needs 8.6, and entries that XNACK has released need 8.8.
+    The state of XADD IDMP needs 8.6, and entries that XNACK has released need 8.8. A JSON
+    document needs RedisJSON 2 or Valkey's JSON module.
     """
-    kind, chunks = write_value(value)
+    return _payload(*write_value(value))
+
+
+def dump_document(text: bytes) -> bytes:
+    """Return the payload of a JSON document, without checking its text."""
+    return _payload(ValueType.MODULE, write_document(text))
+
+
+def _payload(kind: int, chunks: list[bytes]) -> bytes:
     version = _VERSIONS.get(kind, REDIS_NEWEST)
     payload = b"".join([bytes((kind,)), *chunks, version.to_bytes(2, "little")])
     return payload + crc64(payload).to_bytes(8, "little")

@@ -56,6 +56,12 @@ class Source:
         self._at += 1
         return value
 
+    def is_next(self, data: bytes) -> bool:
+        """Return whether `data` follow, without consuming them. Raises RdbError like `take`."""
+        found = self.take(len(data))
+        self._at -= len(data)
+        return found == data
+
     def expect(self, count: int) -> None:
         """Raise RdbError if fewer than `count` bytes can remain."""
         if self._size_bytes is not None and count > self._size_bytes - self.offset:

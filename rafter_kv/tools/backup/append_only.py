@@ -20,13 +20,13 @@ from rafter_kv.data.commands.newer_payloads import RESTORING, permitted
 from rafter_kv.data.commands.plain_values import keep_parts, plain_parts, plain_value
 from rafter_kv.data.machine.effects import begin_command
 from rafter_kv.data.rdb.errors import RdbError
-from rafter_kv.data.rdb.file_reader import COMMANDS, Entry, RdbFile
+from rafter_kv.data.rdb.file_reader import COMMANDS, INDEXES, Entry, RdbFile
 from rafter_kv.data.rdb.values import Value
 from rafter_kv.data.state.databases import DATABASE_NUMBERS, DATABASES, Databases
 from rafter_kv.data.values import collection
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.results import LongCommand, finish, is_error
-from rafter_kv.tools.backup.propagated import spec_of, translated
+from rafter_kv.tools.backup.propagated import drops_documents, is_about_indexes, spec_of, translated
 
 UNFINISHED: Final = "an unfinished command or transaction at the end"
 _LINE_BYTES_MAX: Final = 1024
@@ -77,6 +77,7 @@ class AppendOnly:
         self._libraries: dict[bytes, bytes] = {}
         self._databases = Databases()
         self._names: set[bytes] = set()
+        self._json_names: set[bytes] = set()  # the keys of JSON commands
         self._holds_all = False
         self._start = 0  # of the commands in the first file
         if base := self._base():
@@ -102,14 +103,22 @@ class AppendOnly:
                     parts = _parts(value)
                     yield Entry(number, key, keyspace.deadline_ms(key), next(parts), parts)
 
-    def _base(self) -> RdbFile | None:
+    def _base(
+        self, take_binary_document: Callable[[int, bytes], None] | None = None
+    ) -> RdbFile | None:
         file = self._files[0]
         file.seek(0)
         is_rdb = file.read(1) in (b"R", b"V")
         file.seek(0)
         if not is_rdb:
             return None
-        return RdbFile(file, self._sizes[0], may_be_base=True, is_chosen=self._is_chosen)
+        return RdbFile(
+            file,
+            self._sizes[0],
+            may_be_base=True,
+            is_chosen=self._is_chosen,
+            take_binary_document=take_binary_document,
+        )
 
     def _is_held(self, entry: Entry) -> bool:
         return entry.database < DATABASES and (self._holds_all or entry.key in self._names)
@@ -118,16 +127,20 @@ class AppendOnly:
         unknown: set[str] = set()
         for _, command in self._commands():
             spec = spec_of(command)
-            if spec is None or (spec.group == "scripting" and command[0] != b"FUNCTION"):
+            if is_about_indexes(command) and not drops_documents(command):
+                self.passed_over[INDEXES] += 1
+            elif spec is None or (spec.group == "scripting" and command[0] != b"FUNCTION"):
                 unknown.add(command[0].decode(errors="replace"))
             elif command[0] != b"FUNCTION":
                 self._names.update(spec.keys(command))
+                if command[0].startswith(b"JSON."):
+                    self._json_names.update(spec.keys(command))
                 self._holds_all |= spec.is_keyless or bool(spec.patterns(command))
         if unknown:
             raise _not_replayable(", ".join(sorted(unknown)))
 
     def _replay(self) -> None:
-        if base := self._base():
+        if base := self._base(self._check_binary_document):
             for entry in filter(self._is_held, base.entries()):
                 self._names.add(entry.key)
                 keyspace = self._databases.open(entry.database)
@@ -137,8 +150,15 @@ class AppendOnly:
         for database, command in self._commands():
             if command[0] == b"FUNCTION":
                 self._change_libraries(command)
-            else:
+            elif not is_about_indexes(command):
                 self._execute(database, command)
+
+    def _check_binary_document(self, _database: int, key: bytes) -> None:
+        if key in self._json_names:
+            raise RdbError(
+                "later commands change this JSON document, whose binary encoding is not read; "
+                "import from the running server with --follow"
+            )
 
     def _execute(self, database: int, command: list[bytes]) -> None:
         spec, keyspace = spec_of(command), self._databases.open(database)

@@ -19,6 +19,7 @@ from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, Unavailable
 from rafter_kv.data.rdb.errors import RdbError
+from rafter_kv.data.rdb.modules import is_document
 from rafter_kv.data.rdb.payload import load
 from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.tools.backup.eviction_check import (
@@ -45,7 +46,7 @@ from rafter_kv.tools.backup.key_copies import (
     read_source,
     read_target,
 )
-from rafter_kv.tools.backup.propagated import spec_of, translated
+from rafter_kv.tools.backup.propagated import drops_documents, is_about_indexes, spec_of, translated
 from rafter_kv.tools.backup.replica_link import History
 
 CHANGED_KEYS_KEPT: Final = 10_000
@@ -83,6 +84,8 @@ class Follower:
         self.different: dict[tuple[int, bytes], str] = {}
         """By database and key: why it cannot be made equal."""
         self.has_skipped = False
+        self.has_indexes = False
+        """Whether the stream has changed definitions of search indexes, which are left out."""
         self._may_skip = may_skip
         self._history = history
         self._database = database
@@ -172,6 +175,11 @@ class Follower:
             self._database = int(command[1])
             return False
         self.writes += name not in _EXPIRING
+        if is_about_indexes(command):
+            self.has_indexes = True
+            if drops_documents(command):
+                self._changed, self._walk = {}, self._all_keys()
+            return False
         spec = spec_of(command)
         # Any argument of an unknown command may be a key.
         keys = (
@@ -254,8 +262,7 @@ class Follower:
 
     def _make_equal(self, database: int, key: bytes, original: Copy, copy: Copy) -> str:
         """Copy a key again if it differs; return why that fails, if it does."""
-        kind = original.payload[0] if original.payload else None
-        if self._may_skip and kind in (ValueType.MODULE, ValueType.ARRAY):
+        if self._may_skip and _is_unsupported(original.payload):
             original, self.has_skipped = Copy(None, None), True
         try:
             if are_equal(original, copy, int(time.time() * 1000)):
@@ -275,6 +282,12 @@ class Follower:
             return "it still differs after it was copied again"
         self.repaired += 1
         return ""
+
+
+def _is_unsupported(payload: bytes | None) -> bool:
+    if not payload or is_document(payload):
+        return False
+    return payload[0] in (ValueType.MODULE, ValueType.ARRAY)
 
 
 def _destinations(command: list[bytes]) -> list[int]:

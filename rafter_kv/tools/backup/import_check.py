@@ -10,7 +10,14 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
 from rafter_kv.data.rdb.errors import RdbError, RdbFileError
-from rafter_kv.data.rdb.file_reader import ARRAYS, MODULE_KEYS, NAMED_KEYS_MAX, Entry
+from rafter_kv.data.rdb.file_reader import (
+    ARRAYS,
+    BINARY_DOCUMENTS,
+    INDEXES,
+    MODULE_KEYS,
+    NAMED_KEYS_MAX,
+    Entry,
+)
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
@@ -27,6 +34,7 @@ KEY_BYTES_MAX: Final = 16 << 20
 VALUE_BYTES_DEFAULT: Final = 64 << 20
 BYTES_MAX: Final = 512 << 20
 """No setting allows a longer string or member."""
+INDEXES_LEFT_OUT: Final = f"not imported: {INDEXES}; create the indexes again with FT.CREATE"
 
 
 def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
@@ -71,7 +79,8 @@ def _longest_text(entry: Entry, database: int) -> int:
 def name_omissions(dump: Dump) -> None:
     """Print the contents of a dump that cannot be imported."""
     for what, count in dump.passed_over.items():
-        complain(f"not imported: {what} ({count:,})")
+        # Definitions are not parsed, so their number is unknown.
+        complain(INDEXES_LEFT_OUT if what == INDEXES else f"not imported: {what} ({count:,})")
     for key in dump.unread_keys:
         complain(f"not imported: {escaped(key)}")
 
@@ -84,10 +93,16 @@ def check_omissions(dump: Dump, may_skip: bool) -> None:
 
 
 def unsupported_text(passed_over: Mapping[str, int]) -> str:
-    """Say how many keys have types that rafter lacks; "" if none."""
-    count = passed_over.get(MODULE_KEYS, 0) + passed_over.get(ARRAYS, 0)
-    text = f"{count:,} keys have types that rafter lacks; --skip-unsupported leaves them out"
-    return text if count else ""
+    """Say how many keys have types or encodings that rafter lacks; "" if none."""
+    faults = []
+    if count := passed_over.get(MODULE_KEYS, 0) + passed_over.get(ARRAYS, 0):
+        faults.append(f"{count:,} keys have types that rafter lacks")
+    if count := passed_over.get(BINARY_DOCUMENTS, 0):
+        faults.append(
+            f"{count:,} JSON documents have a binary encoding, as in Redis 8.8, and can be "
+            "imported only from the running server, with --follow"
+        )
+    return "; ".join([*faults, "--skip-unsupported leaves them out"]) if faults else ""
 
 
 def advise_standalone_mode(target: Client | None, source: str) -> None:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from rafter_kv.client.client import Client
-from rafter_kv.client.connection import ServerError, Unavailable
-from rafter_kv.data.rdb.payload import load
+from rafter_kv.client.connection import RafterError, ServerError, Unavailable
+from rafter_kv.data.rdb.modules import is_binary_document
+from rafter_kv.data.rdb.payload import dump_document, load
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.tools.backup.all_groups import milliseconds
 from rafter_kv.tools.backup.exact_writer import checked, patiently
@@ -18,6 +19,7 @@ from rafter_kv.tools.backup.import_commands import Command
 TOLERANCE_MS: Final = 1000
 """Deadlines may differ by this much, and what expires this soon counts as gone."""
 _POSITION: Final = (b"INFO", b"replication")
+_READS_MAX: Final = 10
 
 
 class Copy(NamedTuple):
@@ -48,30 +50,55 @@ def read_source(
 ) -> tuple[bytes, int, list[Copy]]:
     """Return a replication ID, an offset, and the keys as they are at exactly that offset.
 
-    A source that is out of memory may return only the first keys, but at least one.
+    A source that is out of memory may return only the first keys, but at least one. JSON documents
+    in a binary encoding are returned as text, for which all keys are read again.
     """
-    reads: list[Command] = [_POSITION, [b"TIME"], *_reads(keys, expiry)]
+    documents: set[bytes] = set()
+    failure: RafterError = Unavailable("keys of the source keep changing their types")
+    for _ in range(_READS_MAX):
+        try:
+            identity, offset, copies = _read_at_once(client, database, keys, expiry, documents)
+        except ServerError as error:
+            if not documents:
+                raise
+            documents, failure = set(), error  # one of them may have become another type
+            continue
+        pairs = zip(keys, copies, strict=False)
+        binary = {key for key, copy in pairs if is_binary_document(copy.payload or b"")}
+        if not binary:
+            return identity, offset, copies
+        documents |= binary
+    raise failure
+
+
+def _read_at_once(
+    client: Client, database: int, keys: Sequence[bytes], expiry: bytes, documents: Container[bytes]
+) -> tuple[bytes, int, list[Copy]]:
+    reads: list[Command] = [_POSITION, [b"TIME"], *_reads(keys, expiry, documents)]
     try:
         replies = ask(client, [b"SELECT", database], [b"MULTI"], *reads, [b"EXEC"])[-1]
     except ServerError as error:
         if error.code != "OOM":
             raise
-        replies = _read_between_writes(client, database, keys, expiry)
+        replies = _read_between_writes(client, database, keys, expiry, documents)
     checked(replies)
     fields = info_fields(replies[0])
     copies = _copies(replies[2:], milliseconds(*replies[1]) if expiry == b"PTTL" else 0)
+    for at, copy in enumerate(copies):
+        if copy.payload is not None and keys[at] in documents:
+            copies[at] = Copy(dump_document(copy.payload), copy.expires_ms)
     return fields[b"master_replid"], int(fields[b"master_repl_offset"]), copies
 
 
 def _read_between_writes(
-    client: Client, database: int, keys: Sequence[bytes], expiry: bytes
+    client: Client, database: int, keys: Sequence[bytes], expiry: bytes, documents: Container[bytes]
 ) -> list[Any]:
     """Read without MULTI, in which Redis refuses even reads at `maxmemory`.
 
     A pipeline is as good if the offset is the same at both ends. Redis runs a short one at once.
     """
     while True:
-        reads = _reads(keys, expiry)
+        reads = _reads(keys, expiry, documents)
         _, *replies, after = ask(
             client, [b"SELECT", database], _POSITION, [b"TIME"], *reads, _POSITION
         )
@@ -87,8 +114,11 @@ def read_target(client: Client, database: int, keys: Sequence[bytes]) -> list[Co
     return _copies(ask(client, [b"SELECT", database], *_reads(keys, b"PEXPIRETIME"))[1:], 0)
 
 
-def _reads(keys: Sequence[bytes], expiry: bytes) -> list[Command]:
-    return [[name, key] for key in keys for name in (b"DUMP", expiry)]
+def _reads(keys: Sequence[bytes], expiry: bytes, documents: Container[bytes] = ()) -> list[Command]:
+    reads: list[Command] = []
+    for key in keys:
+        reads += [b"JSON.GET", key, b"."] if key in documents else [b"DUMP", key], [expiry, key]
+    return reads
 
 
 def _copies(replies: list[Any], base_ms: int) -> list[Copy]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from rafter_kv.data.command_spec import CommandSpec
@@ -11,6 +12,8 @@ from rafter_kv.data.commands.table import DATA_COMMANDS
 _WITHOUT_DATA: Final = frozenset(b"MULTI EXEC PING REPLCONF PUBLISH SPUBLISH SCRIPT".split())
 _DROPPED_OPTIONS: Final = {b"KEEPREF": 1, b"LIMIT": 2, b"IDMPAUTO": 2, b"IDMP": 3}
 """Options of XADD and XTRIM that no longer apply once Redis has chosen the ID, with lengths."""
+_ABOUT_INDEXES: Final = re.compile(rb"_?FT\._?(CREATE|ALTER|DROP|ALIAS|SYN|DICT|RESTORE)\w*")
+"""Includes the internal forms that RediSearch propagates, such as FT._CREATEIFNX."""
 
 
 def translated(command: list[bytes]) -> list[list[bytes]]:
@@ -58,6 +61,19 @@ def _without_stream_options(command: list[bytes]) -> list[list[bytes]]:
     if any(word.upper() in (b"MAXLEN", b"MINID") for word in trimming):
         commands.append([b"XTRIM", *key, *trimming])
     return commands
+
+
+def is_about_indexes(command: list[bytes]) -> bool:
+    """Return whether a translated command changes the definitions of search indexes."""
+    return _ABOUT_INDEXES.fullmatch(command[0]) is not None
+
+
+def drops_documents(command: list[bytes]) -> bool:
+    """Return whether a command that `is_about_indexes` also deletes keys that it does not name."""
+    options = {word.upper() for word in command[2:]}
+    if b"DROP" not in command[0] or options & {b"KEEPDOCS", b"_FORCEKEEPDOCS"}:
+        return False
+    return b"DD" in options or b"DROPINDEX" not in command[0]  # FT.DROP does so by default
 
 
 def spec_of(command: list[bytes]) -> CommandSpec | None:

@@ -125,7 +125,7 @@ class _Choice:
 @click.option(
     "--skip-unsupported",
     is_flag=True,
-    help="Leave out keys of types that rafter lacks, such as JSON, instead of failing.",
+    help="Leave out keys of types that rafter lacks, such as time series, instead of failing.",
 )
 @pass_settings
 def import_file(

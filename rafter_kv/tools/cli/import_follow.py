@@ -7,13 +7,13 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import closing
-from itertools import islice
+from itertools import count, islice
 from typing import Final
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError
 from rafter_kv.data.rdb.errors import RdbError
-from rafter_kv.data.rdb.file_reader import NAMED_KEYS_MAX, RdbFile
+from rafter_kv.data.rdb.file_reader import INDEXES, NAMED_KEYS_MAX, Entry, RdbFile
 from rafter_kv.terminal.output import Output, escaped
 from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.backup.eviction_check import eviction_check
@@ -21,6 +21,7 @@ from rafter_kv.tools.backup.exact_writer import ExactWriter
 from rafter_kv.tools.backup.follower import Follower
 from rafter_kv.tools.backup.import_check import (
     DATABASES,
+    INDEXES_LEFT_OUT,
     advise_standalone_mode,
     check_entries,
     check_omissions,
@@ -29,6 +30,7 @@ from rafter_kv.tools.backup.import_check import (
 from rafter_kv.tools.backup.importer import Importer, load_libraries
 from rafter_kv.tools.backup.key_copies import ask, info_fields
 from rafter_kv.tools.backup.replica_link import History, ReplicaLink
+from rafter_kv.tools.backup.sync_file import read_sync_file
 from rafter_kv.tools.cli.import_progress import shown_progress
 from rafter_kv.tools.cli.opened_files import fail
 
@@ -83,7 +85,7 @@ class _Following:
         self._source = source
         self._target = target
         self._connect = connect
-        self._is_finishing = False
+        self._is_finishing = self._has_indexes = False
         self._state = ""
         self._shown_seconds = 0.0
         self._arrivals: deque[tuple[int, float]] = deque()  # offsets not applied yet, and when
@@ -117,28 +119,32 @@ class _Following:
         """Import the RDB file; return its number of keys, and the stream's first database."""
         size_bytes = history.dump.tell()
         history.dump.seek(0)
-        file = RdbFile(history.dump, size_bytes)
+        file = RdbFile(history.dump, size_bytes, take_binary_document=lambda *_: None)
         check_entries((entry, entry.database) for entry in file.entries())
         check_omissions(file, self._may_skip)
+        self._has_indexes = INDEXES in file.passed_over
         if not is_first:
             ExactWriter(self._target).write([(0, [b"FLUSHALL"])])
         load_libraries(self._connect, file.libraries, replace=True)
         history.dump.seek(0)
-        file = RdbFile(history.dump, size_bytes)
         # Without replacing: a batch that was sent twice must not undo later changes.
         with (
             Importer(self._connect, replace=False) as importer,
             eviction_check(self._connect) as check,
             shown_progress("loading", size_bytes) as progress,
         ):
-            for keys, entry in enumerate(file.entries(), 1):
-                progress(keys, file.offset)
+            counter = count(1)
+
+            def add(entry: Entry) -> None:
+                progress(next(counter), history.dump.tell())
                 importer.add(entry, entry.database)
                 check.add(entry, entry.database)
+
+            stream_database = read_sync_file(history.dump, size_bytes, self._source, add)
             importer.finish()
             check.verify(importer.outcome.failed)
         history.dump.close()
-        return importer.outcome.imported, file.stream_database
+        return importer.outcome.imported, stream_database
 
     def _follow(self, news: str) -> None:
         def finish(*_: object) -> None:
@@ -160,6 +166,9 @@ class _Following:
         history, follower, arrivals = self._history, self._follower, self._arrivals
         if self._link.history is not history:
             raise _HistoryReplaced
+        if follower.has_indexes and not self._has_indexes:
+            self._has_indexes = True
+            complain(INDEXES_LEFT_OUT)
         now = time.monotonic()
         if not arrivals or now - arrivals[-1][1] > 0.1:
             arrivals.append((history.received, now))
@@ -200,6 +209,8 @@ class _Following:
             fail(f"{len(missing)} function libraries differ; copy them with FUNCTION DUMP")
         if follower.has_skipped:
             complain("keys of types that rafter lacks were left out")
+        if self._has_indexes:
+            complain(INDEXES_LEFT_OUT)
         seconds = time.monotonic() - started
         output.fields(
             {
