@@ -14,6 +14,8 @@ from typing import Any
 import pytest
 import redis
 
+from rafter_kv.tools.backup.archive_lease import name_of
+from rafter_kv.tools.backup.file_store import LocalFolder
 from tests.cluster.backups import active_pid, archiver, cli
 from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.recovering import recover
@@ -165,8 +167,13 @@ def test_a_recovered_node_archives_only_after_a_take_over(tmp_path: Path) -> Non
         node.start()
         node.wait_ready()
         wait_for(node.has_all_commands, "it knows its feature level")
-        done = cli(cluster, "archive", "--once", str(folder))
-        assert (done.returncode, b"this one was recovered" in done.stderr) == (1, True)
+        files, name = {*folder.iterdir()}, str(name_of(LocalFolder(str(folder))))
+        for option in ("--once", "--full"):
+            done = cli(cluster, "archive", option, str(folder))
+            assert (done.returncode, b"this one was recovered" in done.stderr) == (1, True)
+            assert cli(cluster, "archive", "--forget", name).returncode == 0
+            assert name.encode() not in cli(cluster, "status").stdout
+        assert {*folder.iterdir()} == files
         for option in ("--take-over", "--once"):
             assert cli(cluster, "archive", option, str(folder)).returncode == 0
         assert cli(cluster, "restore", str(folder)).returncode == 0

@@ -102,6 +102,16 @@ class ArchiveService:
                     raise Unavailable(f"nothing was archived: {error}") from error
             time.sleep(min(0.5, lease_seconds / _TRIES_PER_LEASE))
 
+    def copy_now(self, store: FileStore) -> Written | None:
+        """Take a full copy. Raises as `step`; after NotHolder, the holder takes the copy."""
+        try:
+            self._lease.acquire()
+        except NotHolder:
+            request_copy(self._client, store)
+            raise
+        request_copy(self._client, store, self._lease.last_file)
+        return self.step(is_last=True)
+
     def run(self, name: str) -> NoReturn:
         """Take a step at each interval, forever. `name` is the archive in messages."""
         every_seconds = retry_seconds = self._schedule.every_seconds
@@ -187,10 +197,13 @@ class ArchiveService:
         return folder, archiver
 
 
-def request_copy(client: Client, store: FileStore) -> None:
-    """Have the archiver that next checks a folder take a full copy. Raises as `step`."""
+def request_copy(client: Client, store: FileStore, last_file: str = "") -> None:
+    """Have the archiver that next checks a folder take a full copy. Raises as `step`.
+
+    `last_file` is that of the lease, if the caller has it.
+    """
     folder, source = ArchiveFolder(store), ArchiveSource(client)
-    check_owner(folder, source.look().nodes, "")
+    check_owner(folder, source.look().nodes, last_file)
     with store.write(request_name(max(source.now_ms(), folder.last_ms + 1))):
         pass
 

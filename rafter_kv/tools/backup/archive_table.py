@@ -32,6 +32,7 @@ class ArchiveRecord(msgspec.Struct, frozen=True):
     """One archive. Times are Unix times."""
 
     created_ms: int
+    """0 for a forgotten archive that still has to be taken over, which is reported nowhere."""
     location: str = ""
     holder: str = ""
     """The archiver that has the lease, as `host:pid:nonce`; empty once it is released."""
@@ -123,8 +124,11 @@ class ArchiveTable:
             if request.action == "acquire":
                 records = self._granted(request)
                 return records, [records[name].token, records[name].unfinished.encode()]
-            if records.pop(name, None) is None:
+            if record is None or not record.created_ms:
                 raise CommandError(f"-NOARCHIVE There is no archive {name}; see rafter-cli status")
+            del records[name]
+            if record.unfinished == RECOVERED:
+                records[name] = ArchiveRecord(0, unfinished=RECOVERED)
             return records, OK
         if record is None or not is_holder or record.token != request.token:
             raise CommandError("-NOLEASE The lease has ended")
@@ -148,13 +152,15 @@ class ArchiveTable:
             for name, record in self.records.items()
             if is_known or record.location != request.location or self._is_leased(name)
         }
-        if request.name not in records and len(records) >= ARCHIVES_MAX:
+        count = sum(bool(record.created_ms) for record in records.values())
+        if request.name not in records and count >= ARCHIVES_MAX:
             raise CommandError(
                 f"-ERR The cluster has {ARCHIVES_MAX} archives; use rafter-cli archive --forget"
             )
-        record = records.get(request.name) or ArchiveRecord(self._now_ms())
+        record = records.get(request.name) or ArchiveRecord(0)
         records[request.name] = replace(
             record,
+            created_ms=record.created_ms or self._now_ms(),
             location=request.location,
             holder=request.holder,
             token=record.token + 1,
@@ -204,7 +210,11 @@ class ArchiveTable:
         ]
 
     def _archives(self) -> dict[str, ArchiveRecord]:
-        return {name: record for name, record in self.records.items() if name != NEW_ARCHIVE}
+        return {
+            name: record
+            for name, record in self.records.items()
+            if name != NEW_ARCHIVE and record.created_ms
+        }
 
     def _now_ms(self) -> int:
         return round(self._wall_seconds() * 1000)

@@ -120,7 +120,7 @@ def archive(
     """
     from rafter_kv.tools.backup.archive_lease import ArchiveLease, NotHolder, name_of
     from rafter_kv.tools.backup.archive_owner import ForeignArchive
-    from rafter_kv.tools.backup.archive_service import ArchiveService, Schedule, request_copy
+    from rafter_kv.tools.backup.archive_service import ArchiveService, Schedule
     from rafter_kv.tools.backup.retention import prune_archive
 
     if forget:
@@ -154,8 +154,7 @@ def archive(
                 if not once:
                     service.run(name)
                 if full and not takes_over:
-                    request_copy(client, store)
-                    written = service.step(is_last=True)
+                    written = service.copy_now(store)
                 else:
                     written = service.run_once(takes_over=takes_over)
         except NotHolder as error:
