@@ -236,6 +236,8 @@ class GroupCounter(engine.GroupCounter):
     DATA_BYTES = counter()
     APPLIED_EARLIER = counter()
     """The applied index some seconds ago: see `rafterd.serving.usable_replicas`."""
+    UNHEARD = counter()
+    """Up to four voters from which nothing arrives, packed by `pack_nodes`."""
     IS_CATCHING_UP = counter()
     """1 from the start of the shard until the replica first does not lag."""
     MIGRATION_PERCENT = counter()

@@ -11,7 +11,8 @@ from rafter_core.slices import Work
 from rafter_kv.replica_placement.quorum_risks import fatal_failures
 from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.replica import Replica
-from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.multiraft.leaders.peer_watch import PeerWatch
+from rafterd.multiraft.placement import SYSTEM_GROUP, pack_nodes
 from rafterd.serving.node_status import StatusGatherer
 from rafterd.serving.status_report import replica_rows
 from rafterd.serving.usable_replicas import LAG_SECONDS, lagging, serves
@@ -28,10 +29,11 @@ class ReplicaWatch:
     shard: int
     status: StatusGatherer
     replicas: Mapping[int, Replica]
+    peers: PeerWatch
 
     def __post_init__(self) -> None:
         self._shared = self.status.shared
-        self._seconds = 0
+        self._seconds = self._returns = 0
         self._applied: deque[dict[int, int]] = deque(maxlen=LAG_SECONDS + 1)
         # The groups that have not caught up since the start, and those of them that were compared.
         self._starting: set[int] = set()
@@ -46,6 +48,8 @@ class ReplicaWatch:
 
     def tick(self) -> None:
         """Compare starting replicas with their peers, as soon as they know a leader."""
+        if self._returns != self.peers.returns:
+            self._publish_unheard()
         if self._starting and not self._is_comparing:
             due = {
                 group for group in self._starting - self._compared if self._shared.route(group)[0]
@@ -65,9 +69,16 @@ class ReplicaWatch:
         earlier = self._applied[0] if len(self._applied) > 1 else {}
         for group, replica in self.replicas.items():
             replica.words[GroupCounter.APPLIED_EARLIER] = earlier.get(group, 0)
+        self._publish_unheard()
         if self.shard == 0 and not self._seconds % SURVEY_SECONDS and not self._is_surveying:
             self._is_surveying = True
             self.status.gather(self._survey)
+
+    def _publish_unheard(self) -> None:
+        self._returns = self.peers.returns
+        for group, replica in self.replicas.items():
+            silent = [node for node in replica.voters if self.peers.is_silent(node, group)]
+            replica.words[GroupCounter.UNHEARD] = pack_nodes(silent[:4])[0] if silent else 0
 
     def _compare(self, reports: dict[int, list[Any]]) -> Work:
         rows, own = (yield from replica_rows(reports)), self.status.config.node.id

@@ -54,6 +54,7 @@ _ACTIVITY_FIELDS = ("commands", "snapshot_percent", "migration_percent")
 """Fields of a replica that nodes of earlier versions do not report."""
 _ROW_FIELDS = (
     *_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS, "applied_earlier", "voters", "more_voters",
+    "unheard",
 )  # fmt: skip
 _FULL_AT = len(_SHARD_FIELDS) + _NEWER_SHARD_FIELDS.index("disk_full")
 
@@ -121,6 +122,7 @@ def local_report(shared: SharedState) -> list[Any]:
         GroupCounter.KEYS, GroupCounter.STATE, GroupCounter.DATA_BYTES, GroupCounter.COMMANDS_TOTAL,
         GroupCounter.SNAPSHOT_PERCENT, GroupCounter.MIGRATION_PERCENT,
         GroupCounter.APPLIED_EARLIER, GroupCounter.VOTERS, GroupCounter.MORE_VOTERS,
+        GroupCounter.UNHEARD,
     )  # fmt: skip
     groups = [
         [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last, keys, state, *more]
@@ -350,9 +352,9 @@ def _group_rows(
         found = _group_row(places, group, ",".join(slots.get(group, ())), replicas.get(group, {}))
         found[b"moving"] = int(group in moving)
         if group < len(verdicts):
-            _, usable, lagging = verdicts[group]
+            _, usable, lagging, cut_off = verdicts[group]
             found[b"usable"], found[b"lagging"] = sorted(usable.healthy), sorted(lagging)
-            found[b"voters"] = sorted(usable.members)
+            found[b"voters"], found[b"cut_off"] = sorted(usable.members), sorted(cut_off)
         found |= zip(_LOAD_FIELDS, shared.load(group), strict=True)
         # The size in the load is some seconds old, and rounded. Older versions report no other.
         sizes = [

@@ -6,11 +6,13 @@ A replica is *usable* if it could serve now, should another fail:
 - its node has answered, is not sick, and has disk space;
 - it is in service, and is not receiving a snapshot;
 - it does not lag: it has applied all that any replica had applied `LAG_SECONDS` ago. So neither a
-  burst of writes nor a long command makes it unusable, unless it stays behind for that long.
+  burst of writes nor a long command makes it unusable, unless it stays behind for that long;
+- it and the other usable replicas hear each other, since an idle group shows no lag.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
@@ -32,6 +34,8 @@ class Verdict(NamedTuple):
     usable: Replicas
     lagging: set[int]
     """The nodes whose replica lags, with or without a vote."""
+    cut_off: set[int]
+    """The voters that would be usable if they and the others heard each other."""
 
 
 def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[int]) -> Verdict:
@@ -50,10 +54,27 @@ def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[in
         # Earlier versions report nothing of group 0.
         if (rows[node]["state"] == GroupState.SERVING if node in rows else not planned.group)
     }
-    group = planned.group
-    return Verdict(
-        Replicas(group, members, live, is_exact), Replicas(group, members, usable, is_exact), behind
-    )
+    cut_off = _cut_off(usable, rows)
+    found = Replicas(planned.group, members, live, is_exact)
+    return Verdict(found, found._replace(healthy=usable - cut_off), behind, cut_off)
+
+
+def _cut_off(nodes: set[int], rows: Rows) -> set[int]:
+    """Return some of the nodes, without which the others all hear each other."""
+    broken = {
+        frozenset((node, other))
+        for node in nodes & rows.keys()
+        for other in unpack_nodes(rows[node].get("unheard", 0), 0) & nodes & rows.keys()
+        # A replica that has just started may not have been heard yet.
+        if rows[other].get("applied_earlier")
+    }
+    found = set()
+    while broken:
+        counts = Counter(node for pair in broken for node in pair)
+        worst = max(counts, key=lambda node: (counts[node], rows[node]["leader"] != node, node))
+        found.add(worst)
+        broken = {pair for pair in broken if worst not in pair}
+    return found
 
 
 def lagging(rows: Rows) -> set[int]:

@@ -119,7 +119,9 @@ class ShardServices:
         # Not the slices of the engine: many client commands must not delay the groups.
         slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
         self._status = self._make_status(slices)
-        self._replica_watch = ReplicaWatch(boot.shard, self._status, self.engine.replicas)
+        self._replica_watch = ReplicaWatch(
+            boot.shard, self._status, self.engine.replicas, self.host.watch
+        )
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
         self._evictor = self._make_evictor()
         self._address_space = self._make_address_space()

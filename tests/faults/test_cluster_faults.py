@@ -6,6 +6,8 @@ from pathlib import Path
 
 import redis
 
+from tests.cluster.backups import cli
+from tests.cluster.kit import HOST
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.faults.cluster import cluster_behind_proxies
 from tests.faults.proxy import CUT, Faults
@@ -71,3 +73,22 @@ def test_a_leader_that_is_cut_off_is_replaced_and_comes_back(tmp_path: Path) -> 
             proxy.heal()
         port, acknowledged = cluster[leader].client_port, workload.acknowledged()
         wait_for(lambda: reads_all(port, acknowledged), "the old leader is back")
+
+
+def test_a_broken_link_in_an_idle_cluster_makes_the_third_node_critical(
+    tmp_path: Path,
+) -> None:
+    with cluster_behind_proxies(tmp_path, groups=1) as (cluster, network):
+        leader = wait_for(lambda: cluster.leader_of(1), "group 1 has a leader")
+        one, other = (node.node for node in cluster if node.node != leader)
+
+        def says(text: str) -> bool:
+            endpoint = f"{HOST}:{cluster[leader].client_port}"
+            return text.encode() in cli(cluster, "--endpoints", endpoint, "health").stdout
+
+        wait_for(lambda: says("survives the loss of any node"), "all replicas are usable")
+        network.to[one][0].set(there=CUT, back=CUT, node=other)
+        wait_for(lambda: says("is cut off from another voter of group 1"), "health names the link")
+        assert says("does not survive the loss of node")
+        network.to[one][0].heal()
+        wait_for(lambda: says("survives the loss of any node"), "the link is back")

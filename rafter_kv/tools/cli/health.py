@@ -27,8 +27,8 @@ from rafter_kv.tools.cli.quorum import (
     critical_nodes,
     critical_zones,
     groups_without_quorum,
-    lagging_groups,
     survival_text,
+    unusable_voters,
     usable_nodes,
 )
 
@@ -181,8 +181,10 @@ def _group_problems(status: ClusterStatus) -> Iterator[str]:
     for groups, what in ((lacking, "replica"), (status.groups_without_leader(), "leader")):
         if groups:
             yield f"group {listed([number_of(row.get('group')) for row in groups])} lacks a {what}"
-    for node, behind in lagging_groups(status).items():
+    for node, behind in unusable_voters(status, "lagging").items():
         yield f"node {node} is catching up in group {listed(behind)}"
+    for node, groups_cut in unusable_voters(status, "cut_off").items():
+        yield f"node {node} is cut off from another voter of group {listed(groups_cut)}"
     if lost := groups_without_quorum(status):
         yield f"group {listed(lost)} has no quorum. {RECOVERY_ADVICE}"
 

@@ -103,11 +103,11 @@ def usable_nodes(group: Record) -> set[int]:
     return {number_of(row.get("node")) for row in rows if cell_text(row.get("state")) == "serving"}
 
 
-def lagging_groups(status: ClusterStatus) -> dict[int, list[int]]:
-    """Return, by node, the groups in which it votes, but has to catch up."""
+def unusable_voters(status: ClusterStatus, reason: str) -> dict[int, list[int]]:
+    """Return, by node, the groups in which it votes, but is "lagging" or "cut_off"."""
     found: dict[int, list[int]] = {}
     for group in status.groups:
-        for node in _numbers(group.get("lagging")) & _numbers(group.get("voters")):
+        for node in _numbers(group.get(reason)) & _numbers(group.get("voters")):
             found.setdefault(node, []).append(number_of(group.get("group")))
     return dict(sorted(found.items()))
 

@@ -18,7 +18,7 @@ from rafter_kv.client.cluster_status import (
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.terminal.output import Output, cell_text, size_text
 from rafter_kv.tools.cli.health import archive_details, warnings_of
-from rafter_kv.tools.cli.quorum import lagging_groups, survival_text
+from rafter_kv.tools.cli.quorum import survival_text, unusable_voters
 
 NODE_COLUMNS: Final = ("id", "state", "address", "client", "version", "shards")
 SHARD_COLUMNS: Final = (
@@ -167,7 +167,7 @@ def _troubles(status: ClusterStatus) -> Iterator[str]:
         yield f"Node {cell_text(node)}: its disk is full. It refuses writes until space is freed."
     for node, sickness in (_cells(row, ("id", "sick")) for row in status.nodes if row.get("sick")):
         yield f"Node {node} is {sickness}. Check its disk and CPU."
-    for number, behind in lagging_groups(status).items():
+    for number, behind in unusable_voters(status, "lagging").items():
         yield f"Node {number} is catching up in group {listed(behind)}. Stop no other node."
     # Group 0 holds the cluster map, not client data.
     damaged = {cell_text(row.get("node")): ["0"] for row in status.shards if row.get("map_damaged")}

@@ -109,7 +109,7 @@ class GroupHost(EngineOwner):
         self.snapshots = self._make_snapshots(self._shared.capacity + 1)
         self.router = self._make_router(members)
         self._reply_sender = ReplySender(self.exchanger, self.router, self.engine)
-        self._watch = self._make_watch(neighbours)
+        self.watch = self._make_watch(neighbours)
         self._progress = ProgressWatch(
             self.engine, self.registry, self._counters, self._tell_delays
         )
@@ -247,7 +247,7 @@ class GroupHost(EngineOwner):
             engine=self.engine,
             leadership=self.leadership,
             router=self.router,
-            watch=self._watch,
+            watch=self.watch,
             services=self._services,
             serve=self._serve,
         )
@@ -291,7 +291,7 @@ class GroupHost(EngineOwner):
         takes_part = self._owner.takes_part() and not self._runs.is_old_copy
         may_lead = takes_part and self._owner.may_lead()
         if takes_part:
-            self._watch.tick()
+            self.watch.tick()
             self._lease_guard.tick()
         if may_lead:
             self.engine.tick()
@@ -328,7 +328,7 @@ class GroupHost(EngineOwner):
 
     def _tell_delays(self, report: DelayReport) -> None:
         if self._tells_delays():
-            for node, shard in self._watch.neighbours():
+            for node, shard in self.watch.neighbours():
                 if self.exchanger.is_up(node, shard):
                     report.post(self.exchanger, node, shard)
 

@@ -74,6 +74,8 @@ class PeerWatch:
         self._on_silence = on_silence
         self._on_return = on_return
         self._ticks = 0
+        self.returns = 0
+        """How often a silent shard has responded again."""
         # By node: its number of shards, and those of its shards that are watched.
         self._shards: dict[int, tuple[int, dict[int, _Peer]]] = {}
 
@@ -87,15 +89,24 @@ class PeerWatch:
 
     def tick(self) -> None:
         """Send keepalives and check for silent shards. Call it before the tick of the groups."""
-        self._ticks = (self._ticks + 1) % self._heartbeat_ticks
+        self._ticks += 1
         exchanger = self._exchanger
         for node in self._groups:
             if exchanger.version_of(node) < WATCH_VERSION:
                 continue
             for shard, peer in self._peers(node).items():
-                if not self._ticks:
+                if not self._ticks % self._heartbeat_ticks:
                     exchanger.pulse(node, shard)
                 self._check_shard(node, shard, peer)
+
+    def is_silent(self, node: int, group: int) -> bool:
+        """Return whether a node's shard for a group was not heard for an election timeout."""
+        if node not in self._shards:
+            is_absent = node in self._groups and not self._exchanger.version_of(node)
+            return is_absent and self._ticks >= self._timeout_ticks
+        count, peers = self._shards[node]
+        peer = peers.get(shard_of_group(group, count))
+        return peer is not None and peer.silent_ticks + 1 >= self._timeout_ticks
 
     def neighbours(self) -> list[tuple[int, int]]:
         """Return the watched shards, as (node, shard)."""
@@ -119,6 +130,7 @@ class PeerWatch:
             was_silent = peer.silent_ticks + 1 >= self._timeout_ticks
             peer.silent_ticks = 0
             if was_silent:
+                self.returns += 1
                 self._on_return(node, shard)
             return
         peer.silent_ticks += 1

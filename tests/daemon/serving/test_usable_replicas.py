@@ -33,6 +33,7 @@ class Nodes:
     def __init__(self, directory: Path) -> None:
         self.config = make_config(directory, nodes=3, groups=1)
         self.shared = {node: SharedState(1, 1) for node in (1, 2, 3)}
+        self.broken: set[tuple[int, int]] = set()  # (from, to)
         self.watches = [*map(self._watch, self.shared)]
         self.watches[2].expect(1)
         self.vote(1, 2, 3)
@@ -48,9 +49,13 @@ class Nodes:
             gather=lambda then: finish(then(self.reports())),
         )
         replicas: Any = {
-            group: SimpleNamespace(words=shared.group_words(group)) for group in (0, 1)
+            group: SimpleNamespace(words=shared.group_words(group), voters=(1, 2, 3))
+            for group in (0, 1)
         }
-        return ReplicaWatch(1, parts, replicas)
+        peers: Any = SimpleNamespace(
+            returns=0, is_silent=lambda other, _: (other, node) in self.broken
+        )
+        return ReplicaWatch(1, parts, replicas, peers)
 
     def vote(self, *voters: int) -> None:
         for shared in self.shared.values():
@@ -131,6 +136,24 @@ def test_a_replica_that_could_not_serve_makes_the_others_critical(
 ) -> None:
     fault(nodes)
     assert survival_text(nodes.status()) == "does not survive the loss of node 1, 2"
+
+
+@pytest.mark.parametrize(
+    ("broken", "cut_off"),
+    [({(1, 3), (3, 1)}, 3), ({(2, 1)}, 2), ({(2, 3)}, 3), ({(1, 2), (1, 3)}, 1)],
+)
+def test_an_idle_replica_behind_a_broken_link_does_not_count(
+    nodes: Nodes, broken: set[tuple[int, int]], cut_off: int
+) -> None:
+    nodes.broken = broken
+    for _ in range(2):
+        nodes.second(9, 9, 9)
+    status = nodes.status()
+    assert f"node {cut_off} is cut off from another voter of group 1" in problems_of(status)
+    assert [node for node in (1, 2, 3) if not groups_that_need(node, status, status)] == [cut_off]
+    nodes.broken = set()
+    nodes.second(9, 9, 9)
+    assert survival_text(nodes.status()) == "survives the loss of any node"
 
 
 def test_the_only_voter_has_a_quorum_whatever_the_map_plans(nodes: Nodes) -> None:
