@@ -13,6 +13,7 @@ from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import MIGRATE
+from rafter_kv.data.slot_transfer.sent_state import Handover, last_records
 from rafter_kv.data.state.image_frames import FrameKind
 from rafter_kv.data.state.snapshots import read_frames
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
@@ -53,7 +54,8 @@ class Holding(NamedTuple):
     """By slot, hidden ones too."""
     holds: Mapping[int, Hold]
     outcomes: Mapping[int, Outcome]
-    libraries: Mapping[bytes, bytes]
+    state: list[bytes]
+    """The records of the group state that a migration would send to a new group."""
     timestamp_ms: int
 
 
@@ -69,8 +71,8 @@ def may_have_migrated(group: Salvaged, files: FileSystem) -> bool:
     return any(MIGRATE in entry.payload for entry in entries_to_apply(group))
 
 
-def read_holding(group: Salvaged, founding: SlotTable, files: FileSystem) -> Holding:
-    """Replay a replica in memory. Raises CannotRecover."""
+def read_holding(group: Salvaged, founding: SlotTable, level: int, files: FileSystem) -> Holding:
+    """Replay a replica in memory. `level` is the cluster's. Raises CannotRecover."""
     machine = KeyValueMachine()
     machine.scripts.owns_slot = founding.owner_test(group.group)
     place = "the snapshot"
@@ -82,7 +84,7 @@ def read_holding(group: Salvaged, founding: SlotTable, files: FileSystem) -> Hol
             if entry.kind is EntryKind.NORMAL:
                 place = f"entry {entry.index}"
                 machine.update([Update(entry.index, entry.payload, None)])
-        return _holding_of(machine, group.group, founding)
+        return _holding_of(machine, group.group, founding, level)
     except (PayloadError, SnapshotError) as error:
         raise CannotRecover(
             f"{place} of group {group.group} cannot be applied: {error}; use the version of "
@@ -92,7 +94,7 @@ def read_holding(group: Salvaged, founding: SlotTable, files: FileSystem) -> Hol
         machine.close()
 
 
-def _holding_of(machine: KeyValueMachine, group: int, founding: SlotTable) -> Holding:
+def _holding_of(machine: KeyValueMachine, group: int, founding: SlotTable, level: int) -> Holding:
     state = machine.migration
     table, moving = state.table or founding, state.moving
     copies = bytes(Copy.OWNED * owned for owned in table.mask_of(group))
@@ -106,7 +108,7 @@ def _holding_of(machine: KeyValueMachine, group: int, founding: SlotTable) -> Ho
         for number in range(BUCKET_COUNT):
             keys.update(map(slot_of, keyspace.table.keys_in(number)))
     holds, outcomes = {**machine.holds}, {**machine.outcomes}
-    libraries = {**machine.databases.scripts.libraries}
+    records = [*last_records(machine.databases, Handover(level, is_target_new=True))]
     return Holding(
-        table, state.number, copies, keys, holds, outcomes, libraries, machine.timestamp_ms
+        table, state.number, copies, keys, holds, outcomes, records, machine.timestamp_ms
     )

@@ -261,6 +261,8 @@ def _plan_slots(
         return None
     founding = initial_table(count)
     holdings = {
-        each.group: read_holding(each, founding, files) for each in groups if not each.is_empty
+        each.group: read_holding(each, founding, state.feature_level, files)
+        for each in groups
+        if not each.is_empty
     }
     return SlotPlan(holdings, sharding.slot_table(count), sharding.number)

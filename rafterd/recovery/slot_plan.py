@@ -12,10 +12,15 @@ from itertools import groupby
 from typing import Final
 
 from rafter_core.entries import EntryKind
-from rafter_core.sessions.batch import Batch, pack_commands, pack_payload
-from rafter_kv.data.machine.effects import SET_LIBRARY, pack_effects
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_kv.data.machine.steps import FINISH, MIGRATE, TOGETHER
-from rafter_kv.data.slot_transfer.commands import ADOPT, LAST_ATTEMPT, prepared_handover
+from rafter_kv.data.slot_transfer.commands import (
+    ADOPT,
+    COPY,
+    IMPORT,
+    LAST_ATTEMPT,
+    prepared_handover,
+)
 from rafter_kv.results import Arguments
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import SLOT_COUNT
@@ -62,13 +67,17 @@ class SlotPlan:
         """Return the entries after which a group has its slots of `table`, and no other keys."""
         holding = self._holdings.get(group)
         timestamp_ms = 0 if holding is None else holding.timestamp_ms
-        numbers = [b"%d" % each for each in (self.table.epoch, LAST_ATTEMPT, group)]
-        batches = [] if holding is None else [*self._resolutions(group, holding)]
-        batches.append([[TOGETHER], [MIGRATE, b"1"], [ADOPT, *numbers, self.table.pack()]])
+        attempt = [b"%d" % self.table.epoch, b"%d" % LAST_ATTEMPT]
+        adopt = [ADOPT, *attempt, b"%d" % group, self.table.pack()]
+        steps = [adopt]
         if group in self.table.groups and (holding is None or Copy.OWNED not in holding.copies):
-            for name, source in self._libraries().items():
-                writes = pack_commands([[SET_LIBRARY, name, source]])
-                batches.append([pack_effects(timestamp_ms, None, None, [writes])])
+            # It gets the group state as in a migration, of no slots.
+            steps.append([IMPORT, *attempt, bytes(SLOT_COUNT)])
+            for at, record in enumerate(self._newest_state()):
+                steps.append([COPY, *attempt, b"%d" % at, b"0", record])
+            steps.append(adopt)
+        batches = [] if holding is None else [*self._resolutions(group, holding)]
+        batches += [[[TOGETHER], [MIGRATE, b"1"], step] for step in steps]
         session = secrets.randbits(63)
         return [
             (
@@ -145,10 +154,10 @@ class SlotPlan:
             step = [FINISH, b"%d" % number, b"0" if outcome is None else b"1"]
             yield [[TOGETHER], step, *(() if outcome is None else outcome.commands.get(group, ()))]
 
-    def _libraries(self) -> Mapping[bytes, bytes]:
-        """Return the newest functions. Only groups with slots have them."""
+    def _newest_state(self) -> list[bytes]:
+        """Return the records of the newest group state. Only groups with slots have it."""
         owners = [each for each in self._holdings.values() if Copy.OWNED in each.copies]
-        return max(owners, key=lambda each: each.timestamp_ms).libraries if owners else {}
+        return max(owners, key=lambda each: each.timestamp_ms).state if owners else []
 
     def _named_groups(self) -> Iterator[int]:
         yield from self._holdings

@@ -36,6 +36,7 @@ from rafter_kv.data.slot_transfer.commands import (
     prepared_handover,
 )
 from rafter_kv.data.slot_transfer.export import CHUNK_BYTES, Export
+from rafter_kv.data.slot_transfer.sent_state import Handover, records_ahead
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.results import is_error
 from rafter_kv.server.script_effects.fiber import Fiber
@@ -199,6 +200,9 @@ class Driver:
         while self._execute(self._source, EXPORT, mask)[0]:
             self._check_source()
         self._check_source()
+        for record in [*records_ahead(self._machine.databases, self._handover())]:
+            self._send(record, 0)
+        self._check_source()
         export = Export(
             self._machine.databases,
             self._host.buggify("migration.follow_all"),
@@ -216,6 +220,10 @@ class Driver:
         finally:
             export.close()
         raise _Abort("the keys are written or locked too much to hand them over; retry later")
+
+    def _handover(self) -> Handover:
+        is_emptied = self._source not in self._migration.after.groups
+        return Handover(self._machine.feature_level(), self._is_target_empty, is_emptied)
 
     def _begin_import(self, mask: bytes) -> None:
         """Prepare the target. Deadlines are points in group time, so the clocks have to agree."""
@@ -313,8 +321,7 @@ class Driver:
                 return False
             self._check_source()
             chunk = self._next_chunk(export)
-        is_emptied = self._source not in self._migration.after.groups
-        export.begin_rest(has_scripts=is_emptied, has_functions=self._is_target_empty)
+        export.begin_rest(self._handover())
         self._send(chunk + export.next_chunk(), self._service.now_ms())
         if not export.is_round_over:
             self._send_round(export)

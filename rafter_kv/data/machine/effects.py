@@ -18,6 +18,7 @@ import msgpack
 import msgspec
 
 from rafter_core.long_unpacking import WINDOW_BYTES, unpacking
+from rafter_core.sessions.batch import PayloadError
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.costs import Incremental
 from rafter_kv.data.commands.long_commands import call_metered
@@ -119,6 +120,8 @@ def apply_writes(
         else:
             keyspace = databases.open(database)
             command = unseeded(keyspace, command)
+            if command[0] not in _OPERATIONS:
+                raise PayloadError(f"an entry holds {command[0]!r}, unknown to this version")
             keyspace.note_command(command, now_ms)
             result = begin_command(keyspace, command, now_ms)
             if isinstance(result, LongResult):

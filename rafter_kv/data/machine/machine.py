@@ -501,7 +501,7 @@ class KeyValueMachine(MachineState):
         if command[0] in (WATCH, VERSION, RUN):  # a read of the leader, between writes
             return self._read_for_router(marked, self._timestamp_ms)
         if name not in MIGRATION_COMMANDS:
-            raise PayloadError(f"an entry holds {name!r}, unknown to this version")
+            raise PayloadError(f"an entry holds {command[0]!r}, unknown to this version")
         if name in (COPY, EXPIRE):
             self._timestamp_ms = max(self._timestamp_ms, int(command[4 if name == COPY else 3]))
         return execute_migration(self._databases, self.holds, command, self._timestamp_ms)

@@ -37,7 +37,7 @@ from rafter_kv.data.state.snapshots import (
     PreparedSnapshot,
     collection_digest,
     owed_frames,
-    script_frames,
+    saved_state,
     write_image,
 )
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
@@ -468,11 +468,10 @@ class MachineState(KeyedMachine):
         for database, keyspace in self._databases.numbered():
             digest += _digest(keyspace, database)
         frames = owed_frames(self._sessions, self._transactions, self._chunks)
-        frames += [record for records in self._databases.feeds.records() for record in records]
         for frame in frames + self.migration.records():
             digest += checksum(body_of(frame), 0)
-        for kind, sources in script_frames(self._databases.scripts):
-            digest += xxh3_64_intdigest(b"\0".join(sources), seed=kind)
+        for kind, items in saved_state(self._databases).items():
+            digest += sum([kind.checksum(item) for item in items])
         return digest & _HASH_MASK
 
 

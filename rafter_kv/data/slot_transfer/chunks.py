@@ -11,14 +11,12 @@
     source's entry; it is absent below feature level 5.
 [DEADLINE, database, key, deadline]
     Give such a key its deadline.
-[SCRIPT, source] and [LIBRARIES, {name: source}]
-    Add a script to the cache; replace the functions.
 [RECORDS, database, bucket, page]
     Set the keys of a page. From feature level 3 on.
-[FEED, record]
-    One of `Feed.records`, kept aside until the handover. From feature level 3 on.
+[record, item]
+    Group state (`rafter_kv.data.state.kinds`): scripts are 6, function libraries 7, and feeds 9.
 
-From that level on, `members` is 0, and a PART with a negated type is one of `packed_parts`.
+From feature level 3 on, `members` is 0, and a PART with a negated type is one of `packed_parts`.
 """
 
 from __future__ import annotations
@@ -28,9 +26,10 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from rafter_core.features import ENTRY_RULES_LEVEL, LARGE_REQUESTS_LEVEL
+from rafter_core.sessions.batch import PayloadError
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.commands.table import DATA_COMMANDS, OPERATIONS
-from rafter_kv.data.state.scripts import script_name
+from rafter_kv.data.state.kinds.registry import BY_RECORD
 from rafter_kv.data.state.string_limit import STRING_BYTES_MAX
 from rafter_kv.data.values.expiring_hash import ExpiringHash
 from rafter_kv.data.values.packed_collection import PackedCollection
@@ -53,17 +52,14 @@ PART: Final = 2
 BUILT: Final = 3
 REPLAY: Final = 4
 DEADLINE: Final = 5
-SCRIPT: Final = 6
-LIBRARIES: Final = 7
 RECORDS: Final = 8
-FEED: Final = 9
 
 SET_FIELDS: Final = b"RAFTER.SETFIELDS"
 """key [field value deadline]…, in a REPLAY. The deadline is 0 for none, and empty to remove."""
 
 
 def import_chunk(databases: Databases, chunk: bytes) -> Work:
-    """Apply the records of a chunk incrementally."""
+    """Apply the records of a chunk incrementally. Raises PayloadError for an unknown one."""
     unpacker = msgpack.Unpacker(max_buffer_size=len(chunk) + 1)
     unpacker.feed(chunk)
     cost = 0
@@ -86,15 +82,13 @@ def import_chunk(databases: Databases, chunk: bytes) -> Work:
             databases.level, databases.string_bytes_max = level, string_bytes_max
         elif kind == RECORDS:
             cost += databases.open(record[1]).import_hidden(record[2], record[3])
-        elif kind == FEED:
-            databases.feeds.restore(record[1])
-            cost += STEPS_PER_SLICE
-        elif kind == SCRIPT:
-            databases.scripts.use(script_name(record[1]), record[1])
-        elif kind == LIBRARIES:
-            databases.scripts.set_libraries(record[1])
-        else:
+        elif kind in (PUT, PACKED, BUILT, DEADLINE):
             _import_key(databases, kind, record)
+        elif kind in BY_RECORD:
+            BY_RECORD[kind].receive(databases, record[1])
+            cost += STEPS_PER_SLICE
+        else:
+            raise PayloadError(f"a migration holds a record {kind!r}, unknown to this version")
         cost += 1
         if cost >= STEPS_PER_SLICE:
             yield cost

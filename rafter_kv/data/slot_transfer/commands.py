@@ -31,6 +31,7 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.slot_transfer.chunks import import_chunk
 from rafter_kv.data.state.expired_fields import remove_expired_fields
 from rafter_kv.data.state.key_changes import FLUSHED
+from rafter_kv.data.state.kinds.registry import STATE_KINDS
 from rafter_kv.data.state.slot_state import MovingSlots
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.results import LongCommand
@@ -100,7 +101,8 @@ def execute_migration(
         state.number, state.attempt = number, attempt
         state.group, table = int(command[3]), unpack_table(command[4])
         state.table = table
-        databases.feeds.use_table(state.group, table)
+        for kind in STATE_KINDS.values():
+            kind.follow_table(databases, state.group, table)
         if name == ADOPT:
             return LongCommand(_adopt(databases, table))
         _hand_over(databases, table)
@@ -169,7 +171,8 @@ def _count(databases: Databases, moving: MovingSlots) -> Generator[int, None, Re
 
 def _sweep(databases: Databases) -> Generator[int, None, Result]:
     state, looked, left = databases.migration, 0, 0
-    databases.feeds.incoming = []
+    for kind in STATE_KINDS.values():
+        kind.abandon(databases)
     value, parts = state.take_value()
     databases.lazy_free([value, *parts])
     if state.moving is not None and state.moving.is_hidden:
@@ -197,8 +200,8 @@ def _hand_over(databases: Databases, table: SlotTable) -> None:
         moving.is_hidden, moving.observer = True, None
         if state.group not in table.groups:
             databases.clear()
-            databases.scripts.clear()
-            databases.scripts.set_libraries({})
+            for kind in STATE_KINDS.values():
+                kind.clear(databases)
         for keyspace in databases.used():
             for key in [key for key in keyspace.watched if moving.has(key)]:
                 del keyspace.watched[key]

@@ -18,6 +18,7 @@ from rafter_kv.data.command_spec import Routing, Trait
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.slot_transfer import chunks
 from rafter_kv.data.slot_transfer.chunks import SET_FIELDS
+from rafter_kv.data.slot_transfer.sent_state import Handover, last_records
 from rafter_kv.data.state.key_frames import chunked_parts
 from rafter_kv.data.state.slot_state import KeyObserver
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, bucket_of
@@ -117,10 +118,10 @@ class Export(KeyObserver):
         """Start resending the keys that have changed. The previous round must be complete."""
         self.is_round_over, self._records = False, self._changed_keys()
 
-    def begin_rest(self, *, has_scripts: bool, has_functions: bool) -> None:
-        """After the last round, send deadlines and feeds, and scripts and functions if asked."""
+    def begin_rest(self, handover: Handover) -> None:
+        """After the last round, send deadlines and group state."""
         self.has_begun_rest = True
-        self.is_round_over, self._records = False, self._rest(has_scripts, has_functions)
+        self.is_round_over, self._records = False, self._rest(handover)
 
     def close(self) -> None:
         """Stop observing the keys."""
@@ -235,17 +236,10 @@ class Export(KeyObserver):
             yield from _parts(value, self._is_packed, self._has_stream_chunks)
             yield _encode((chunks.BUILT, database, key, deadline_ms))
 
-    def _rest(self, has_scripts: bool, has_functions: bool) -> Generator[bytes, None, None]:
-        store = self._databases.scripts
+    def _rest(self, handover: Handover) -> Generator[bytes, None, None]:
         for name, deadline_ms in self._expiring.items():
             yield _encode((chunks.DEADLINE, name[0], name[1:], deadline_ms))
-        for source in [*store.sources()] if has_scripts else []:
-            yield _encode((chunks.SCRIPT, source))
-        for records in [feed.records() for feed in self._databases.feeds.feeds]:
-            for record in records:
-                yield _encode((chunks.FEED, record))
-        if has_functions:
-            yield _encode((chunks.LIBRARIES, store.libraries))
+        yield from last_records(self._databases, handover)
 
 
 def _parts(value: Value, is_packed: bool, has_stream_chunks: bool) -> Iterator[bytes]:

@@ -11,6 +11,7 @@ import msgspec
 from xxhash import xxh3_64, xxh3_64_intdigest
 
 from rafter_kv.data.state.databases import Databases
+from rafter_kv.data.state.kinds.registry import STATE_KINDS
 from rafter_kv.data.state.removed import dropped
 from rafter_kv.data.state.table.frozen_keys import REPLICA_CHECK, FrozenKeys
 from rafter_kv.data.types.basic import STRING
@@ -39,7 +40,8 @@ class StateDigest:
             (number, keyspace, keyspace.freeze(REPLICA_CHECK).narrow(first, end))
             for number, keyspace in databases.numbered()
         ]
-        self._libraries = {} if first else {**databases.scripts.libraries}
+        kinds = () if first else STATE_KINDS.values()
+        self._state = [each for kind in kinds for each in kind.digest(databases)]
         self._table = databases.migration.table
         moving = databases.migration.moving
         self._hidden = moving if moving is not None and moving.is_hidden else None
@@ -50,8 +52,8 @@ class StateDigest:
         Raises RuntimeError if it is closed, or if a snapshot has replaced the state.
         """
         total = xxh3_64_intdigest(b"" if self._table is None else self._table.pack())
-        for name, source in self._libraries.items():
-            total += yield from _value_digest(source, xxh3_64_intdigest(name))
+        for name, content in self._state:
+            total += yield from _value_digest(content, xxh3_64_intdigest(name))
         for database, _, keys in self._views:
             for number in range(self._first, self._end if keys.key_count else 0):
                 total += yield from self._bucket_digest(database, keys, number)

@@ -44,7 +44,7 @@ Body = Sequence[Chunk]
 
 
 class FrameKind(IntEnum):
-    """The first element of a frame's body."""
+    """The first element of a frame's body, unless that is the `frame` of a `StateKind`."""
 
     HEADER = 0
     SESSION = 1
@@ -55,14 +55,11 @@ class FrameKind(IntEnum):
     DATABASE = 6
     FORGOTTEN = 7
     TRANSACTION = 8
-    SCRIPTS = 9
-    LIBRARIES = 10
     PIECE = 11
     SLOTS = 12
     PAGES = 13
     PACKED = 14
     CHUNKED = 15
-    FEED = 16
 
 
 def body_of(frame: list[Any]) -> Body:

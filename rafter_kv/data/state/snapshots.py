@@ -11,15 +11,14 @@ The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
 - DATABASE `[6, number]`, before the keys of a database that is not 0;
 - FORGOTTEN `[7, [identity, …]]`, sessions that were forgotten lately;
 - TRANSACTION `[8, record]`, one of `Transactions.records`;
-- SCRIPTS `[9, [source, …]]` in the order in which they are forgotten, and LIBRARIES
-  `[10, [name, source, …]]`, of functions;
 - PIECE `[11, chunk]`, of a batch that is still to come (`rafter_core.sessions.batch`), in order;
 - SLOTS `[12, record]`, one of `SlotState.records`, before all keys;
 - PAGES `[13, bucket, index, [page, …]]`, the pages of a bucket from an index on, before its other
   keys (`rafter_kv.data.state.table.records`);
 - PACKED `[14, kind, key, deadline_ms or nil, data]`, a `PackedCollection`;
 - CHUNKED `[15, …]`, like COLLECTION, with the parts of `key_frames.chunked_parts`;
-- FEED `[16, record]`, one of `FeedSet.records`;
+- `[frame, item]`, group state, after SLOTS and before all keys (`rafter_kv.data.state.kinds`):
+  scripts are 9, function libraries 10, and feeds 16;
 - END `[3, sessions, keys, deadlines]`, the counts, last.
 
 Format versions: 1 (strings in database 0), 2 (any value in any database, and scripts), 3 (SLOTS).
@@ -30,17 +29,18 @@ so that an older `rafter-cli backup` can still copy them: the backup's header ha
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Any, Final
 
 import msgpack
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.features import PACKED_LEVEL
 from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.sessions.session import Session, Sessions
 from rafter_kv.data.state.databases import DATABASES, Databases
 from rafter_kv.data.state.giving_way import give_way
 from rafter_kv.data.state.image_frames import (
-    CHUNK_BYTES,
     Body,
     FrameKind,
     bodies_in,
@@ -50,8 +50,10 @@ from rafter_kv.data.state.image_frames import (
     unpacked,
 )
 from rafter_kv.data.state.key_frames import key_bodies, page_bodies
+from rafter_kv.data.state.kinds.basic import FEEDS
+from rafter_kv.data.state.kinds.registry import BY_FRAME, STATE_KINDS
+from rafter_kv.data.state.kinds.state_kind import StateKind
 from rafter_kv.data.state.removed import dropped, free
-from rafter_kv.data.state.scripts import ScriptStore, script_name
 from rafter_kv.data.state.slot_state import MovingSlots
 from rafter_kv.data.state.table.frozen_keys import FrozenKeys
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
@@ -76,7 +78,6 @@ class PreparedSnapshot:
 
     __slots__ = (
         "_expires_count",
-        "_feeds",
         "_forgotten",
         "_has_stream_chunks",
         "_hidden",
@@ -84,9 +85,9 @@ class PreparedSnapshot:
         "_is_packed",
         "_key_count",
         "_owed",
-        "_scripts",
         "_session_count",
         "_slots",
+        "_state",
         "databases",
         "timestamp_ms",
     )
@@ -115,37 +116,37 @@ class PreparedSnapshot:
         if is_backup and moving is not None and moving.is_hidden:
             self._hidden = moving
         self._slots = [] if is_backup else databases.migration.records()
-        self._feeds = [] if is_backup and not is_packed else databases.feeds.records()
+        self._state = saved_state(databases)
+        if is_backup and not is_packed:  # for a `rafter-cli` from before feeds
+            self._state.pop(FEEDS, None)
         self.databases = [(number, keys.freeze()) for number, keys in databases.numbered()]
         self._key_count = sum([keys.key_count for _, keys in self.databases])
         self._expires_count = sum([keys.expires_count for _, keys in self.databases])
         self.timestamp_ms = timestamp_ms
         self._forgotten = sessions.forgotten if names_forgotten else []
-        self._scripts = script_frames(databases.scripts)
         self._session_count = len(sessions)
         self._owed = owed_frames(sessions, transactions or Transactions(), chunks)
 
     def bodies(self) -> Iterator[Body]:
         """Yield the bodies of all frames."""
         has_others = len(self._owed) > self._session_count
-        is_plain = not (self._forgotten or has_others or self._scripts) and all(
+        is_plain = not (self._forgotten or has_others or self._state) and all(
             not keys.collection_count and not (number and keys.key_count)
             for number, keys in self.databases
         )
         older = 3 if self._slots else 1 if is_plain else 2
         newer = FORMAT_VERSION if self._has_stream_chunks else 4
-        version = newer if self._is_packed or self._feeds else older
+        has_newer_state = any(kind.level >= PACKED_LEVEL for kind in self._state)
+        version = newer if self._is_packed or has_newer_state else older
         yield [msgpack.packb([FrameKind.HEADER, FORMAT_NAME, version, self.timestamp_ms])]
         yield from map(body_of, self._owed)
         for record in self._slots:
             yield [msgpack.packb([FrameKind.SLOTS, record])]
-        for records in self._feeds:
-            for record in records:
-                yield body_of([FrameKind.FEED, record])
         if self._forgotten:
             yield [msgpack.packb([FrameKind.FORGOTTEN, self._forgotten])]
-        for kind, sources in self._scripts:
-            yield [msgpack.packb([kind, sources])]
+        for kind, items in self._state.items():
+            for item in items:
+                yield body_of([kind.frame, item])
         for database, keys in self.databases:
             if database and not keys.key_count:
                 continue
@@ -210,18 +211,15 @@ def owed_frames(
     return frames + [[FrameKind.PIECE, chunk] for chunk in chunks]
 
 
-def script_frames(scripts: ScriptStore) -> list[tuple[int, list[bytes]]]:
-    """Return the scripts and the libraries as frames, none of them much longer than a chunk."""
-    frames: list[tuple[int, list[bytes]]] = []
-    size = CHUNK_BYTES
-    for source in scripts.sources():
-        if size >= CHUNK_BYTES:
-            frames.append((FrameKind.SCRIPTS, []))
-            size = 0
-        frames[-1][1].append(source)
-        size += len(source)
-    frames += [(FrameKind.LIBRARIES, [*library]) for library in scripts.libraries.items()]
-    return frames
+def saved_state(databases: Databases) -> dict[StateKind, Iterable[Any]]:
+    """Return the items of each kind of group state that has some. Later entries change none."""
+    saved: dict[StateKind, Iterable[Any]] = {}
+    for kind in STATE_KINDS.values():
+        items = iter(kind.save(databases))
+        for first in items:
+            saved[kind] = chain([first], items)
+            break
+    return saved
 
 
 def collection_digest(value: Collection, seed: int) -> int:
@@ -302,9 +300,15 @@ class ImageReader:
     def _take(self, kind: int, fields: list[Any]) -> None:
         if (self._frames == 0) != (kind == FrameKind.HEADER):
             raise SnapshotError("snapshot data must begin with exactly one header")
+        if kind in BY_FRAME:
+            (item,) = fields
+            BY_FRAME[kind].load(self.databases, item)
+            return
         take = _TAKERS.get(kind)
         if take is None:
-            raise SnapshotError(f"frame {self._frames} is of an unknown kind {kind!r}")
+            raise SnapshotError(
+                f"frame {self._frames} is of an unknown kind {kind!r}, which needs a newer version"
+            )
         if kind != FrameKind.MORE:
             self._is_chunked = kind == FrameKind.CHUNKED
         take(self, *fields)
@@ -316,9 +320,6 @@ class ImageReader:
 
     def _take_transaction(self, record: list[Any]) -> None:
         self.transactions.restore(record)
-
-    def _take_feed(self, record: list[Any]) -> None:
-        self.databases.feeds.restore(record)
 
     def _take_slots(self, record: list[Any]) -> None:
         self.databases.migration.restore(record)
@@ -394,18 +395,6 @@ class ImageReader:
             raise SnapshotError(f"there is no database {number!r}")
         self._keyspace = self.databases.open(number)
 
-    def _take_scripts(self, sources: list[Any]) -> None:
-        for source in sources:
-            if type(source) is not bytes:
-                raise SnapshotError("scripts are bytes")
-            self.databases.scripts.use(script_name(source), source)
-
-    def _take_libraries(self, items: list[Any]) -> None:
-        if not all(type(item) is bytes for item in items):
-            raise SnapshotError("libraries are bytes")
-        libraries = dict(zip(items[::2], items[1::2], strict=True))
-        self.databases.scripts.set_libraries({**self.databases.scripts.libraries, **libraries})
-
     def _take_end(self, *expected: int) -> None:
         used = self.databases.used()
         keys_count = sum(keyspace.key_count for keyspace in used)
@@ -425,11 +414,8 @@ _TAKERS: Final[dict[int, Callable[..., None]]] = {
     FrameKind.DATABASE: ImageReader._take_database,
     FrameKind.FORGOTTEN: ImageReader._take_forgotten,
     FrameKind.TRANSACTION: ImageReader._take_transaction,
-    FrameKind.SCRIPTS: ImageReader._take_scripts,
-    FrameKind.LIBRARIES: ImageReader._take_libraries,
     FrameKind.PIECE: ImageReader._take_chunk,
     FrameKind.SLOTS: ImageReader._take_slots,
-    FrameKind.FEED: ImageReader._take_feed,
     FrameKind.PAGES: ImageReader._take_pages,
     FrameKind.PACKED: ImageReader._take_packed,
     FrameKind.CHUNKED: ImageReader._take_collection,

@@ -15,6 +15,7 @@ from rafter_core.sessions.batch import PayloadError
 from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.snapshots import PreparedSnapshot
 from rafter_kv.slots import owned_slots
 from rafter_kv.tools.backup.archive_chain import Link, chain_of
@@ -27,6 +28,7 @@ from rafter_kv.tools.backup.archive_file import (
 )
 from rafter_kv.tools.backup.archive_folder import ArchiveFolder
 from rafter_kv.tools.backup.backup_file import GroupSnapshot
+from rafter_kv.tools.backup.backup_state import frames_after_state
 from rafter_kv.tools.backup.blocks import BackupError, unpacked
 
 _ENTRIES_TOGETHER: Final = 64
@@ -88,8 +90,9 @@ class RestorePoint:
                 if reader.header.group != group:
                     raise BackupError(f"it is the copy of group {reader.header.group}")
                 is_own = reader.header.history == self._header.history
-                for _ in reader.sections() if is_own else ():
-                    pass
+                for section in reader.sections() if is_own else ():
+                    # This refuses group state of an unknown kind.
+                    next(frames_after_state(unpacked(section.parts), Databases()))
             self._chains[group] = self._log_from(reader.header, chain, gap)
         if len(groups) != self._header.groups:
             raise BackupError(f"there are {len(groups)} of {self._header.groups} copies")

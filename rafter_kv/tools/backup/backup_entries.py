@@ -1,24 +1,24 @@
-"""Extracts, counts and checksums the keys, scripts and function libraries of snapshots."""
+"""Extracts, counts and checksums the keys and the group state of snapshots."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import chain
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 from xxhash import xxh3_64_intdigest
 
-from rafter_core.sessions.served_machine import SnapshotError
 from rafter_kv.data.commands.plain_values import plain_value, with_moved_deadlines
 from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.values import StreamData, StreamEntry, Value
+from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.feed_set import FeedSet
 from rafter_kv.data.state.image_frames import FrameKind
-from rafter_kv.data.state.snapshots import read_frames
 from rafter_kv.data.state.table.records import decode, kinds_in
-from rafter_kv.data.types.basic import STRING
+from rafter_kv.data.types.data_type import STRING_KIND
 from rafter_kv.data.types.registry import BY_CLASS, BY_CODE, KINDS
 from rafter_kv.data.types.streams import plain_stream
 from rafter_kv.data.values.collection import Value as StoredValue
@@ -26,9 +26,15 @@ from rafter_kv.data.values.entry_chunk import unpack_fields
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.data.values.stream import ENTRIES, Stream
 from rafter_kv.tools.backup.backup_file import GroupSnapshot
+from rafter_kv.tools.backup.backup_state import (
+    USE_NEWER,
+    Commands,
+    Names,
+    add_names,
+    frames_after_state,
+    state_commands,
+)
 from rafter_kv.tools.backup.blocks import BackupError
-
-Commands: TypeAlias = list[tuple[bytes, ...]]
 
 _pack: Final = msgspec.msgpack.Encoder().encode
 
@@ -39,45 +45,59 @@ class SnapshotCounts:
     def __init__(self) -> None:
         self.by_database: Counter[int] = Counter()
         self.by_type: Counter[str] = Counter()
-        self.scripts: set[bytes] = set()
-        self.libraries: set[bytes] = set()
+        self.state: Names = {}
 
     @property
     def keys(self) -> int:
         """All keys."""
         return self.by_database.total()
 
-    def take(self, chunks: Iterable[bytes]) -> None:
-        """Read a snapshot. Raises BackupError."""
-        database = 0
-        for kind, *fields in _valid_frames(chunks):
+    def take(self, chunks: Iterable[bytes], unknown: set[int] | None = None) -> None:
+        """Read a snapshot. Raises BackupError. For `unknown`, see `frames_after_state`."""
+        database, state = 0, Databases()
+        for kind, *fields in frames_after_state(chunks, state, unknown):
             if kind == FrameKind.KEYS:
-                count = len(fields[0]) // 3
-                self.by_database[database] += count
-                self.by_type[STRING.name] += count
+                self._add(database, STRING_KIND, len(fields[0]) // 3)
             elif kind == FrameKind.PAGES:
-                for number, count in Counter(kinds_in(b"".join(fields[2]))).items():
-                    self.by_database[database] += count
-                    self.by_type[BY_CODE[number].name] += count
+                with _known_types():
+                    numbers = Counter(kinds_in(b"".join(fields[2])))
+                for number, count in numbers.items():
+                    self._add(database, number, count)
             elif kind in (FrameKind.COLLECTION, FrameKind.PACKED):
-                self.by_database[database] += 1
-                self.by_type[BY_CODE[fields[0]].name] += 1
+                self._add(database, fields[0], 1)
             elif kind == FrameKind.DATABASE:
                 (database,) = fields
-            elif kind == FrameKind.SCRIPTS:
-                self.scripts.update(fields[0])
-            elif kind == FrameKind.LIBRARIES:
-                self.libraries.update(fields[0][::2])
+        add_names(self.state, state)
+
+    def _add(self, database: int, code: int, count: int) -> None:
+        self.by_database[database] += count
+        with _known_types():
+            self.by_type[BY_CODE[code].name] += count
+
+
+@contextmanager
+def _known_types() -> Iterator[None]:
+    """Raise BackupError for the failure to look up the type of a value."""
+    try:
+        yield
+    except (KeyError, ValueError) as error:
+        raise BackupError(
+            f"it has a value of a type that this version does not know: {USE_NEWER}"
+        ) from error
 
 
 def snapshot_content(
-    chunks: Iterable[bytes], ahead_ms: int, feeds: FeedSet | None = None
+    chunks: Iterable[bytes], ahead_ms: int, state: Databases | None = None
 ) -> Iterator[Entry | Commands]:
-    """Yield the keys of a snapshot, and the commands that load its scripts and functions.
+    """Yield the commands that restore the group state of a snapshot, and then its keys.
 
-    `ahead_ms` is taken from each time to live. `feeds` takes the change feeds. Raises BackupError.
+    `ahead_ms` is taken from each time to live. `state` has the group state before anything is
+    yielded. Raises BackupError.
     """
-    frames = _valid_frames(chunks)
+    state = state or Databases()
+    frames = frames_after_state(chunks, state)
+    frames = chain([next(frames)], frames)
+    yield from state_commands(state)
     database = 0
     for kind, *fields in frames:
         if kind == FrameKind.KEYS:
@@ -85,22 +105,18 @@ def snapshot_content(
             for key, value, deadline_ms in zip(items, items, items, strict=True):
                 yield Entry(database, key, _moved(deadline_ms, ahead_ms), value, iter(()))
         elif kind in (FrameKind.PAGES, FrameKind.PACKED):
-            yield from _packed_entries(database, kind, fields, ahead_ms)
+            with _known_types():
+                yield from _packed_entries(database, kind, fields, ahead_ms)
         elif kind == FrameKind.COLLECTION:
             number, key, deadline_ms, part, is_last = fields
             parts = _values(number, part, is_last, frames, ahead_ms)
-            value = next(parts)
+            with _known_types():
+                value = next(parts)
             yield Entry(database, key, _moved(deadline_ms, ahead_ms), value, parts)
             for _ in parts:
                 pass
         elif kind == FrameKind.DATABASE:
             (database,) = fields
-        elif kind == FrameKind.FEED and feeds is not None:
-            feeds.restore(fields[0])
-        elif kind == FrameKind.SCRIPTS:
-            yield [(b"SCRIPT", b"LOAD", source) for source in fields[0]]
-        elif kind == FrameKind.LIBRARIES:
-            yield [(b"FUNCTION", b"LOAD", b"REPLACE", source) for source in fields[0][1::2]]
 
 
 def may_be_trimmed(entry: Entry, feeds: FeedSet) -> bool:
@@ -129,13 +145,6 @@ def _packed_entries(database: int, kind: int, fields: list[Any], ahead_ms: int) 
 
 def _moved(deadline_ms: int | None, ahead_ms: int) -> int | None:
     return None if deadline_ms is None else max(1, deadline_ms - ahead_ms)
-
-
-def _valid_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
-    try:
-        yield from read_frames(chunks)
-    except SnapshotError as error:
-        raise BackupError(f"the snapshot data of a group cannot be read: {error}") from error
 
 
 def _values(
@@ -189,18 +198,20 @@ class Fingerprint:
         self._at_ms = at_ms
         self._keys = Counter[tuple[int, str]]()
         self._sums = Counter[tuple[int, str]]()
-        self._programs: set[tuple[bytes, ...]] = set()
+        self._commands: set[tuple[bytes, ...]] = set()
+        self._state: Names = {}
         for image in images:
-            feeds = FeedSet()
-            for found in snapshot_content(image.chunks, image.ahead_ms, feeds):
+            state = Databases()
+            for found in snapshot_content(image.chunks, image.ahead_ms, state):
                 if isinstance(found, list):
-                    self._programs.update(found)
+                    self._commands.update(found)
                     continue
                 self.keys_read += 1
                 lasts = found.expires_ms is None or found.expires_ms > at_ms
-                is_skipped = (found.database, found.key) in skipped or is_temporary(found, feeds)
-                if lasts and not is_skipped:
+                is_skipped = (found.database, found.key) in skipped
+                if lasts and not (is_skipped or is_temporary(found, state.feeds)):
                     self._add(found)
+            add_names(self._state, state)
 
     @property
     def keys(self) -> int:
@@ -215,8 +226,10 @@ class Fingerprint:
                 yield f"database {kind[0]} has {found:,} {kind[1]} instead of {expected:,}"
             elif self._sums[kind] != restored._sums[kind]:
                 yield f"the {kind[1]} of database {kind[0]} have other names, values or TTLs"
-        if missing := self._programs - restored._programs:
-            yield f"{len(missing):,} scripts or libraries of functions are missing"
+        lost = {name: own - restored._state.get(name, set()) for name, own in self._state.items()}
+        yield from (f"{len(each):,} {name} are missing" for name, each in lost.items() if each)
+        if not any(lost.values()) and (changed := self._commands - restored._commands):
+            yield f"{len(changed):,} libraries or other definitions have changed"
 
     def _add(self, entry: Entry) -> None:
         seed = xxh3_64_intdigest(_pack([entry.key, entry.expires_ms]))

@@ -22,7 +22,8 @@ from rafter_kv.tools.cli.opened_files import Location, fail, is_archive, opened_
 from rafter_kv.tools.cli.options import Settings, pass_settings
 
 if TYPE_CHECKING:
-    from rafter_kv.tools.backup.backup_file import BackupWriter
+    from rafter_kv.tools.backup.backup_entries import SnapshotCounts
+    from rafter_kv.tools.backup.backup_file import BackupWriter, Header
     from rafter_kv.tools.backup.backup_source import BackupSource
 
 LINE_SECONDS: Final = 10.0
@@ -130,7 +131,7 @@ def _copy(source: BackupSource, writer: BackupWriter) -> int:
     from rafter_kv.tools.backup.backup_entries import SnapshotCounts
     from rafter_kv.tools.backup.backup_file import Totals
 
-    keys = 0
+    keys, unknown = 0, set[int]()
     groups = source.groups
     shown_seconds = time.monotonic()
 
@@ -147,9 +148,11 @@ def _copy(source: BackupSource, writer: BackupWriter) -> int:
     for group in groups:
         writer.begin_group(group, source.ahead_ms(group))
         counts = SnapshotCounts()
-        counts.take(copied(group))
+        counts.take(copied(group), unknown)
         keys += counts.keys
     writer.finish(Totals(keys))
+    if unknown:
+        complain("Warning: the cluster has data that only a newer rafter-cli can verify or restore")
     return keys
 
 
@@ -192,26 +195,15 @@ def verify(settings: Settings, name: str) -> None:
     Reads all of FILE, and reports its contents or the damaged ranges. For an archive FOLDER, lists
     the restore points and each FLUSHALL and FLUSHDB.
     """
-    from rafter_kv.tools.backup.backup_entries import SnapshotCounts
-    from rafter_kv.tools.backup.backup_file import BackupReader
-    from rafter_kv.tools.backup.blocks import BackupError
     from rafter_kv.tools.cli.archive_verify import verify_archive
 
     if is_archive(name):
         verify_archive(settings, name)
         return
-    counts = SnapshotCounts()
     with opened_input(name) as (file, size_bytes):
-        try:
-            reader = BackupReader(file)
-            for image in reader.groups():
-                counts.take(image.chunks)
-        except BackupError as error:
-            if size_bytes is not None:
-                file.seek(0)
-                check(file, name)  # it names all damage
-            fail(f"{printable(name)}: {error}")
-    header = reader.header
+        header, counts = verified(file, name, is_seekable=size_bytes is not None)
+    state = {kind: len(names) for kind, names in counts.state.items() if names}
+    scripts, libraries = state.pop("scripts", 0), state.pop("libraries", 0)
     record = {
         "moment_ms": header.moment_ms,
         "version": header.version,
@@ -219,8 +211,9 @@ def verify(settings: Settings, name: str) -> None:
         "keys": counts.keys,
         "databases": {str(number): keys for number, keys in sorted(counts.by_database.items())},
         "types": dict(sorted(counts.by_type.items())),
-        "scripts": len(counts.scripts),
-        "libraries": len(counts.libraries),
+        "scripts": scripts,
+        "libraries": libraries,
+        **state,
     }
     databases = ", ".join(
         f"db{number}: {keys:,}" for number, keys in sorted(counts.by_database.items())
@@ -230,12 +223,32 @@ def verify(settings: Settings, name: str) -> None:
         record,
         plain=f"sound: {counts.keys:,} keys of {timestamp_text(header.moment_ms)}"
         + (f" ({databases}; {types})" if counts.keys else "")
-        + f", {len(counts.scripts):,} scripts, {len(counts.libraries):,} libraries of functions",
+        + f", {scripts:,} scripts, {libraries:,} libraries of functions"
+        + "".join(f", {count:,} {kind}" for kind, count in state.items()),
     )
 
 
-def check(file: BinaryIO, name: str) -> None:
-    """Check a file for damage and rewind it. Exits if it is damaged."""
+def verified(file: BinaryIO, name: str, *, is_seekable: bool) -> tuple[Header, SnapshotCounts]:
+    """Read a whole backup. Exits if it is damaged, or has data that this version does not know."""
+    from rafter_kv.tools.backup.backup_entries import SnapshotCounts
+    from rafter_kv.tools.backup.backup_file import BackupReader
+    from rafter_kv.tools.backup.blocks import BackupError
+
+    counts = SnapshotCounts()
+    try:
+        reader = BackupReader(file)
+        for image in reader.groups():
+            counts.take(image.chunks)
+    except BackupError as error:
+        if is_seekable:
+            file.seek(0)
+            _report_damage(file, name)
+        fail(f"{printable(name)}: {error}")
+    return reader.header, counts
+
+
+def _report_damage(file: BinaryIO, name: str) -> None:
+    """Name all damage in a file and exit, if there is any."""
     from rafter_kv.tools.backup.backup_file import find_damage
     from rafter_kv.tools.backup.blocks import BackupError
 
@@ -249,7 +262,6 @@ def check(file: BinaryIO, name: str) -> None:
         fail(f"{printable(name)}: {error}")
     if damages:
         fail(f"{printable(name)} is damaged in {damages:,} places")
-    file.seek(0)
 
 
 @click.command()

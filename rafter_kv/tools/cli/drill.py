@@ -156,8 +156,8 @@ def _timed_restore(
         if to_ms is None and size is None:
             raise click.UsageError("a drill reads the backup twice, so it cannot be a pipe")
         with shown_progress(printable(name), size) as progress:
-            restoring = Restoring(connect, False, progress, source, None)
-            restoring.run()
+            restoring = Restoring(connect, False, source, None)
+            restoring.run(progress)
         restoring.check()
         source.rewind()
         yield source, time.monotonic() - started

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import chain, islice
 from tempfile import gettempdir
 from typing import TYPE_CHECKING, TypeAlias
 
@@ -20,16 +21,19 @@ from rafter_kv.tools.backup.backup_settings import restore_settings, restore_use
 from rafter_kv.tools.backup.eviction_check import eviction_check
 from rafter_kv.tools.backup.file_store import file_store
 from rafter_kv.tools.backup.import_check import DATABASES
-from rafter_kv.tools.backup.importer import Importer, execute
+from rafter_kv.tools.backup.importer import Importer
 from rafter_kv.tools.backup.timestamps import Timestamp, exact_text, timestamp_text
-from rafter_kv.tools.cli.backup import check
+from rafter_kv.tools.cli.backup import verified
 from rafter_kv.tools.cli.import_progress import Progress, shown_progress
 from rafter_kv.tools.cli.opened_files import Location, fail, is_archive, opened_input
 from rafter_kv.tools.cli.options import BYTES, Settings, pass_settings
 
 if TYPE_CHECKING:
+    from rafter_kv.data.rdb.file_reader import Entry
+    from rafter_kv.data.state.feed_set import FeedSet
     from rafter_kv.tools.backup.archive_replay import RestorePoint
     from rafter_kv.tools.backup.backup_file import BackupReader
+    from rafter_kv.tools.backup.backup_state import Commands
     from rafter_kv.tools.backup.feed_streams import Trimmed
 
 Source: TypeAlias = "BackupReader | RestorePoint"
@@ -100,11 +104,14 @@ def restore(
             fail(f"{printable(name)} does not include users; restore it without --users")
         if not (goes_on or replace):
             _refuse_keys(connect)
+        try:
+            restoring = Restoring(connect, replace, source, pattern)
+        except BackupError as error:
+            fail(f"{printable(name)}: {error}; nothing was restored")
         _take_settings(connect, name, source.settings, with_settings)
         with shown_progress(printable(name), size_bytes) as progress:
-            restoring = Restoring(connect, replace, progress, source, pattern)
             try:
-                restoring.run()
+                restoring.run(progress)
             except (BackupError, OSError, RafterError) as error:
                 # By then, the archive may have a newer restore point.
                 to = f" --to '{exact_text(source.moment_ms)}'" * from_archive
@@ -131,7 +138,8 @@ def opened_file(name: str) -> Iterator[tuple[Source, int | None]]:
 
     with opened_input(name) as (file, size_bytes):
         if size_bytes is not None:
-            check(file, name)
+            verified(file, name, is_seekable=True)
+            file.seek(0)
         try:
             reader = BackupReader(file)
         except BackupError as error:
@@ -198,60 +206,68 @@ class Restoring:
         self,
         connect: Callable[[int], Client],
         replace: bool,
-        progress: Progress,
         source: Source,
         pattern: bytes | None,
     ) -> None:
+        """Read up to the first key, and change nothing. Raises BackupError and OSError.
+
+        So group state of an unknown kind is refused in time, even in a pipe or an archived log.
+        """
         self._connect = connect
         self._importer = Importer(connect, replace=replace)
-        self._progress = progress
         self._loaded: set[tuple[bytes, ...]] = set()
         self._expired = self._kept = 0
         self._trimmed: list[Trimmed] = []
         self._replace = replace
         self._source = source
         self._matches = None if pattern is None else compile_pattern(pattern)
+        self._feeds: list[FeedSet] = []
+        """Of each group so far."""
+        content = self._read()
+        self._content = chain([*islice(content, 1)], content)
 
-    def run(self) -> None:
-        """Send all that is in a backup. Raises BackupError and RafterError."""
-        from rafter_kv.data.state.feed_set import FeedSet
-        from rafter_kv.tools.backup.backup_entries import (
-            is_temporary,
-            may_be_trimmed,
-            snapshot_content,
-        )
+    def _read(self) -> Iterator[Entry | Commands]:
+        from rafter_kv.data.state.databases import Databases
+        from rafter_kv.tools.backup.backup_entries import snapshot_content
+
+        for image in self._source.groups():
+            state = Databases()
+            self._feeds.append(state.feeds)
+            yield from snapshot_content(image.chunks, image.ahead_ms, state)
+
+    def run(self, progress: Progress) -> None:
+        """Send all that is in a backup. Raises BackupError, OSError and RafterError."""
+        from rafter_kv.tools.backup.backup_entries import is_temporary, may_be_trimmed
         from rafter_kv.tools.backup.backup_feeds import FirstDeadlines, live_streams, restore_feeds
         from rafter_kv.tools.backup.feed_streams import FeedStreams
 
-        keys, feeds, deadlines = 0, [], FirstDeadlines()
+        keys, feeds, deadlines = 0, self._feeds, FirstDeadlines()
         streams = live_streams(self._connect) if self._replace else set()
         with (
             self._importer as importer,
             eviction_check(self._connect) as evictions,
             FeedStreams(self._connect, replace=self._replace) as last,
         ):
-            for image in self._source.groups():
-                feeds.append(FeedSet())
-                for found in snapshot_content(image.chunks, image.ahead_ms, feeds[-1]):
-                    if isinstance(found, list):
-                        self._load([each for each in found if each not in self._loaded])
-                        continue
-                    keys += 1
-                    self._progress(keys, self._source.offset)
-                    if self._matches is not None and not self._matches(found.key):
-                        continue
-                    entry = deadlines.watched(found)
-                    is_due = found.expires_ms is not None and found.expires_ms <= time.time() * 1000
-                    if is_due or (self._matches is None and is_temporary(found, feeds[-1])):
-                        self._expired += 1
-                    elif (found.database, found.key) in streams:
-                        self._kept += 1
-                    elif may_be_trimmed(found, feeds[-1]):
-                        last.add(entry)
-                        evictions.add(found, found.database)
-                    else:
-                        importer.add(entry, found.database)
-                        evictions.add(found, found.database)
+            for found in self._content:
+                if isinstance(found, list):
+                    self._load([each for each in found if each not in self._loaded])
+                    continue
+                keys += 1
+                progress(keys, self._source.offset)
+                if self._matches is not None and not self._matches(found.key):
+                    continue
+                entry = deadlines.watched(found)
+                is_due = found.expires_ms is not None and found.expires_ms <= time.time() * 1000
+                if is_due or (self._matches is None and is_temporary(found, feeds[-1])):
+                    self._expired += 1
+                elif (found.database, found.key) in streams:
+                    self._kept += 1
+                elif may_be_trimmed(found, feeds[-1]):
+                    last.add(entry)
+                    evictions.add(found, found.database)
+                else:
+                    importer.add(entry, found.database)
+                    evictions.add(found, found.database)
             importer.finish()
             last.restore()
             importer.outcome.add(last.outcome)
@@ -260,11 +276,12 @@ class Restoring:
         if self._matches is None:
             restore_feeds(self._connect, feeds, deadlines)
 
-    def _load(self, commands: list[tuple[bytes, ...]]) -> None:
-        """Load scripts and functions; most groups of a backup have the same."""
-        if commands and self._matches is None:
-            with self._connect(0) as client:
-                execute(client, commands)
+    def _load(self, commands: Commands) -> None:
+        """Restore group state; most groups of a backup have the same."""
+        from rafter_kv.tools.backup.backup_state import restore_state
+
+        if self._matches is None:
+            restore_state(self._connect, commands)
             self._loaded.update(commands)
 
     def report(self, settings: Settings, moment: str, seconds: float) -> None:

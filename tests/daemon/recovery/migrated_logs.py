@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from functools import cache
 
 from rafter_core.entries import Entry, EntryKind
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import initial_table
@@ -49,7 +50,7 @@ def salvaged(group: int, log: Iterable[bytes]) -> Salvaged:
 
 @cache
 def holding(group: int, log: tuple[bytes, ...]) -> Holding:
-    return read_holding(salvaged(group, log), FOUNDING, REAL_FILE_SYSTEM)
+    return read_holding(salvaged(group, log), FOUNDING, FEATURE_LEVEL, REAL_FILE_SYSTEM)
 
 
 def applied(log: Iterable[bytes]) -> KeyValueMachine:

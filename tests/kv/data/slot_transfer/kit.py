@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch, pack_payload, with_trailer
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
@@ -15,6 +16,7 @@ from rafter_kv.data.slot_transfer.commands import (
     SWEEP,
 )
 from rafter_kv.data.slot_transfer.export import Export
+from rafter_kv.data.slot_transfer.sent_state import Handover
 from rafter_kv.data.state.key_usage import UsageRules
 from rafter_kv.data.state.snapshots import collection_digest
 from rafter_kv.results import LongResult
@@ -102,7 +104,7 @@ class Move:
     def hand_over(self) -> None:
         self.round()
         self.round()
-        self.export.begin_rest(has_scripts=True, has_functions=True)
+        self.export.begin_rest(Handover(FEATURE_LEVEL, True, is_source_emptied=True))
         assert self.send(self.source.now_ms) == []
         self.target.migrate(HANDOVER, 2, self.table.pack())
         self.source.migrate(HANDOVER, 1, self.table.pack())

@@ -86,7 +86,7 @@ def test_images_are_counted_by_database_and_type() -> None:
     assert counts.keys == 24
     assert counts.by_database == {0: 12, 3: 12}
     assert counts.by_type == dict.fromkeys(("string", "list", "set", "hash", "zset", "stream"), 4)
-    assert (counts.scripts, counts.libraries) == ({b"return 1"}, {b"lib"})
+    assert (counts.state["scripts"], counts.state["libraries"]) == ({b"return 1"}, {b"lib"})
 
 
 def test_an_image_that_is_not_whole_is_refused() -> None:

@@ -92,9 +92,9 @@ def test_a_restore_that_loses_its_archive_says_how_to_resume(
     def lose_copies(_: object) -> bytes:
         for path in tmp_path.glob("*.copy"):
             path.unlink()
-        return b":0\r\n"
+        return encode(b"maxmemory_policy:noeviction", resp3=True)
 
-    server.handlers[b"DBSIZE"] = lose_copies
+    server.handlers[b"INFO"] = lose_copies  # asked once the first group is read
     done = run(server, "restore", str(tmp_path))
     assert done.returncode == 1
     assert b"resume with --continue --to '2023-11-14 22:13:20.002 UTC'\n" in done.stderr
