@@ -31,8 +31,9 @@ from rafter_kv.data.machine.chains import SKIPPED, chain_length, must_block
 from rafter_kv.data.machine.effects import EFFECTS, MESSAGES, begin_command, replay
 from rafter_kv.data.machine.steps import TOGETHER, TRANSACTION, VERSION, WATCH
 from rafter_kv.data.script_requests import has_scripts
+from rafter_kv.data.state.change_log import ChangeLog
 from rafter_kv.data.state.databases import Databases, split_database, with_database
-from rafter_kv.data.state.key_changes import FLUSHED, KeyChange
+from rafter_kv.data.state.key_changes import FLUSHED
 from rafter_kv.data.state.transactions import Transactions
 from rafter_kv.data.state.watched_keys import WatchedKeys
 from rafter_kv.data.values.stream import Stream
@@ -372,14 +373,17 @@ class FakeFrontEnd:
             return plain[1].decode()
         self.databases[group].set_writer = partial(self._writers.__setitem__, group)
         keyspace = self.databases[group].open(number)
-        changes: list[KeyChange] = []
-        keyspace.changes = changes if self.tracking_clients else None
+        log = ChangeLog()
+        if self.tracking_clients:
+            keyspace.observe(log)
         if plain[0] == EFFECTS:
             result = finish(replay(self.databases[group], plain, self._publish))
         else:
             result = begin_command(keyspace, plain, now_ms)
         if isinstance(result, LongResult):
             result = result.whole()
+        keyspace.ignore(log)
+        changes = log.take()
         if (FLUSHED, b"") in changes:
             self.tracked_keys.flushed()
         elif changes:

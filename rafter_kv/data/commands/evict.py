@@ -23,9 +23,9 @@ def evict(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     The keys may have changed since the leader chose them. Hidden keys and the streams of feeds
     stay, and with VOLATILE keys without a deadline. An expired key is removed as expired.
     """
-    moving, count = keyspace.moving, 0
+    count = 0
     for key in arguments[2:]:
-        if moving is not None and moving.is_hidden and moving.has(key):
+        if keyspace.hides(key):
             continue
         if keyspace.databases.feeds.find(keyspace.number, key) is not None:
             continue

@@ -9,6 +9,7 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.commands.stream_ids import id_text
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.feed_set import Feed
+from rafter_kv.data.state.key_changes import COMMAND
 from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.stream import Stream
@@ -98,7 +99,7 @@ class FeedWriter:
     def _append(self, feed: Feed) -> None:
         keyspace, key, now_ms = self._databases.open(feed.database), feed.stream, self._now_ms
         # A migration repeats the writes to a large stream at its target, one command at a time.
-        is_observed = keyspace.moving is not None and keyspace.moving.observer is not None
+        is_observed = keyspace.is_observed(COMMAND)
         maxlen, stream = feed.definition.maxlen, None
         for _ in range(1 if is_observed else min(len(feed.outbox), 2 * STEPS_PER_SLICE)):
             fields = feed.next_entry()

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
 
+from rafter_kv.data.state.change_log import ChangeLog
 from rafter_kv.data.state.key_changes import EXPIRED, FLUSHED
 from rafter_kv.data.types.registry import events_of
 
@@ -38,12 +39,13 @@ class CacheOwners:
 class KeyWatch:
     """Collects the changed keys of each entry. The proposer of an entry publishes its `events`."""
 
-    __slots__ = ("_is_on", "_keys", "_own_keys", "_owners", "_writer", "events")
+    __slots__ = ("_is_on", "_keys", "_log", "_own_keys", "_owners", "_writer", "events")
 
     def __init__(self, events: KeyEvents | None, owners: CacheOwners) -> None:
         self.events = events
         self._owners = owners
         self._is_on = False
+        self._log = ChangeLog()
         self._keys: dict[bytes, None] = {}
         self._writer = b""
         self._own_keys: dict[bytes, None] = {}  # those that the writer has changed
@@ -53,8 +55,9 @@ class KeyWatch:
         self._is_on = self._owners.are_there()
         if self._is_on:
             databases.set_writer = partial(self.set_writer, databases)
-        for keyspace in databases.used():
-            keyspace.changes = [] if self._is_on else None
+            databases.observe(self._log)
+        else:
+            databases.ignore(self._log)
 
     def set_writer(self, databases: Databases, writer: bytes) -> None:
         """Attribute the changes from now on to a client, or with b"" to none."""
@@ -67,17 +70,15 @@ class KeyWatch:
         """Take the keys that have changed since the last call. Caches ignore the database."""
         if not self._is_on:
             return
-        for keyspace in databases.used():
-            changes, keyspace.changes = keyspace.changes, []
-            for change, key in changes or ():
-                if change == FLUSHED:
-                    self._keys.clear()
-                    self._own_keys.clear()
-                    self._owners.forget(None)
-                elif self._writer and change != EXPIRED and key not in databases.feeds.streams:
-                    self._own_keys[key] = None
-                else:
-                    self._keys[key] = None
+        for change, key in self._log.take():
+            if change == FLUSHED:
+                self._keys.clear()
+                self._own_keys.clear()
+                self._owners.forget(None)
+            elif self._writer and change != EXPIRED and key not in databases.feeds.streams:
+                self._own_keys[key] = None
+            else:
+                self._keys[key] = None
         if len(self._keys) + len(self._own_keys) > _COLLECTED_KEYS_MAX:
             self._send()
 

@@ -307,9 +307,7 @@ class KeyValueMachine(MachineState):
         if deliver is None and not self._emits_events:
             return
         self._emits_events = deliver is not None
-        sink = None if deliver is None else EventSink(deliver, now_ms)
-        for keyspace in databases.used():
-            keyspace.events = sink
+        databases.set_events(None if deliver is None else EventSink(deliver, now_ms))
 
     def _time_events(self, now_ms: int) -> None:
         """Have events judge expiration by the time of the commands that follow."""
@@ -338,8 +336,7 @@ class KeyValueMachine(MachineState):
         self._databases.string_bytes_max = STRING_BYTES_MAX
         if self._feed_writer is not None:
             self._feed_writer = None
-            for keyspace in self._databases.used():
-                keyspace.events = None
+            self._databases.set_events(None)
         if self._watch is not None:
             self._watch.entry_ended(self._databases)
         if batches is None:

@@ -26,8 +26,10 @@ from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.keyed_machine import KeyedMachine
 from rafter_kv.data.machine.steps import TOGETHER, VERSION, WATCH
 from rafter_kv.data.script_requests import RUN
+from rafter_kv.data.state.awaited_keys import await_key, forget_key, take_touched
 from rafter_kv.data.state.databases import Databases, split_database
 from rafter_kv.data.state.image_frames import body_of, checksum
+from rafter_kv.data.state.key_changes import COLLECTION
 from rafter_kv.data.state.key_usage import RECORD_BYTES
 from rafter_kv.data.state.keyspace import KeySpace, type_name
 from rafter_kv.data.state.removed import free
@@ -211,17 +213,16 @@ class MachineState(KeyedMachine):
         self._sessions.lazy_free = lazy_free
 
     def await_key(self, database: int, key: bytes) -> None:
-        self._databases.open(database).awaited.add(key)
+        await_key(self._databases.open(database), key)
 
     def forget_key(self, database: int, key: bytes) -> None:
-        self._databases.open(database).awaited.discard(key)
+        forget_key(self._databases.open(database), key)
 
     def take_touched(self) -> list[tuple[int, bytes]]:
         touched: list[tuple[int, bytes]] = []
-        for number, keyspace in self._databases.numbered():
-            if keyspace.touched:
-                touched += [(number, key) for key in keyspace.touched]
-                keyspace.touched = {}
+        for keyspace in self._databases.used():
+            if keyspace.is_observed(COLLECTION):
+                touched += [(keyspace.number, key) for key in take_touched(keyspace)]
         return touched
 
     def kind_of_key(self, database: int, key: bytes) -> tuple[str, int]:
@@ -443,6 +444,7 @@ class MachineState(KeyedMachine):
         databases.script_host = self.scripts
         databases.keep_image, databases.mark = old.keep_image, old.mark
         parts = [part for keyspace in old.used() for part in keyspace.release()]
+        old.pass_observers(databases)
         old.close(databases)
         self._databases, self._counted = databases, None
         return parts

@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.slot_transfer.chunks import import_chunk
 from rafter_kv.data.state.expired_fields import remove_expired_fields
-from rafter_kv.data.state.key_changes import FLUSHED
+from rafter_kv.data.state.key_changes import HANDED_OVER
 from rafter_kv.data.state.kinds.registry import STATE_KINDS
 from rafter_kv.data.state.slot_state import MovingSlots
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
@@ -197,16 +197,14 @@ def _hand_over(databases: Databases, table: SlotTable) -> None:
     if moving is None or moving.is_hidden:
         databases.set_moving(None)
     else:
-        moving.is_hidden, moving.observer = True, None
+        moving.is_hidden = True
+        databases.set_export(None)
         if state.group not in table.groups:
             databases.clear()
             for kind in STATE_KINDS.values():
                 kind.clear(databases)
-        for keyspace in databases.used():
-            for key in [key for key in keyspace.watched if moving.has(key)]:
-                del keyspace.watched[key]
-    if databases.first.changes is not None:
-        databases.first.changes.append((FLUSHED, b""))  # for the caches of clients
+    for keyspace in databases.used():
+        keyspace.report(HANDED_OVER)
 
 
 def _adopt(databases: Databases, table: SlotTable) -> Generator[int, None, Result]:

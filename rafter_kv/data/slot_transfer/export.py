@@ -19,8 +19,9 @@ from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.slot_transfer import chunks
 from rafter_kv.data.slot_transfer.chunks import SET_FIELDS
 from rafter_kv.data.slot_transfer.sent_state import Handover, last_records
+from rafter_kv.data.state.key_changes import COMMAND, REPLACED, TOUCHED, WRITTEN
 from rafter_kv.data.state.key_frames import chunked_parts
-from rafter_kv.data.state.slot_state import KeyObserver
+from rafter_kv.data.state.observed_keys import KeyObserver, ObservedKeys
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, bucket_of
 from rafter_kv.data.state.table.records import keys_in
 from rafter_kv.data.types.data_type import STRING_KIND
@@ -79,9 +80,9 @@ class Export(KeyObserver):
 
         `is_packed` selects the records of feature level 3, `has_stream_chunks` those of level 4.
         """
+        super().__init__(WRITTEN | REPLACED | TOUCHED | COMMAND)
         moving = databases.migration.moving
         assert moving is not None, "EXPORT was applied"
-        moving.observer = self
         self._moving = moving
         self._databases = databases
         self._follows_all = follows_all
@@ -99,6 +100,7 @@ class Export(KeyObserver):
         self._now_ms = self._seed = 0
         self._touched: dict[bytes, bool] = {}
         self._records: Generator[bytes, None, None] = self._all_keys()
+        databases.set_export(self)
 
     def next_chunk(self, cost_max: int = CHUNK_BYTES) -> bytes:
         """Return the next chunk of the round, which takes a few milliseconds. It may be empty."""
@@ -126,8 +128,8 @@ class Export(KeyObserver):
     def close(self) -> None:
         """Stop observing the keys."""
         self._records.close()
-        if self._moving.observer is self:
-            self._moving.observer = None
+        if self._databases.export is self:
+            self._databases.set_export(None)
         self._databases.lazy_free([*self._changed])
 
     # Changes ----------------------------------------------------------------------------------
@@ -136,19 +138,16 @@ class Export(KeyObserver):
         self._end_command()
         self._command, self._now_ms, self._seed = command, now_ms, seed
 
-    def touched(self, database: int, key: bytes, is_changed: bool) -> None:
-        name = self._mark(database, key)
-        if name in self._followed:
-            self._touched[name] = is_changed or self._touched.get(name, False)
-
-    def replaced(self, database: int, key: bytes) -> None:
-        self._followed.pop(self._mark(database, key), None)
-
-    def _mark(self, database: int, key: bytes) -> bytes:
-        name, number = bytes([database]) + key, bucket_of(key)
+    def notice(self, keyspace: ObservedKeys, change: int, key: bytes, _event: bytes, /) -> None:
+        if not self._moving.has(key):
+            return
+        name, number = bytes([keyspace.number]) + key, bucket_of(key)
         if number < self.walked:
             self._changed[number][name] = None
-        return name
+        if change == REPLACED:
+            self._followed.pop(name, None)
+        elif name in self._followed:
+            self._touched[name] = change != TOUCHED or self._touched.get(name, False)
 
     def _end_command(self) -> None:
         """Record the last command's effect on followed keys, or mark them to be resent."""

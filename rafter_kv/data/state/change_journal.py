@@ -4,23 +4,32 @@ from __future__ import annotations
 
 from typing import Final
 
+from rafter_kv.data.state.key_changes import FLUSHED, SWAPPED, WRITTEN
+from rafter_kv.data.state.observed_keys import KeyObserver, ObservedKeys
+
 GENERATION_BYTES: Final = 1 << 20
 """A journal has two generations of this size. Versions from before them count as changed."""
 _ENTRY_BYTES: Final = 64
 
 
-class ChangeJournal:
+class ChangeJournal(KeyObserver):
     """Numbers the changes of one keyspace. `name` is unique among journals."""
 
     __slots__ = ("_begin", "_bytes", "_count", "_newer", "_older", "_oldest", "_used", "name")
 
     def __init__(self, name: bytes) -> None:
+        super().__init__(WRITTEN | FLUSHED | SWAPPED)
         self.name = name
         self._newer: dict[bytes, int] = {}
         self._older: dict[bytes, int] = {}
         self._count = self._bytes = 0
         # The versions at which the two generations began, and the last one that a reader got.
         self._oldest = self._begin = self._used = 0
+
+    def notice(self, keyspace: ObservedKeys, change: int, key: bytes, _event: bytes, /) -> None:
+        """End if all keys change, or nobody reads: versions of another journal count as changed."""
+        if not (change & WRITTEN and self.add(key)):
+            keyspace.ignore(self)
 
     def add(self, key: bytes) -> bool:
         """Record a change. Returns False when no reader can use the journal any more."""

@@ -6,16 +6,17 @@ b"key", b"value"]`.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence, Sized
 from typing import Final
 
 from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.costs import CHECKS_PER_PAGE, Incremental
+from rafter_kv.data.state.event_sink import EventSink
 from rafter_kv.data.state.feed_set import FeedSet
-from rafter_kv.data.state.key_changes import FLUSHED
+from rafter_kv.data.state.key_changes import INSTALLED, SWAPPED
 from rafter_kv.data.state.key_usage import KeyUsage, UsageRules
 from rafter_kv.data.state.keyspace import KeySpace, Siblings
+from rafter_kv.data.state.observed_keys import KeyObserver
 from rafter_kv.data.state.scripts import ScriptStore
 from rafter_kv.data.state.slot_state import MovingSlots, SlotState
 from rafter_kv.data.state.string_limit import LimitedStrings
@@ -71,8 +72,10 @@ class Databases(LimitedStrings):
 
     __slots__ = (
         "_empty",
+        "_observers",
         "_others",
         "_used",
+        "export",
         "feeds",
         "first",
         "keep_image",
@@ -88,6 +91,9 @@ class Databases(LimitedStrings):
     def __init__(self, first: KeySpace | None = None) -> None:
         super().__init__()
         self._others: dict[int, KeySpace] = {}
+        self._observers: list[KeyObserver] = []
+        self.export: KeyObserver | None = None
+        """Copies the moving keys, at the leader of their source: see `set_export`."""
         # What reads find in databases that have no key space.
         self._empty: KeySpace | None = None
         self.first = KeySpace() if first is None else first
@@ -103,8 +109,53 @@ class Databases(LimitedStrings):
         self.feeds = FeedSet()
         self.migration = SlotState()
 
+    def observe(self, observer: KeyObserver) -> None:
+        """Have an observer observe all databases, including those created later. Idempotent."""
+        if observer not in self._observers:
+            self._observers.append(observer)
+            for keyspace in self.used():
+                keyspace.observe(observer)
+
+    def ignore(self, observer: KeyObserver) -> None:
+        """Undo `observe`. Idempotent."""
+        if observer in self._observers:
+            self._observers.remove(observer)
+            for keyspace in self.used():
+                keyspace.ignore(observer)
+
+    def pass_observers(self, successor: Databases) -> None:
+        """Move the observers of INSTALLED to the databases that replace these."""
+        shared = [each for each in self._observers if each.kinds & INSTALLED]
+        for observer in shared:
+            self.ignore(observer)
+            successor.observe(observer)
+        for number, keyspace in self.numbered():
+            own = [each for each in keyspace.observers if each.kinds & INSTALLED]
+            for observer in own:
+                keyspace.ignore(observer)
+            if own or shared:
+                _join(successor.open(number), own, INSTALLED)
+        for keyspace in successor.used():
+            _join(keyspace, shared, INSTALLED)
+
+    def set_events(self, sink: EventSink | None) -> None:
+        """Replace the observer that takes the keyspace events of all databases."""
+        self._replace_observer(self.first.events, sink)
+
+    def set_export(self, export: KeyObserver | None) -> None:
+        """Replace the observer that copies the moving keys. It ends with the migration."""
+        self._replace_observer(self.export, export)
+        self.export = export
+
+    def _replace_observer(self, old: KeyObserver | None, new: KeyObserver | None) -> None:
+        if old is not None:
+            self.ignore(old)
+        if new is not None:
+            self.observe(new)
+
     def set_moving(self, moving: MovingSlots | None) -> None:
         """Begin or end a migration in all databases."""
+        self.set_export(None)
         self.migration.moving = moving
         for keyspace in self.used():
             keyspace.set_moving(moving)
@@ -147,8 +198,8 @@ class Databases(LimitedStrings):
             keyspace.lazy_free = self.lazy_free
             keyspace.databases = self
             keyspace.begin_entry(self.first.entry)
-            keyspace.changes = None if self.first.changes is None else []
-            keyspace.events = self.first.events
+            for observer in self._observers:
+                keyspace.observe(observer)
             keyspace.repeats_reads = self.first.repeats_reads
             keyspace.on_miss = self.first.on_miss
             keyspace.set_moving(self.first.moving)
@@ -185,14 +236,11 @@ class Databases(LimitedStrings):
         if one == other:
             return
         first, second = self.open(one), self.open(other)
-        # A watched key that is absent from both databases stays unchanged.
-        of_second, of_first = _absent(second, first), _absent(first, second)
-        # Blocked clients keep waiting in the same database number.
-        first.awaited, second.awaited = second.awaited, first.awaited
-        _swapped(first, of_second)
-        _swapped(second, of_first)
         self._set(one, second)
         self._set(other, first)
+        of_first, of_second = _leave(first), _leave(second)
+        _join(second, of_first, SWAPPED)
+        _join(first, of_second, SWAPPED)
 
     def clear(self) -> None:
         for keyspace in self.used():
@@ -209,6 +257,8 @@ class Databases(LimitedStrings):
     def discard(self) -> None:
         """Free all keys part by part, and `close`. Frozen keys can be read to their end."""
         self.clear()
+        for observer in [*self._observers]:
+            self.ignore(observer)
         self.close()
         self.keep_image = self.mark = self.set_writer = _keep_none
 
@@ -229,17 +279,18 @@ def entry_level(keyspace: KeySpace) -> int:
     return databases.level if isinstance(databases, Databases) else FEATURE_LEVEL
 
 
-def _absent(keyspace: KeySpace, other: KeySpace) -> dict[bytes, int]:
-    """Return the watched keys of a keyspace that neither has."""
-    return {
-        key: number
-        for key, number in keyspace.watched.items()
-        if keyspace.table.get(key) is None and other.table.get(key) is None
-    }
+def _leave(keyspace: KeySpace) -> list[KeyObserver]:
+    """Report a swap; remove and return the observers that follow the former number."""
+    keyspace.note_all(SWAPPED)
+    leaving = [observer for observer in keyspace.observers if observer.follows_number]
+    for observer in leaving:
+        keyspace.ignore(observer)
+    return leaving
 
 
-def _swapped(keyspace: KeySpace, unchanged: dict[bytes, int]) -> None:
-    keyspace.touched = dict.fromkeys(sorted(keyspace.awaited)) if keyspace.awaited else {}
-    keyspace.note(FLUSHED, b"")
-    if keyspace.watched or unchanged:
-        keyspace.watched = OrderedDict(unchanged)
+def _join(keyspace: KeySpace, observers: list[KeyObserver], change: int) -> None:
+    """Add the observers of another keyspace, and tell them why."""
+    for observer in observers:
+        keyspace.observe(observer)
+        if observer.kinds & change:
+            observer.notice(keyspace, change, b"", b"")

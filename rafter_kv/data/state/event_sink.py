@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from rafter_kv.data.state.key_changes import EVENT, WRITTEN
+from rafter_kv.data.state.observed_keys import KeyObserver, ObservedKeys
 
-class EventSink:
+
+class EventSink(KeyObserver):
     """Passes events to `deliver`, which takes database, event and key.
 
     Between `begin` and `end`, several writes to one key emit the events of a single command.
@@ -14,6 +17,7 @@ class EventSink:
     __slots__ = ("_deliver", "_held", "_key", "expired_value", "now_ms")
 
     def __init__(self, deliver: Callable[[int, bytes, bytes], None], now_ms: int) -> None:
+        super().__init__(WRITTEN | EVENT)
         self._deliver = deliver
         self._key: bytes | None = None
         self._held: dict[bytes, None] = {}
@@ -21,6 +25,10 @@ class EventSink:
         """What RESTORE has dropped since `begin`, because it expired between two groups."""
         self.now_ms = now_ms
         """The time of the present write. A key that is overwritten may have expired before it."""
+
+    def notice(self, keyspace: ObservedKeys, _change: int, key: bytes, event: bytes, /) -> None:
+        if event:
+            self.emit(keyspace.number, event, key)
 
     def emit(self, database: int, event: bytes, key: bytes) -> None:
         """Deliver an event, or hold it back until `end`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.data.state.key_changes import COMMAND
 from rafter_kv.data.values.expiring_hash import ExpiringHash
 from rafter_kv.data.values.packed_collection import MEMBERS_MAX
 
@@ -38,19 +39,18 @@ def remove_expired_fields(keyspace: KeySpace, now_ms: int) -> None:
 
 
 def _remove_some(keyspace: KeySpace, key: bytes, now_ms: int, count_max: int) -> int:
-    """Remove fields without notifying observers: a migration's target expires its own copy."""
-    moving = keyspace.moving
-    observer = None if moving is None else moving.observer
-    if moving is not None:
-        moving.observer = None
+    """Remove fields unseen by those who repeat commands: a migration's target expires its own."""
+    repeating = [observer for observer in keyspace.observers if observer.kinds & COMMAND]
+    for observer in repeating:
+        keyspace.ignore(observer)
     usage, keyspace.usage = keyspace.usage, None  # not an access
     fields = keyspace.take(key, now_ms)
     keyspace.usage = usage
     assert isinstance(fields, ExpiringHash), "no other value has a deadline in the index"
     count = fields.remove_expired(now_ms, count_max)
     keyspace.changed(key, fields, b"hexpired")
-    if moving is not None:
-        moving.observer = observer
+    for observer in repeating:
+        keyspace.observe(observer)
     return count
 
 

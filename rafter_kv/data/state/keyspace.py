@@ -1,38 +1,34 @@
-"""One database as commands see it: expiration, copy-on-write, and reports of each change.
+"""One database as commands see it: lookups and writes, with expiration and copy-on-write.
 
-`rafter_kv.data.state.table` stores the keys. Small collections are unpacked while they are in use.
+It builds on `stored_keys`, which stores the values, and `observed_keys`, which reports changes.
 
 No method reads a clock; the time is always an argument.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
-from collections.abc import Callable, Sized
+from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
 from rafter_kv.costs import BYTES_PER_STEP, COPIES
-from rafter_kv.data.state.change_journal import ChangeJournal
-from rafter_kv.data.state.deadlines import Deadlines, earlier
+from rafter_kv.data.state.deadlines import earlier
 from rafter_kv.data.state.event_sink import EventSink
 from rafter_kv.data.state.feed_set import FeedSet
-from rafter_kv.data.state.key_changes import CHANGED, EXPIRED, FLUSHED, REMOVED, KeyChange
-from rafter_kv.data.state.key_usage import KeyUsage
-from rafter_kv.data.state.removed import RemovedKeys
+from rafter_kv.data.state.key_changes import CHANGED, COLLECTION, COMMAND, EXPIRED, REMOVED, TOUCHED
+from rafter_kv.data.state.observed_keys import KeyObserver
 from rafter_kv.data.state.scripts import ScriptStore
 from rafter_kv.data.state.seeded_random import SeededRandom
-from rafter_kv.data.state.slot_state import MovingSlots, SlotState
+from rafter_kv.data.state.slot_state import SlotState
+from rafter_kv.data.state.stored_keys import StoredKeys
 from rafter_kv.data.state.table.frozen_keys import SNAPSHOT, FrozenKeys
-from rafter_kv.data.state.table.hashing import BUCKET_COUNT
-from rafter_kv.data.state.table.key_table import KEEP, KeyTable
-from rafter_kv.data.state.table.records import keys_in
-from rafter_kv.data.state.unpacked_keys import TINY_BYTES, UnpackedKeys
+from rafter_kv.data.state.table.key_table import KeyTable
+from rafter_kv.data.state.unpacked_keys import TINY_BYTES
 from rafter_kv.data.types.data_type import EXPIRING_HASH
 from rafter_kv.data.values.collection import Collection, Value
 from rafter_kv.data.values.long_string import LONG_BYTES, LongString
-from rafter_kv.data.values.packed_collection import PackedCollection, pack, type_of
+from rafter_kv.data.values.packed_collection import PackedCollection, type_of
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 
 Text: TypeAlias = bytes | LongString
@@ -41,14 +37,6 @@ Text: TypeAlias = bytes | LongString
 VALUE_BYTES_MAX: Final = 16 << 20
 """The maximum size of a value. All replicas must agree on it."""
 
-LIVE_BYTES_MAX: Final = 16 << 20
-"""The default memory budget for a keyspace's unpacked small collections."""
-LARGE_BYTES: Final = 1 << 20
-"""The total size of collections that one entry may free at once."""
-_UNPACKED_OVERLAY_BYTES: Final = 64 << 10
-"""A smaller overlay packs nothing, as it ends soon. A larger one must predict the memory needed."""
-_SMALL_BYTES: Final = 8 << 10
-"""A collection of this size is freed in one step in any case."""
 _READ: Final = 0
 _WRITE: Final = 1
 _WHOLE: Final = 2
@@ -76,10 +64,6 @@ def _text(value: Value | None) -> Text | None:
     if value is None or isinstance(value, (bytes, LongString)):
         return value
     raise CommandError(WRONG_TYPE)
-
-
-def _free(_parts: list[Sized]) -> None:
-    """Do nothing: the parts are freed when the caller drops them."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -131,7 +115,7 @@ class Siblings:
         raise NotImplementedError
 
 
-class KeySpace:
+class KeySpace(StoredKeys):
     """Keys, values and deadlines of one group.
 
     One owner changes it. Readers of `table` must hide keys past their deadline themselves, and
@@ -143,167 +127,56 @@ class KeySpace:
 
     __slots__ = (
         "_draws",
-        "_dropped_bytes",
+        "_events",
         "_random_reads",
-        "_unpacked",
-        "awaited",
-        "changes",
         "copy_cost",
         "databases",
         "entry",
-        "events",
         "expired",
-        "field_deadlines",
         "hits",
-        "journal",
-        "lazy_free",
-        "live_bytes_max",
-        "may_pack_densely",
         "misses",
-        "moving",
-        "moving_counts",
-        "number",
-        "on_miss",
         "repeats_reads",
         "seed",
         "seen_expiry_ms",
-        "table",
-        "touched",
-        "usage",
-        "views",
-        "watched",
     )
 
     def __init__(self, table: KeyTable | None = None) -> None:
-        self.table = KeyTable() if table is None else table
-        self.views: list[FrozenKeys | None] = [None, None]
-        """By purpose. Another thread may close a view at any time."""
+        super().__init__(KeyTable() if table is None else table)
         self.copy_cost = 0
         """What `call_metered` has not charged yet. Not replicated."""
-        self.field_deadlines: Deadlines | None = None
-        """For each hash, the earliest deadline of its fields; None until a field has one."""
-        self.usage: KeyUsage | None = None
-        """None unless there is an eviction policy. Not replicated."""
         self.hits = self.misses = self.expired = 0
         self.seen_expiry_ms = 0
         """An upper bound of the passed deadlines that lookups have met. Not replicated."""
-        # Frees removed values incrementally, since a million keys take long.
-        self.lazy_free: Callable[[list[Sized]], None] = _free
         self.databases: Siblings
         """The databases of the group, of which this key space is one."""
-        self.awaited: set[bytes] = set()
-        """The keys of blocked clients. Like `touched`, not replicated state."""
-        self.touched: dict[bytes, None] = {}
-        """The awaited keys whose members have changed."""
-        self._unpacked = UnpackedKeys()
-        self.live_bytes_max = LIVE_BYTES_MAX
-        self.may_pack_densely = False
-        """Whether all nodes can read dense arrays, which then reach snapshots and migrations."""
         self.entry = 0
         """The index of the log entry that is being applied."""
-        self._draws = self._dropped_bytes = 0
-        self._random_reads = 0
-        self.on_miss: Callable[[KeySpace, bytes], bool] | None = None
-        """In an overlay: tries to fetch a missing key, and returns whether it succeeded."""
+        self._draws = self._random_reads = 0
+        self._events: EventSink | None = None
         self.seed: int | None = None
         """Decides the random choice of the present write, instead of its position in the log."""
-        self.changes: list[KeyChange] | None = None
-        """Records each change; None while nothing needs them."""
-        self.events: EventSink | None = None
-        """Receives keyspace events; None while they are off."""
-        self.journal: ChangeJournal | None = None
-        self.watched: OrderedDict[bytes, int] = OrderedDict()
-        """Version numbers of watched keys, removed when they change. Not replicated: see
-        `rafter_kv.data.state.watched_keys`."""
         self.repeats_reads = False
         """Whether reads must give the same result on all replicas, whose key order may differ.
         Set while a transaction is applied from the log."""
-        self.number = 0
-        """The database number."""
-        self.moving: MovingSlots | None = None
-        self.moving_counts: list[int] = []
-        """By bucket, how many keys are in the slots that are `moving`."""
 
     @property
-    def key_count(self) -> int:
-        """The number of keys, including expired ones that are not removed yet, as in Redis."""
-        return self.table.key_count
+    def events(self) -> EventSink | None:
+        """The observer that takes keyspace events; None while they are off."""
+        return self._events
 
-    @property
-    def expires_count(self) -> int:
-        """The number of keys with a deadline."""
-        return self.table.expires_count
-
-    @property
-    def used_bytes(self) -> int:
-        """An estimate of the memory of keys, values and deadlines."""
-        return self.table.used_bytes
-
-    @property
-    def is_frozen(self) -> bool:
-        """Whether any view is open."""
-        return any(view is not None for view in self.views)
-
-    @property
-    def hidden_count(self) -> int:
-        """How many of the keys are in slots that the group does not own."""
-        moving = self.moving
-        return sum(self.moving_counts) if moving is not None and moving.is_hidden else 0
-
-    def set_moving(self, moving: MovingSlots | None) -> None:
-        """Begin or end a migration. None of the present keys count as moving."""
-        self.moving, self.moving_counts = moving, [] if moving is None else [0] * BUCKET_COUNT
-
-    def load_pages(self, number: int, first: int, pages: list[bytes]) -> None:
-        """Adopt pages of a snapshot: see `KeyTable.load_pages`."""
-        self.table.load_pages(number, first, pages)
-        moving = self.moving
-        if moving is not None and number < moving.counted:
-            self.moving_counts[number] = self.table.count_slots(number, moving.mask)
-
-    def import_hidden(self, number: int, page: bytes) -> int:
-        """Store the records of a bucket that a slot migration brings; return how many are new."""
-        if self.usage is not None or self.is_frozen:
-            for key in keys_in(page):
-                self._keep(key)
-                if self.usage is not None:
-                    self.usage.stored(number, key, True)
-        added = self.table.add_records(number, page)
-        self.moving_counts[number] += added
-        return added
-
-    def remove_hidden(self, number: int) -> None:
-        """Remove the keys of a bucket that a slot migration hides."""
-        assert self.moving is not None, "only a migration hides keys"
-        table, mask = self.table, self.moving.mask
-        for key in table.slot_objects(number, mask):
-            self._remove(key)
-        if self.usage is not None or self.is_frozen:
-            for key in keys_in(b"".join(table.slot_records(number, mask))):
-                self._keep(key)
-                if self.usage is not None:
-                    self.usage.forget(number, key)
-        table.remove_slot_records(number, mask)
-        self.moving_counts[number] = 0
+    def _set_observers(self, observers: list[KeyObserver]) -> None:
+        super()._set_observers(observers)
+        self._events = None
+        for observer in observers:
+            if isinstance(observer, EventSink):
+                self._events = observer
 
     def note_command(self, command: Arguments, now_ms: int) -> None:
-        """Tell the observer of moving keys, if there is one, which command is applied next."""
-        moving = self.moving
-        if moving is not None and moving.observer is not None:
-            moving.observer.command_begins(command, now_ms, self._next_seed())
-
-    def _moving_replaced(self, number: int, key: bytes, added: int) -> None:
-        moving = self.moving
-        if moving is not None and moving.has(key):
-            if number < moving.counted:
-                self.moving_counts[number] += added
-            if moving.observer is not None:
-                moving.observer.replaced(self.number, key)
-
-    def _moving_touched(self, key: bytes, is_changed: bool) -> None:
-        moving = self.moving
-        if moving is not None and moving.observer is not None and moving.has(key):
-            moving.observer.touched(self.number, key, is_changed)
+        """Tell the observers of COMMAND which one is applied next."""
+        if self._wanted & COMMAND:
+            for observer in self.observers:
+                if observer.kinds & COMMAND:
+                    observer.command_begins(command, now_ms, self._next_seed())
 
     def _next_seed(self) -> int:
         return self.entry << 24 ^ self._draws + 1 if self.seed is None else self.seed
@@ -334,24 +207,6 @@ class KeySpace:
         _EPOCH.number += 1
         view = self.views[purpose] = FrozenKeys(self.table, self.views)
         return view
-
-    def release(self) -> list[Sized]:
-        """Return the parts of the key space, so that the caller can free them one by one.
-
-        Thread-safe. Frozen views are abandoned; lookups keep working.
-        """
-        self.views[:] = [None, None]
-        return self._retire()
-
-    def _retire(self) -> list[Sized]:
-        """Return all parts to free. Those of the table are freed only once it is dropped."""
-        self.table.is_retired = True
-        parts = self.table.allocations()
-        if self.field_deadlines is not None:
-            parts += self.field_deadlines.parts()
-        if self.usage is not None:
-            parts.append(self.usage.clear())
-        return parts
 
     def get(self, key: bytes, now_ms: int) -> bytes | None:
         """Return a key's string as of `now_ms`, without modifying any key.
@@ -400,7 +255,7 @@ class KeySpace:
     def _look_up(self, key: bytes, now_ms: int, purpose: int) -> Value | None:
         value = self.table.get(key)
         if value is None:
-            is_fetched = self.on_miss is not None and self.on_miss(self, key)
+            is_fetched = self.on_miss is not None and self.on_miss(self.number, key)
             return self._look_up(key, now_ms, purpose) if is_fetched else None
         if 0 < self.table.found_ms <= now_ms:
             self.seen_expiry_ms = max(self.seen_expiry_ms, self.table.found_ms)
@@ -443,37 +298,6 @@ class KeySpace:
         """Return the approximate memory of a key and its value; None if it is missing."""
         return None if self.is_due(key, now_ms) else self.table.bytes_of(key) or None
 
-    def _use(self, key: bytes) -> None:
-        """Record that a collection is unpacked, and pack others if there are too many."""
-        if self.on_miss is not None and self.table.used_bytes < _UNPACKED_OVERLAY_BYTES:
-            return
-        for other in self._unpacked.add(key, self.table, self.live_bytes_max):
-            self._pack(other)
-
-    def rest(self) -> bool:
-        """Pack or compact some idle collections; return whether unpacked ones remain.
-
-        To be called about ten times a second.
-        """
-        for key in self._unpacked.take_idle(self.table):
-            self._pack(key)
-        return bool(self._unpacked.keys)
-
-    def _pack(self, key: bytes) -> None:
-        value = self.table.get_object(key)
-        if isinstance(value, Collection) and not isinstance(value, PackedCollection):
-            # The running command may have emptied it, and will then remove the key.
-            packed = pack(value, self.may_pack_densely) if value.is_to_stay else None
-            if packed is not None:
-                self._exchange(key, packed)
-            else:
-                value.compact()
-                self.table.recount(value)
-
-    def _exchange(self, key: bytes, value: Collection) -> None:
-        """Store another representation of the same collection."""
-        self._put(key, value, KEEP)
-
     def take(self, key: bytes, now_ms: int, is_whole: bool = False) -> Value | None:
         """Return a value of any type for a write: a key past its deadline is removed.
 
@@ -482,8 +306,8 @@ class KeySpace:
         """
         value = self._look_up(key, now_ms, _WHOLE if is_whole else _WRITE)
         is_expired = value is None and (self.table.found_ms > 0 or self.field_deadlines is not None)
-        if self.moving is not None and value is not None:
-            self._moving_touched(key, False)
+        if self._wanted & TOUCHED and value is not None:
+            self.report(TOUCHED, key)
         if self.usage is not None and value is not None:
             self.usage.touch(self.table.bucket_of(key), key)
             self.usage.taken = key
@@ -569,7 +393,7 @@ class KeySpace:
 
         `value` is the result of `take`, or a new collection for a missing key.
         """
-        if self.events is not None and value.is_to_stay and self.table.get(key) is None:
+        if self._events is not None and value.is_to_stay and self.table.get(key) is None:
             self.notify(b"new", key)
         self.note(CHANGED, key, event)
         if not value.is_to_stay:
@@ -586,18 +410,8 @@ class KeySpace:
             self._exchange(key, value)
             self._use(key)
         self._index_fields(key, value.first_deadline_ms())
-        if self.awaited and key in self.awaited:
-            self.touched[key] = None
-
-    def _index_fields(self, key: bytes, first_ms: int) -> None:
-        index = self.field_deadlines
-        if first_ms:
-            if index is None:
-                index = self.field_deadlines = Deadlines(BUCKET_COUNT)
-            if index.get(self.table.bucket_of(key), key) != first_ms:
-                index.set(self.table.bucket_of(key), key, first_ms)
-        elif index is not None:
-            index.discard(self.table.bucket_of(key), key)
+        if self._wanted & COLLECTION:
+            self.report(COLLECTION, key)
 
     def next_change_ms(self, key: bytes) -> int | None:
         """Return when a key or one of its fields expires, None for never."""
@@ -620,15 +434,15 @@ class KeySpace:
         self, key: bytes, value: Value, event: bytes = b"", deadline_ms: int | None = None
     ) -> None:
         """Set a key's value and its deadline. A collection must have members."""
-        if self.events is not None:
-            self._announce_store(key, self.events.now_ms)
+        if self._events is not None:
+            self._announce_store(key, self._events.now_ms)
         self._store(key, value, 0 if deadline_ms is None else max(1, deadline_ms))
         self.note(CHANGED, key, event)
 
     def replace(self, key: bytes, value: Value, event: bytes = b"") -> None:
         """Set a key's value, and keep its deadline."""
-        if self.events is not None:
-            self._announce_store(key, self.events.now_ms)
+        if self._events is not None:
+            self._announce_store(key, self._events.now_ms)
         self.renew(key, value)
         self.note(CHANGED, key, event)
 
@@ -639,25 +453,9 @@ class KeySpace:
             self.notify(b"expired", key)
             self.notify(b"new", key)
 
-    def renew(self, key: bytes, value: Value) -> None:
-        """Replace a value with an equal one, without recording a change. The deadline stays."""
-        self._store(key, value, KEEP)
-
-    def adopt(self, key: bytes, value: Value, deadline_ms: int, is_fork: bool, uses: int) -> None:
-        """Store a value from another keyspace, where it had some `uses`, and record no change.
-
-        With `is_fork` it descends from the present value, and shares memory with it.
-        """
-        if is_fork and not isinstance(value, bytes) and value.counted_bytes > _SMALL_BYTES:
-            self._dropped_bytes -= min(value.counted_bytes, self.table.bytes_of(key))
-        self._store(key, value, deadline_ms)
-        if self.usage is not None and self.usage.rules.is_by_frequency:
-            for _ in range(1, uses):
-                self.usage.touch(self.table.bucket_of(key), key)
-
     def remove(self, key: bytes, event: bytes = b"del", is_moved: bool = False) -> bool:
         """Remove a key and its deadline; return whether it existed, even if expired."""
-        if self.events is not None and self.is_due(key, self.events.now_ms):
+        if self._events is not None and self.is_due(key, self._events.now_ms):
             event = b"expired"
         if not self._remove(key, is_moved):
             return False
@@ -667,46 +465,6 @@ class KeySpace:
     def is_due(self, key: bytes, now_ms: int) -> bool:
         """Return whether a key is stored, but past its deadline."""
         return 0 < (self.deadline_ms(key) or 0) <= now_ms
-
-    def notify(self, event: bytes, key: bytes) -> None:
-        """Emit a keyspace event, unless events are off or the key belongs to another group."""
-        events, moving = self.events, self.moving
-        if events is not None and not (moving is not None and moving.is_hidden and moving.has(key)):
-            events.emit(self.number, event, key)
-
-    def note(self, change: int, key: bytes, event: bytes = b"") -> None:
-        """Report a change to whatever observes this keyspace."""
-        moving = self.moving
-        if moving is not None:
-            if change == FLUSHED:
-                moving.is_disturbed |= any(self.moving_counts)
-            elif moving.is_hidden and moving.has(key):
-                return
-            else:
-                self._moving_touched(key, True)
-        if self.changes is not None:
-            self.changes.append((change, key))
-        if self.events is not None and event:
-            self.events.emit(self.number, event, key)
-        if self.journal is not None and (change == FLUSHED or not self.journal.add(key)):
-            self.journal = None
-        if self.watched:
-            if change == FLUSHED:
-                self.watched.clear()
-            else:
-                self.watched.pop(key, None)
-
-    def _remove(self, key: bytes, is_moved: bool = False) -> bool:
-        self._keep(key)
-        value = self.table.pop(key)
-        if value is None:
-            return False
-        number = self.table.bucket_of(key)
-        if self.usage is not None:
-            self.usage.forget(number, key)
-        self._moving_replaced(number, key, -1)
-        self._drop(key, value, is_moved)
-        return True
 
     def deadline_ms(self, key: bytes) -> int | None:
         """Return the deadline of a key, None if it has none."""
@@ -741,59 +499,3 @@ class KeySpace:
             self._remove(key)
             self.note(EXPIRED, key, b"expired")
         return count_max
-
-    def clear(self) -> None:
-        """Remove all keys in constant time: see `lazy_free`."""
-        # A key that is not there does not change.
-        absent = {key: each for key, each in self.watched.items() if self.table.get(key) is None}
-        parts = [*self._retire(), RemovedKeys(self._unpacked.keys)]
-        self.table, self._unpacked = self.table.emptied(), UnpackedKeys()
-        self.field_deadlines = None
-        self.note(FLUSHED, b"")
-        self.set_moving(self.moving)
-        self.watched.update(absent)
-        self.touched = dict.fromkeys(sorted(self.awaited))
-        self.lazy_free(parts)
-
-    def _put(self, key: bytes, value: Value, deadline_ms: int) -> Value | None:
-        self._keep(key)
-        is_overlay = self.on_miss is not None  # too short-lived for pages to pay off
-        return self.table.put(key, value, deadline_ms, not is_overlay)
-
-    def _store(self, key: bytes, value: Value, deadline_ms: int) -> None:
-        old = self._put(key, value, deadline_ms)
-        if self.usage is not None:
-            self.usage.stored(self.table.bucket_of(key), key, old is None)
-        if self.moving is not None:
-            self._moving_replaced(self.table.bucket_of(key), key, 1 if old is None else 0)
-        if old is not None:
-            self._drop(key, old)
-        if not isinstance(value, bytes):
-            value.is_dropped = False
-            self._index_fields(key, value.first_deadline_ms())
-            if not isinstance(value, PackedCollection):
-                self._use(key)
-            if self.awaited and key in self.awaited:
-                self.touched[key] = None
-
-    def _drop(self, key: bytes, value: Value, is_moved: bool = False) -> None:
-        """Record that a value has left its key, and free it unless it `is_moved` to another."""
-        if isinstance(value, bytes):
-            return
-        self._index_fields(key, 0)
-        if self.awaited and key in self.awaited:
-            self.touched[key] = None
-        if isinstance(value, PackedCollection):
-            return
-        self._unpacked.keys.pop(key, None)
-        value.is_dropped = True
-        if value.counted_bytes > _SMALL_BYTES and not is_moved:
-            self._dropped_bytes += value.counted_bytes
-            if self._dropped_bytes > LARGE_BYTES:
-                self.lazy_free(value.allocations())
-
-    def _keep(self, key: bytes) -> None:
-        """Preserve a key's current value for frozen views, before it changes."""
-        for view in self.views:
-            if view is not None:
-                view.keep(key)

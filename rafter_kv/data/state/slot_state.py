@@ -16,26 +16,6 @@ from rafter_kv.slots import SLOT_COUNT, slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.data.values.collection import Collection, Value
-    from rafter_kv.results import Arguments
-
-
-class KeyObserver:
-    """Observes writes to migrating keys, at the leader of the source group.
-
-    An interface, implemented by `rafter_kv.data.slot_transfer.export.Export`.
-    """
-
-    def command_begins(self, command: Arguments, now_ms: int, seed: int) -> None:
-        """Record the command that causes the following calls, and its random seed."""
-        raise NotImplementedError
-
-    def touched(self, database: int, key: bytes, is_changed: bool) -> None:
-        """Record that a key was modified in place or, without `is_changed`, that it may be."""
-        raise NotImplementedError
-
-    def replaced(self, database: int, key: bytes) -> None:
-        """Record that a key was created, overwritten or removed."""
-        raise NotImplementedError
 
 
 class MovingSlots:
@@ -45,7 +25,7 @@ class MovingSlots:
     the source after it. They are counted in the first `counted` buckets.
     """
 
-    __slots__ = ("chunks", "counted", "is_disturbed", "is_hidden", "mask", "observer")
+    __slots__ = ("chunks", "counted", "is_disturbed", "is_hidden", "mask")
 
     def __init__(self, mask: bytes, is_hidden: bool, counted: int) -> None:
         if len(mask) != SLOT_COUNT:
@@ -57,8 +37,6 @@ class MovingSlots:
         """How many the target has imported."""
         self.is_disturbed = False
         """Whether the copy has to start again, as after FLUSHDB or SWAPDB."""
-        self.observer: KeyObserver | None = None
-        """Not replicated."""
 
     def has(self, key: bytes) -> bool:
         """Return whether a key is in one of the slots."""

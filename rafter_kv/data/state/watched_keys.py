@@ -1,8 +1,8 @@
 """The leader's record of the keys that clients WATCH.
 
-A watched key gets a version number, which `KeySpace.note` removes when it changes. A token contains
-the number and the replica's identity. So a key counts as changed after a leader change, or if its
-number was dropped. None of this is replicated.
+A watched key gets a version number, which is removed when it changes. A token contains the number
+and the replica's identity. So a key counts as changed after a leader change, or if its number was
+dropped. None of this is replicated.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data.state.change_journal import ChangeJournal
 from rafter_kv.data.state.databases import DATABASE_NUMBERS
+from rafter_kv.data.state.key_changes import FLUSHED, HANDED_OVER, SWAPPED, WRITTEN
+from rafter_kv.data.state.observed_keys import KeyObserver, ObservedKeys
 from rafter_kv.results import CHANGED, OK, Result
 
 if TYPE_CHECKING:
@@ -22,6 +24,38 @@ if TYPE_CHECKING:
 
 WATCHED_MAX: Final = 1 << 16
 """Watched keys per database. Beyond this, the oldest counts as changed."""
+
+
+class _Versions(KeyObserver):
+    """The version numbers of the watched keys of one database. It ends with the last of them."""
+
+    __slots__ = ("numbers",)
+
+    def __init__(self) -> None:
+        super().__init__(WRITTEN | FLUSHED | SWAPPED | HANDED_OVER, follows_number=True)
+        self.numbers: OrderedDict[bytes, int] = OrderedDict()
+
+    def notice(self, keyspace: ObservedKeys, change: int, key: bytes, _event: bytes, /) -> None:
+        numbers = self.numbers
+        if change & WRITTEN:
+            numbers.pop(key, None)
+        elif change == HANDED_OVER:
+            self._drop([each for each in numbers if keyspace.hides(each)])
+        else:  # a key that is absent before and after does not change
+            self._drop([each for each in numbers if keyspace.table.get(each) is not None])
+        if not numbers:
+            keyspace.ignore(self)
+
+    def _drop(self, keys: list[bytes]) -> None:
+        for key in keys:
+            del self.numbers[key]
+
+
+def _versions_in(keyspace: KeySpace) -> _Versions | None:
+    for observer in keyspace.observers:
+        if isinstance(observer, _Versions):
+            return observer
+    return None
 
 
 class WatchedKeys:
@@ -35,7 +69,11 @@ class WatchedKeys:
 
     def watch(self, keyspace: KeySpace, keys: Sequence[bytes]) -> list[bytes]:
         """Return a token for the current version of each key."""
-        return [self._token(self._watch(keyspace.watched, key)) for key in keys]
+        versions = _versions_in(keyspace)
+        if versions is None:
+            versions = _Versions()
+            keyspace.observe(versions)
+        return [self._token(self._watch(versions.numbers, key)) for key in keys]
 
     def _watch(self, watched: OrderedDict[bytes, int], key: bytes) -> int:
         number = watched.get(key)
@@ -54,7 +92,8 @@ class WatchedKeys:
         for at in range(0, len(watched), 3):
             key = watched[at + 1]
             keyspace = databases.find(DATABASE_NUMBERS[watched[at]])
-            number = keyspace.watched.get(key)
+            versions = _versions_in(keyspace)
+            number = None if versions is None else versions.numbers.get(key)
             if number is None or self._token(number) != watched[at + 2]:
                 return False
             deadline_ms = keyspace.next_change_ms(key)
@@ -68,10 +107,7 @@ class WatchedKeys:
         For an empty version, return the current one. Otherwise return OK if no key has changed or
         expired since, and else CHANGED.
         """
-        journal = keyspace.journal
-        if journal is None:
-            self._number += 1
-            journal = keyspace.journal = ChangeJournal(self._token(self._number))
+        journal = self._journal_of(keyspace)
         if not words[0]:
             return b"%b %d %d" % (journal.name, journal.version(), now_ms)
         fields, keys = words[0].split(), words[1:]
@@ -83,6 +119,15 @@ class WatchedKeys:
             if any(read_ms < (keyspace.next_change_ms(key) or 0) <= now_ms for key in keys):
                 return CHANGED
         return CHANGED if journal.has_changed(keys, int(fields[1])) else OK
+
+    def _journal_of(self, keyspace: KeySpace) -> ChangeJournal:
+        for observer in keyspace.observers:
+            if isinstance(observer, ChangeJournal):
+                return observer
+        self._number += 1
+        journal = ChangeJournal(self._token(self._number))
+        keyspace.observe(journal)
+        return journal
 
     def _token(self, number: int) -> bytes:
         return b"%016x.%d" % (self._identity, number)

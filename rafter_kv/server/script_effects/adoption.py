@@ -16,6 +16,7 @@ from rafter_kv.data.commands.table import DATA_COMMANDS, READ_OPERATIONS
 from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry, WrittenKey
 from rafter_kv.data.machine.growth_bound import MAY_EXPAND
 from rafter_kv.data.script_requests import RUN
+from rafter_kv.data.state.change_log import KeyChange
 from rafter_kv.data.state.databases import split_database, with_database
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Collection
@@ -83,6 +84,7 @@ class Adoption:
         entry: EvaluatedEntry,
         database: int,
         keyspace: KeySpace,
+        changes: list[KeyChange],
         deferred: dict[bytes, dict[bytes, Arguments]],
     ) -> bool:
         """Add one database of the overlay to an entry; return whether that may be adopted."""
@@ -90,10 +92,10 @@ class Adoption:
             return False  # a write that is not recorded may have removed what has expired
         written = self._written.get(database)
         if written is None:
-            return not keyspace.changes
+            return not changes
         entry.hits += keyspace.hits
         entry.misses += keyspace.misses
-        for _, key in keyspace.changes or []:
+        for _, key in changes:
             each = written.get(key)
             if each is None:
                 return False

@@ -35,6 +35,7 @@ from rafter_kv.data.machine.effects import (
     unseeded,
 )
 from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
+from rafter_kv.data.state.change_log import ChangeLog, KeyChange
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, DATABASES, Databases, split_database
 from rafter_kv.data.state.event_sink import EventSink
 from rafter_kv.data.state.feed_set import FeedSet
@@ -218,6 +219,7 @@ class Overlay:
         self.scripts.libraries = base.scripts.libraries
         self._has_base_scripts = True
         self._databases: Databases | None = None
+        self._log = ChangeLog()
         self._layers: dict[int, _Layer] = {}
         self._chunks: list[bytes] = []
         self._unpacked: list[Arguments] = []
@@ -305,8 +307,8 @@ class Overlay:
         """Have the leader execute the recorded writes, as its followers do."""
         if self.adoption is not None:
             self.adoption = None
-            for keyspace in () if self._databases is None else self._databases.used():
-                keyspace.changes = None
+            if self._databases is not None:
+                self._databases.ignore(self._log)
 
     def hand_over(self, entry: EvaluatedEntry) -> bool:
         """Give an entry the outcome of all writes, before `close`; return whether it is valid."""
@@ -314,7 +316,8 @@ class Overlay:
         if adoption is None or self._is_large():
             return False
         for number, layer in self._layers.items():
-            if not adoption.take_values(entry, number, layer.keyspace, layer.deferred):
+            changes = self._log.of(layer.keyspace)
+            if not adoption.take_values(entry, number, layer.keyspace, changes, layer.deferred):
                 return False
         entry.rest += adoption.rest
         return all(adoption.may_read_later(batch) for batch in entry.batches)
@@ -417,9 +420,9 @@ class Overlay:
         """Return a result without `LongResult`."""
         return self.fiber.finish(result.in_slices()) if isinstance(result, LongResult) else result
 
-    def changes(self) -> Iterator[tuple[int, KeySpace]]:
-        """Iterate over the databases of the overlay; their `changes` name the changed keys."""
-        return iter([(number, layer.keyspace) for number, layer in self._layers.items()])
+    def changes(self) -> list[tuple[KeySpace, list[KeyChange]]]:
+        """Return the databases of the overlay, each with its changes."""
+        return [(each.keyspace, self._log.of(each.keyspace)) for each in self._layers.values()]
 
     def close(self) -> None:
         """Free the clones. The recorded writes stay."""
@@ -434,6 +437,7 @@ class Overlay:
             databases.clear()
             self.lazy_free([layer.shadowed for layer in layers.values()])
         databases.close()
+        self._log.clear()
         self.grown_bytes = 0
 
     def follow_level(self, level: int) -> None:
@@ -450,9 +454,9 @@ class Overlay:
                 databases.string_bytes_max = self.string_bytes_max
                 databases.first.on_miss = self._shadow_missed
                 databases.first.begin_entry(self.random.below(1 << 32))
-                has_changes = self.notes_changes or self.adoption is not None
-                databases.first.changes = [] if has_changes else None
-                databases.first.events = self.events
+                if self.notes_changes or self.adoption is not None:
+                    databases.observe(self._log)
+                databases.set_events(self.events)
             layer = self._layers[database] = _Layer(databases.open(database), database)
             if isinstance(self.base, AppliedState):  # it may adopt what the layer has packed
                 layer.keyspace.may_pack_densely = self.base._databases.first.may_pack_densely
@@ -511,14 +515,10 @@ class Overlay:
             layer.keyspace.table = table.spread()
             self.fiber.spend(table.key_count)
 
-    def _shadow_missed(self, keyspace: KeySpace, key: bytes) -> bool:
+    def _shadow_missed(self, database: int, key: bytes) -> bool:
         """Clone a key that a command reaches without naming it, as SORT and MOVE do."""
-        assert self._databases is not None, "the key space is one of these"
-        for number, each in self._databases.numbered():
-            if each is keyspace:
-                layer = self._layer(number)
-                return key not in layer.shadowed and self._shadow(layer, key)
-        return False
+        layer = self._layer(database)
+        return key not in layer.shadowed and self._shadow(layer, key)
 
     # Commands on all keys of a database -------------------------------------------------------
 

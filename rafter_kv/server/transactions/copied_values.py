@@ -91,8 +91,9 @@ class CopiedValues(Base):
     def changes(self, overlay: Overlay) -> Iterator[tuple[int, list[bytes]]]:
         """Yield database and command for each key that has changed in an overlay."""
         size_bytes = 0
-        for database, keyspace in overlay.changes():
-            for key in {key: None for change, key in keyspace.changes or () if change != FLUSHED}:
+        for keyspace, changes in overlay.changes():
+            database = keyspace.number
+            for key in {key: None for change, key in changes if change != FLUSHED}:
                 payload = overlay.whole(begin_command(keyspace, [EXACT_DUMP, key], overlay.now_ms))
                 if not isinstance(payload, bytes):
                     yield database, [b"DEL", key]

@@ -56,7 +56,7 @@ def test_replies_and_events_are_those_of_redis(tmp_path: Path, is_idle: bool) ->
     group.now_ms = int(time.time() * 1000)
     group.run("SET text 1")
     events: list[bytes] = []
-    group.machine.databases.first.events = EventSink(lambda _, name, _key: events.append(name), 0)
+    group.machine.databases.set_events(EventSink(lambda _, name, _key: events.append(name), 0))
     options = ("--notify-keyspace-events", "KAn")
     with (
         running_redis_port(tmp_path, *options, program=need_tool("redis-server")) as port,

@@ -5,6 +5,7 @@ import pytest
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.data.state.watched_keys import WatchedKeys
 from rafter_kv.results import NOT_AN_INTEGER, STRING_TOO_LONG, CommandError, LongCommand, Result
 from tests.kv.data.state.kit import limited_to
 
@@ -31,10 +32,12 @@ def test_set_with_a_deadline_in_the_past_leaves_no_key(line: bytes) -> None:
 
 
 def test_set_with_a_deadline_in_the_past_changes_also_an_absent_key() -> None:
-    keyspace = Databases().first
-    keyspace.watched.update({b"k": 1})
+    databases = Databases()
+    keyspace = databases.first
+    watched = WatchedKeys(1)
+    (token,) = watched.watch(keyspace, [b"k"])
     run(keyspace, b"SET k v PXAT 99", 5000)
-    assert not keyspace.watched
+    assert not watched.are_unchanged(databases, [b"0", b"k", token], 5000)
 
 
 @pytest.mark.parametrize(

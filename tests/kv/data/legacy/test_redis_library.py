@@ -19,7 +19,7 @@ def test_each_write_of_a_script_emits_its_event() -> None:
     group = Group()
     told: list[bytes] = []
     sink = EventSink(lambda _database, event, _key: told.append(event), 0)
-    group.machines[0].databases.first.events = sink
+    group.machines[0].databases.set_events(sink)
     group.eval("redis.call('set','a',1) redis.call('get','a') redis.call('del','a')")
     assert told == [b"new", b"set", b"del"]
 

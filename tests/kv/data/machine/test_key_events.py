@@ -22,10 +22,11 @@ from tests.support.redis_server import running_redis
 
 @pytest.mark.parametrize("classes", ["KEA", *("E" + letter for letter in "g$lshzt")])
 def test_events_and_their_classes_are_those_of_redis(tmp_path: Path, classes: str) -> None:
-    keyspace = Databases().first
+    databases = Databases()
+    keyspace = databases.first
     found: Messages = []
     events = KeyEvents(classes, lambda channel, text: found.append((channel, text)))
-    keyspace.events = EventSink(events.publish, 1000)
+    databases.set_events(EventSink(events.publish, 1000))
     with running_redis(tmp_path) as theirs, RawClient(theirs.port) as subscriber:
         theirs.run([[b"CONFIG", b"SET", b"notify-keyspace-events", classes.encode()]])
         subscriber.command(b"PSUBSCRIBE", b"__key*")

@@ -1,3 +1,5 @@
+from typing import Any
+
 import pytest
 
 from rafter_kv.data.machine.key_watch import CacheOwners, KeyEvents, KeyWatch
@@ -99,14 +101,15 @@ def test_moved_keys_cause_no_events_but_invalidate_caches_and_watches() -> None:
     move = Move(HALF)
     moved, kept = min(MOVING), min(KEYS - MOVING)
     move.source.run([b"MSET", moved, b"1", kept, b"1"])
-    move.source.machine.lookup(([[WATCH, moved, kept]], 0))
+    tokens: Any = move.source.machine.lookup(([[WATCH, moved, kept]], 0))[0]
     for group in (move.source, move.target):
         events = KeyEvents("KEA", lambda *message: heard.append(message))
         group.machine.watch_with(KeyWatch(events, Owners()))
     move.begin()
     move.finish()
     assert heard == [None, None]
-    assert [*move.source.machine.databases.first.watched] == [kept]
+    assert not move.source.machine.are_unchanged([b"0", moved, tokens[0]], 0)
+    assert move.source.machine.are_unchanged([b"0", kept, tokens[1]], 0)
 
 
 def test_a_forced_table_keeps_hidden_keys_of_its_slots_and_drops_all_others() -> None:

@@ -47,7 +47,7 @@ def test_expiry_emits_the_events_of_redis() -> None:
     group = Group()
     group.run(setting("h", 2, 10), "HPEXPIRE h 20 FIELDS 1 f0")
     events: list[bytes] = []
-    group.machine.databases.first.events = EventSink(lambda _, name, _key: events.append(name), 0)
+    group.machine.databases.set_events(EventSink(lambda _, name, _key: events.append(name), 0))
     for _ in range(2):
         group.now_ms += 10
         group.run("DBSIZE")

@@ -13,6 +13,7 @@ from rafter_core.sessions.batch import Batch, pack_payload, with_trailer
 from rafter_core.state_machine import Update
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
+from rafter_kv.data.machine.steps import WATCH
 from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.data.state.event_sink import EventSink
@@ -22,6 +23,7 @@ from rafter_kv.results import OK, Arguments, LongResult
 from rafter_kv.server.script_effects.adoption import Adoption
 from tests.differential import large
 from tests.kv.data.lua_runtime.runtime_kit import evaluator_above
+from tests.kv.data.state.mirror import Mirror
 from tests.kv.fibers import run_in
 from tests.kv.random_commands import random_lists
 from tests.kv.server.script_effects.kit import CHANGES, NOW_MS, State, steps_of
@@ -81,10 +83,11 @@ class Replicas:
 
 
 @pytest.mark.slow
-def test_random_entries_leave_leader_and_follower_equal() -> None:
+def test_random_entries_leave_leader_follower_and_a_mirror_equal() -> None:
     chance, adopted, total = random.Random(1), 0, 0
     for commands in random_lists(2, scaled(15, 300)):
         replicas, steps = Replicas(), steps_of(commands)
+        mirror = Mirror(replicas.leader.machine.databases)
         while steps:
             count, batch = chance.randint(1, 8), []
             for database, command in steps[:count]:
@@ -93,6 +96,7 @@ def test_random_entries_leave_leader_and_follower_equal() -> None:
                 batch.append(with_database(database, [*command] if is_plain else script(*words)))
             del steps[:count]
             replicas.commit(batch)
+            assert mirror.differences(replicas.leader.machine.databases) == [], batch
             adopted, total = adopted + replicas.was_adopted, total + 1
             replicas.now_ms += chance.choice([0, 1, 1, 200, 60_000])
             if chance.random() < 0.3:
@@ -129,15 +133,17 @@ def test_an_adopted_clone_shares_no_change_with_a_snapshot(kind: str) -> None:
 
 def test_only_keys_that_have_changed_lose_their_watchers() -> None:
     replicas = Replicas(b"SET same 1", b"SADD set a", b"SET changed 1", b"SET gone 1")
-    watched = replicas.leader.machine.databases.first.watched
-    watched.update(dict.fromkeys(b"same set changed gone brief absent".split(), 1))
+    machine, keys = replicas.leader.machine, b"same set changed gone brief absent".split()
+    tokens: Any = machine.lookup(([[WATCH, *keys]], 0))[0]
     replicas.commit(
         scripts(
             "SETNX same 2,SADD set a,INCR changed,DEL gone,SET brief 1,DEL brief,PERSIST absent"
         )
     )
     assert replicas.was_adopted
-    assert [*watched] == [b"same", b"set", b"absent"]
+    pairs = zip(keys, tokens, strict=True)
+    unchanged = [key for key, token in pairs if machine.are_unchanged([b"0", key, token], 0)]
+    assert unchanged == [b"same", b"set", b"absent"]
 
 
 def test_messages_deferred_writes_and_the_script_cache_take_effect() -> None:
@@ -191,6 +197,6 @@ def test_expired_data_is_removed_alike(lines: list[bytes], text: str) -> None:
 def test_an_entry_with_keyspace_events_is_executed() -> None:
     replicas, events = Replicas(), list[bytes]()
     sink = EventSink(lambda _, name, _key: events.append(name), NOW_MS)
-    replicas.leader.machine.databases.first.events = sink
+    replicas.leader.machine.databases.set_events(sink)
     assert replicas.commit(scripts("SET k 1,INCR k")) == [OK, 2]
     assert events == [b"new", b"set", b"incrby"]

@@ -132,7 +132,7 @@ ADDITIONS = "ZADD z 2 b,ZADD z 0 c,SADD s b,HSET h b 2"
 def test_new_members_are_added_without_a_clone() -> None:
     overlay = State(*COLLECTIONS.encode().split(b",")).overlay()
     assert [run(overlay, command) for _, command in steps_in(ADDITIONS)] == [1] * 4
-    assert [keyspace.key_count for _, keyspace in overlay.changes()] == [0]
+    assert [keyspace.key_count for keyspace, _ in overlay.changes()] == [0]
 
 
 @pytest.mark.parametrize(
