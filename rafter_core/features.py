@@ -66,3 +66,4 @@ FEED_NOEVICT_LEVEL: Final = 5  # NOEVICT in the definition of a feed
 ADDRESS_SPACE_LEVEL: Final = 5  # shards report their spare address space to other nodes
 DRILLS_LEVEL: Final = 5  # the cluster's settings have the result of the last restore drill
 SETTINGS_PATCH_LEVEL: Final = 5  # group 0 logs only the changed end of the settings
+JSON_LEVEL: Final = 5

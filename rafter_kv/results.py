@@ -24,6 +24,7 @@ marked list          meaning
 `[PAIRS, a, b, …]`   array of arrays of two (a flat array in RESP2)
 `[NO_ARRAY]`         null (the null array in RESP2)
 `[NUMBER, text]`     double in digits of its own (a bulk string in RESP2)
+`[EITHER, a, b]`     `a` in RESP2, and `b` in RESP3
 ===================  ===========================================================
 
 A long array is a `PagedArray`, so that it can be built, sent and freed incrementally.
@@ -59,6 +60,7 @@ PAIRS: Final = "="
 BY_KEY: Final = ">"
 NO_ARRAY: Final = "*"
 NUMBER: Final = ","
+EITHER: Final = "|"
 PAGE: Final = "&"
 """Marks `[PAGE, mark, position, values]`, a page of a `PagedArray` on its way between shards.
 
@@ -328,7 +330,7 @@ def array_of(mark: str, values: list[Any]) -> Result:
 
 def in_parts(result: Any) -> Generator[int, None, Any]:  # noqa: ANN401 - as msgpack has it
     """Return a plain result with its long lists as stored arrays. The result is consumed."""
-    if type(result) is not list or not result or result[0] == NO_ARRAY:
+    if type(result) is not list or not result or result[0] in (NO_ARRAY, EITHER):
         return result
     mark = result[0] if result[0] in (MAP, SET, PAIRS, BY_KEY) else ""
     if needs_pages(len(result), 0) and mark != BY_KEY:

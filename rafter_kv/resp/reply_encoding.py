@@ -10,7 +10,18 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.resp.double_text import double_text
 from rafter_kv.resp.marked_values import Encoded, SetReply, Verbatim
-from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, OK, PAIRS, SET, LongResult, PagedArray
+from rafter_kv.results import (
+    BY_KEY,
+    EITHER,
+    MAP,
+    NO_ARRAY,
+    NUMBER,
+    OK,
+    PAIRS,
+    SET,
+    LongResult,
+    PagedArray,
+)
 
 if TYPE_CHECKING:
     from rafter_kv.results import Result
@@ -37,7 +48,7 @@ class ErrorTally:
 
 ERRORS: Final = ErrorTally()
 
-_MARKS: Final = (MAP, SET, PAIRS, NO_ARRAY, NUMBER, BY_KEY)
+_MARKS: Final = (MAP, SET, PAIRS, NO_ARRAY, NUMBER, BY_KEY, EITHER)
 _LINES: Final = {"+OK": b"+OK\r\n", "+PONG": b"+PONG\r\n", "+QUEUED": b"+QUEUED\r\n"}
 
 
@@ -196,6 +207,8 @@ class Encoder(LongResult):
             self._items(parts, values, 0, _NO_PAIRS)
         elif mark == NO_ARRAY:
             parts.append(b"_\r\n" if self._protocol > 2 else b"*-1\r\n")
+        elif mark == EITHER:
+            self._value(parts, values[2 if self._protocol > 2 else 1])
         elif mark == NUMBER:
             parts.append(b",%b\r\n" % values[1] if self._protocol > 2 else _bulk(values[1]))
         else:

@@ -10,6 +10,7 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data.rdb import values as plain
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.types.basic import SORTED_SET, build_sorted_set, in_range
+from rafter_kv.data.types.documents import JSON
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.data.values.collection import Value
 
@@ -53,7 +54,8 @@ def keep_parts(parts: Iterator[plain.Value], *, is_converted: bool = False) -> I
     else:
         work = data_type.build(counted)
     value = yield from work
-    if len(value) != sum(lengths) or not (len(value) or data_type.may_be_empty):
+    has_repeats = len(value) != sum(lengths) and data_type is not JSON  # which is printed anew
+    if has_repeats or not (len(value) or data_type.may_be_empty):
         raise RdbError(_INVALID)
     return value
 

@@ -20,6 +20,10 @@ from rafter_kv.data.commands import (
     hyperloglog,
     images,
     inspection,
+    json_containers,
+    json_reads,
+    json_scalars,
+    json_writes,
     keys,
     lcs,
     lists,
@@ -47,7 +51,7 @@ _MODULES: Final = (
     field_expiry, geo, hashes, hyperloglog, images, inspection, keys, lcs, lists, msetex, rename,
     scripts, sets, sort, sorted_set_algebra, sorted_set_encoding, sorted_set_ranges, sorted_sets,
     stream_deletion, stream_groups, stream_info, stream_producers, stream_reading, streams, strings,
-    writer,
+    writer, json_containers, json_reads, json_scalars, json_writes,
 )  # fmt: skip
 DATA_SPECS: Final[list[CommandSpec]] = [spec for each in _MODULES for spec in each.command.specs]
 

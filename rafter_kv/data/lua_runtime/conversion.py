@@ -7,6 +7,7 @@ from typing import Any, Final, TypeAlias
 from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import (
     BY_KEY,
+    EITHER,
     MAP,
     NO_ARRAY,
     NUMBER,
@@ -78,6 +79,8 @@ class TableBuilder:
         mark = result[0] if result and type(result[0]) is str else ""
         if mark == NO_ARRAY:
             return None if protocol == 3 else False
+        if mark == EITHER:
+            return self.result(result[2 if protocol == 3 else 1], protocol)
         if mark == NUMBER:
             text = result[1]
             assert isinstance(text, bytes | str)

@@ -46,6 +46,13 @@ class SortedSetData:
     scores: dict[bytes, float]
 
 
+@dataclass
+class JsonData:
+    """The text of a JSON document. Its parts are cut anywhere, so only all together are JSON."""
+
+    text: bytes
+
+
 class StreamEntry(NamedTuple):
     """An entry of a stream; `fields` alternates between names, which may repeat, and values."""
 

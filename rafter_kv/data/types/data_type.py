@@ -58,7 +58,7 @@ class DataType(Generic[_Stored, _Plain]):
 
     # Import, restore and their checks. `rebuild` yields the commands that add parts to a key.
     rebuild: Callable[[bytes, Iterator[_Plain]], Iterable[Command]]
-    length_command: bytes  # returns the sum of `length` of a key's parts
+    length_command: bytes  # words before a key; returns the sum of `length` of its parts
     length: Callable[[_Plain], int]
     strings: Callable[[_Plain], Iterable[bytes]]  # all that count towards the limit of strings
     # Like `digest`, of what a copy must preserve and has not expired at the given time.

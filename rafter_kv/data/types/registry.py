@@ -8,6 +8,7 @@ from rafter_core.features import ESCAPED_TYPES_LEVEL, FEATURE_LEVEL
 from rafter_kv.data.rdb.types import Record, ValueType
 from rafter_kv.data.types.basic import HASH, LIST, SET, SORTED_SET, STRING
 from rafter_kv.data.types.data_type import ESCAPE, STRING_KIND, DataType
+from rafter_kv.data.types.documents import JSON
 from rafter_kv.data.types.streams import STREAM
 from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.long_string import LongString
@@ -101,3 +102,4 @@ register(LIST)
 register(SET)
 register(SORTED_SET)
 register(STREAM)
+register(JSON)

@@ -25,7 +25,7 @@ from rafter_kv.client.connection import (
     UnknownOutcome,
 )
 from rafter_kv.data.rdb.file_reader import Entry
-from rafter_kv.data.rdb.values import HashData, StreamData, Value, before_redis_8
+from rafter_kv.data.rdb.values import HashData, JsonData, StreamData, Value, before_redis_8
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.tools.backup.import_commands import (
     BATCH_BYTES_MAX,
@@ -263,10 +263,10 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
     parts = map(counted, parts)
     try:
         call(b"DEL", name)
-        is_stream = isinstance(entry.value, StreamData)
-        for some in [parts] if is_stream else (iter([part]) for part in parts):
+        is_one_sequence = isinstance(entry.value, StreamData | JsonData)
+        for some in [parts] if is_one_sequence else (iter([part]) for part in parts):
             execute(client, (for_key(name, each) for each in commands_of(name, some)))
-        length = call(data_type.length_command, name, read_only=True)
+        length = call(*data_type.length_command.split(), name, read_only=True)
         if isinstance(length, int) and length < expected:
             raise ServerError("ERR the value was evicted while it was written; raise maxmemory")
         if entry.expires_ms is not None:

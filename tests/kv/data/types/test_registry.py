@@ -177,6 +177,7 @@ WRITES = {
     "stream": ["XADD k 1-{n} field {text}"],
     "stream with groups": ["XADD k 1-{n} field {text}", "XGROUP|CREATE CREATE k g{n} 0",
                            "XREADGROUP GROUP g{n} me COUNT 1 STREAMS k >"],
+    "ReJSON-RL": ['JSON.MERGE k $ {{"{n}":"{text}"}}'],
     "tally": ["TADD k {n}{text} {n}"],
 }  # fmt: skip
 """For each type, the commands that add member `n`. The first word of a title names the type."""
@@ -239,14 +240,15 @@ def digest(machine: KeyValueMachine) -> int:
         return finish(frozen.compute())
 
 
+def logged(words: list[bytes]) -> list[bytes]:
+    return words if words[0] in DATA_COMMANDS else [b"|".join(words[:2]), *words[1:]]
+
+
 def executed(commands: Iterator[Command] | list[Command]) -> Group:
     """Return a new group after the commands of a client."""
     group = empty_group()
     lines = [[w if isinstance(w, bytes) else str(w).encode() for w in each] for each in commands]
-    for words in lines:
-        if words[0] not in DATA_COMMANDS:
-            words[0] = b"|".join(words[:2])
-    assert not is_error(group.run(*map(permitted, lines)))
+    assert not is_error(group.run(*map(permitted, map(logged, lines))))
     return group
 
 
@@ -320,7 +322,9 @@ def test_a_backup_is_counted_checked_and_restored(sample: Sample) -> None:
     assert refusal_of(replace(entry, more=iter(parts[1:])), 0) == ""
     rebuilt = executed(commands_of(b"k", iter(parts)))
     assert sample.content_in(rebuilt) == content
-    assert rebuilt.run([sample.type.length_command, b"k"]) == sum(map(sample.type.length, parts))
+    assert rebuilt.run(logged([*sample.type.length_command.split(), b"k"])) == sum(
+        map(sample.type.length, parts)
+    )
 
 
 def test_an_exported_file_is_imported(sample: Sample) -> None:
@@ -375,7 +379,7 @@ def test_generic_commands_know_the_type(small: Sample) -> None:
 
 def test_commands_have_the_category_and_at_least_the_level_of_their_type(small: Sample) -> None:
     specs = [spec for spec in DATA_COMMANDS.values() if spec.group == small.type.group]
-    assert DATA_COMMANDS[small.type.length_command] in specs
+    assert DATA_COMMANDS[small.type.length_command.replace(b" ", b"|")] in specs
     assert small.type.category in all_categories()
     for spec in specs:
         assert spec.level >= small.type.level

@@ -1,0 +1,241 @@
+"""The JSON commands that read values of any kind."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from rafter_kv.costs import Incremental
+from rafter_kv.data.command_spec import Access, Trait
+from rafter_kv.data.commands.declare import READ
+from rafter_kv.data.commands.json_access import (
+    PER_DOCUMENT,
+    Matches,
+    document_of,
+    json_commands,
+    last_path,
+    matches_in,
+    no_match,
+    read_text,
+)
+from rafter_kv.data.commands.long_commands import incremental, run_inline
+from rafter_kv.data.json.budget import REPLY_TOO_LONG, reply_bytes_max
+from rafter_kv.data.json.nodes import (
+    ARRAY,
+    BOOLEAN,
+    NULL,
+    OBJECT,
+    STRING,
+    Node,
+    child_pages,
+    content_of,
+)
+from rafter_kv.data.json.output import Output
+from rafter_kv.data.json.path_syntax import Path, parse_path
+from rafter_kv.data.json.paths import Evaluation
+from rafter_kv.data.json.printing import indent
+from rafter_kv.data.json.scalars import escaped
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.document import Document
+from rafter_kv.results import EITHER, SYNTAX_ERROR, Arguments, Result, draining
+
+_AT_ONCE_BYTES_MAX: Final = 256 << 10
+_LAYOUT_OPTIONS: Final = (b"INDENT", b"NEWLINE", b"SPACE")
+_PATHS_MAX: Final = 4096
+
+command: Final = json_commands(traits=Trait.PLAIN_READ)
+
+
+@command(b"JSON.GET", -2, READ, "8.0.0", "Returns the JSON values at one or more paths.",
+         PER_DOCUMENT, differs="`FORMAT` is not supported.")  # fmt: skip
+def json_get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """JSON.GET key [INDENT text] [NEWLINE text] [SPACE text] [path ...]."""
+    document = document_of(keyspace.read(arguments[1], now_ms))
+    if document is None:
+        return None
+    text = document.ready_text
+    if text is not None and len(arguments) <= 3:
+        path = arguments[2] if len(arguments) == 3 else b"."
+        if path == b".":
+            return text
+        if path == b"$" and len(text) <= _AT_ONCE_BYTES_MAX:
+            return b"[%b]" % text
+    return run_inline(_get(document, arguments))
+
+
+def _get(document: Document, arguments: Arguments) -> Incremental[Result]:
+    layout = dict.fromkeys(_LAYOUT_OPTIONS, b"")
+    paths: dict[bytes, Path] = {}
+    words = iter(arguments[2:])
+    for word in words:
+        option = word[:9].upper()
+        if option in layout:
+            setting = next(words, None)
+            if setting is None:
+                return SYNTAX_ERROR
+            layout[option] = setting
+        elif option != b"NOESCAPE":
+            paths[word] = parse_path(word)
+        if len(paths) > _PATHS_MAX:
+            return f"-ERR more than {_PATHS_MAX} paths; ask for fewer at a time"
+        yield 1 + len(word)
+    text = yield from document.text()
+    reply = yield from _selected(text, [*paths.values()] or [parse_path(b".")])
+    if not any(layout.values()):
+        return reply
+    output = Output(reply_bytes_max(len(text)), REPLY_TOO_LONG)
+    yield from indent(reply, output, layout[b"INDENT"], layout[b"NEWLINE"], layout[b"SPACE"])
+    return (yield from output.cut(0))
+
+
+def _selected(text: bytes, paths: list[Path]) -> Incremental[bytes]:
+    """Return what one path selects, or an object with what each of several selects."""
+    evaluation, output = Evaluation(text), Output(reply_bytes_max(len(text)), REPLY_TOO_LONG)
+    is_legacy = all(path.is_legacy for path in paths)
+    for path in paths:
+        if len(paths) > 1:
+            output.add((b',"%b":' if output.size else b'{"%b":') % escaped(path.text))
+        nodes = yield from evaluation.matches(path.query)
+        if is_legacy and not nodes:
+            raise no_match(path)
+        yield from _write(nodes, is_legacy, output)
+    if len(paths) > 1:
+        output.add(b"}")
+    return (yield from output.cut(0))
+
+
+def _write(nodes: list[Node], is_legacy: bool, output: Output) -> Incremental[None]:
+    if is_legacy:
+        output.copy(nodes[0].source, nodes[0].begin, nodes[0].end)
+        return
+    output.add(b"[")
+    for node in draining(nodes):
+        output.copy(node.source, node.begin, node.end)
+        if nodes:
+            output.add(b",")
+        yield 4
+    output.add(b"]")
+
+
+@command(b"JSON.MGET", -3, READ, "8.0.0", "Returns the JSON values at a path in several keys.",
+         "O(N) where N is the size of the documents.", positions=(1, -2, 1))  # fmt: skip
+@incremental
+def json_mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
+    """JSON.MGET key [key ...] path. Keys of other types are returned as nil."""
+    path = parse_path(arguments[-1])
+    replies: list[Result] = []
+    known: dict[bytes, bytes | None] = {}  # so that repeating a key takes no memory
+    for key in arguments[1:-1]:
+        value = keyspace.read(key, now_ms)
+        if isinstance(value, Document) and key not in known:
+            known[key] = yield from _one_of_several(value, path)
+        replies.append(known.get(key))
+        yield 4
+    return replies
+
+
+def _one_of_several(document: Document, path: Path) -> Incremental[bytes | None]:
+    text = yield from document.text()
+    if path.is_root and path.is_legacy:
+        return text
+    nodes = yield from Evaluation(text).matches(path.query)
+    if path.is_legacy and not nodes:
+        return None
+    output = Output(reply_bytes_max(len(text)), REPLY_TOO_LONG)
+    yield from _write(nodes, path.is_legacy, output)
+    return (yield from output.cut(0))
+
+
+@command(b"JSON.TYPE", -2, READ, "8.0.0", "Returns the types of the JSON values at a path.",
+         PER_DOCUMENT)  # fmt: skip
+@incremental
+def json_type(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
+    """JSON.TYPE key [path]. In RESP3, the reply is wrapped in another array."""
+    path = last_path(arguments)
+    text = yield from read_text(keyspace, arguments[1], now_ms)
+    reply: Result = None
+    if text is not None:
+        matches = yield from matches_in(text, path)
+        kinds = yield from matches.visiting("", _kind)
+        reply = next(iter(kinds), None) if path.is_legacy else kinds
+    return [EITHER, reply, [reply]]
+
+
+def _kind(node: Node, _matches: Matches) -> Incremental[Result]:
+    yield 0
+    return node.kind.encode()
+
+
+@command(b"JSON.RESP", -2, READ, "8.0.0", "Returns the JSON values at a path as nested arrays.",
+         PER_DOCUMENT)  # fmt: skip
+@incremental
+def json_resp(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
+    """JSON.RESP key [path]."""
+    path = last_path(arguments)
+    text = yield from read_text(keyspace, arguments[1], now_ms)
+    if text is None:
+        return None
+    matches = yield from matches_in(text, path)
+    return (yield from matches.answer("", _as_arrays))
+
+
+def number_result(number: float) -> Result:
+    """Return a number for a reply, whose integers are signed."""
+    return float(number) if number >= 1 << 63 else number
+
+
+def _as_arrays(root: Node, matches: Matches) -> Incremental[Result]:
+    whole: list[Result] = []
+    stack: list[tuple[Iterator[Node | None], list[Result]]] = [(iter([root]), whole)]
+    while stack:
+        children, reply = stack.pop()
+        for node in children:
+            yield 16
+            if node is None:
+                continue
+            if node is not root and node.head < node.begin:
+                matches.budget.reply(node.begin - node.head)
+                reply.append((yield from content_of(node.name())))
+            kind = node.kind
+            matches.budget.reply(node.size if kind == STRING else 1)
+            if kind in (ARRAY, OBJECT):
+                nested: list[Result] = ["+[" if kind == ARRAY else "+{"]
+                reply.append(nested)
+                stack += ((children, reply), (_children(node), nested))
+                break
+            reply.append((yield from content_of(node)) if kind == STRING else _scalar(node, kind))
+    return whole[0]
+
+
+def _children(parent: Node) -> Iterator[Node | None]:
+    """Yield the children of a node, and None for time spent."""
+    for page in child_pages(parent):
+        yield from page or [None]
+
+
+def _scalar(node: Node, kind: str) -> Result:
+    if kind == BOOLEAN:
+        return "+" + node.text().decode()
+    return None if kind == NULL else number_result(node.number())
+
+
+@command(b"JSON.DEBUG|MEMORY", -3, READ, "8.0.0",
+         "Returns the sizes in bytes of the JSON values at a path.", PER_DOCUMENT,
+         positions=(2, 2, 1), access=Access.METADATA, traits=Trait.NONE,
+         differs="Returns the length of the compact text, which is how a value is stored.")  # fmt: skip
+@incremental
+def json_memory(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
+    """JSON.DEBUG MEMORY key [path]."""
+    path = last_path(arguments, 3)
+    text = yield from read_text(keyspace, arguments[2], now_ms)
+    if text is None:
+        return 0 if path.is_legacy else []
+    matches = yield from matches_in(text, path)
+    return (yield from matches.answer("", _size))
+
+
+def _size(node: Node, _matches: Matches) -> Incremental[Result]:
+    yield 0
+    return node.size
+
+
+_HELP: Final = ("MEMORY <key> [<path>]", "    Return the sizes in bytes of the values at <path>.")
+command.container(b"JSON.DEBUG", "8.0.0", "JSON debugging", _HELP)

@@ -1,0 +1,51 @@
+"""The members of an object by name, for objects of any size."""
+
+from typing import Final
+
+from rafter_kv.costs import Incremental
+from rafter_kv.data.json.nodes import Node, child_pages, page_cost
+
+_BYTES_PER_TABLE: Final = 64 << 10
+
+
+class Labels:
+    """Maps labels to positions, in several dicts, so that no step resizes or frees a large one."""
+
+    __slots__ = ("_tables",)
+
+    def __init__(self, text_bytes: int) -> None:
+        """Prepare for the labels of a text of this length."""
+        self._tables: list[dict[bytes, tuple[int, int]]] = [
+            {} for _ in range(1 + text_bytes // _BYTES_PER_TABLE)
+        ]
+
+    def put(self, label: bytes, span: tuple[int, int]) -> bool:
+        """Add or replace a label; return whether it is new."""
+        table = self._tables[hash(label) % len(self._tables)]
+        count = len(table)
+        table[label] = span
+        return len(table) > count
+
+    def take(self, label: bytes, parent: Node) -> Node | None:
+        """Remove a label, and return that member of the object that was indexed."""
+        span = self._tables[hash(label) % len(self._tables)].pop(label, None)
+        if span is None:
+            return None
+        return Node(parent.source, span[0] - len(label), span[0], span[1], parent.depth + 1)
+
+    def freeing(self) -> Incremental[None]:
+        """Remove all labels."""
+        for table in self._tables:
+            count = len(table)
+            table.clear()
+            yield count // 4
+
+
+def labels_of(parent: Node) -> Incremental[Labels]:
+    """Index the members of an object. Of those with the same name, the last counts."""
+    labels = Labels(parent.size)
+    for page in child_pages(parent):
+        for member in page:
+            labels.put(member.label(), (member.begin, member.end))
+        yield page_cost(page)
+    return labels

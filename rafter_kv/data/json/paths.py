@@ -1,0 +1,191 @@
+"""Evaluates paths. Readers of documents need only `select`, `parse_path` and `nodes`.
+
+Matches come in the order of RFC 9535; descendants follow their parent, in the order of the text.
+"""
+
+from typing import Final
+
+from rafter_kv.costs import Incremental
+from rafter_kv.data.json.budget import BYTES_PER_STEP, Budget, check_matches
+from rafter_kv.data.json.equality import are_equal
+from rafter_kv.data.json.nodes import (
+    STRING,
+    Node,
+    child_pages,
+    content_of,
+    element_of,
+    length_of,
+    member_of,
+    page_cost,
+    root_of,
+)
+from rafter_kv.data.json.path_syntax import (
+    Comparison,
+    Condition,
+    Exists,
+    Filter,
+    Index,
+    Junction,
+    Name,
+    Not,
+    Path,
+    Query,
+    Selector,
+    Slice,
+)
+from rafter_kv.data.json.regex_search import Search
+from rafter_kv.data.json.regex_syntax import compile_regex
+
+_STEP_COST: Final = 8
+_SEARCHES_MAX: Final = 8
+
+
+def select(path: Path, text: bytes) -> Incremental[list[Node]]:
+    """Return the matches in a canonical text. Raises CommandError past the limits of `budget`."""
+    return Evaluation(text).matches(path.query)
+
+
+class Evaluation:
+    """Evaluates queries on one document, within one budget."""
+
+    __slots__ = ("_root", "_searches", "budget")
+
+    def __init__(self, text: bytes) -> None:
+        self._root = root_of(text)
+        self._searches: dict[bytes, Search] = {}
+        self.budget = Budget(len(text))
+
+    def matches(self, query: Query, current: Node | None = None) -> Incremental[list[Node]]:
+        """Return what a query selects."""
+        nodes = [current if current is not None and query.is_relative else self._root]
+        for segment in query.segments:
+            found: list[Node] = []
+            nodes.reverse()
+            while nodes:
+                node = nodes.pop()
+                for selector in segment.selectors:
+                    self.budget.spend(1)
+                    if node.has_children:
+                        yield from self._select(selector, node, found)
+                        check_matches(len(found))
+                if segment.is_deep:
+                    yield from self._descend(node, nodes)
+                yield _STEP_COST * len(segment.selectors)
+            if not found:
+                return found
+            nodes = found
+        return nodes
+
+    def _descend(self, node: Node, stack: list[Node]) -> Incremental[None]:
+        """Push the children that have children, the first on top."""
+        self.budget.spend(node.size // BYTES_PER_STEP)
+        containers: list[Node] = []
+        for page in child_pages(node):
+            self.budget.spend(len(page))
+            containers += [child for child in page if child.has_children]
+            check_matches(len(stack) + len(containers))
+            yield page_cost(page)
+        stack += containers[::-1]
+
+    def _select(self, selector: Selector, node: Node, found: list[Node]) -> Incremental[None]:
+        self.budget.spend(node.size // BYTES_PER_STEP)
+        child: Node | None = None
+        if isinstance(selector, Name):
+            if node.is_object:
+                child = yield from member_of(node, selector.label)
+        elif isinstance(selector, Index):
+            if node.is_array:
+                child = yield from element_of(node, selector.index)
+        elif isinstance(selector, Slice):
+            if node.is_array and selector.step:
+                yield from self._slice(selector, node, found)
+        else:
+            for page in child_pages(node):
+                self.budget.spend(len(page))
+                if isinstance(selector, Filter):
+                    for each in page:
+                        is_wanted = yield from self._holds(selector.condition, each)
+                        if is_wanted:
+                            found.append(each)
+                else:
+                    found += page
+                check_matches(len(found))
+                yield page_cost(page)
+        if child is not None:
+            found.append(child)
+
+    def _slice(self, selector: Slice, array: Node, found: list[Node]) -> Incremental[None]:
+        length = yield from length_of(array)
+        wanted = range(length)[selector.start : selector.stop : selector.step]
+        check_matches(len(found) + len(wanted))
+        count = max(wanted[0], wanted[-1]) + 1 if wanted else 0
+        self.budget.spend(count)
+        elements: list[Node] = []
+        index = 0
+        for page in child_pages(array):
+            if index >= count:
+                break
+            elements += [each for at, each in enumerate(page, index) if at in wanted]
+            index += len(page)
+            yield page_cost(page)
+        found += elements if selector.step > 0 else elements[::-1]
+
+    def _holds(self, condition: Condition, node: Node) -> Incremental[bool]:
+        self.budget.spend(1)
+        yield _STEP_COST
+        if isinstance(condition, Comparison):
+            left = yield from self._operand(condition.left, node)
+            right = yield from self._operand(condition.right, node)
+            if left is None or right is None:
+                return condition.operator == b"!="
+            return (yield from self._compare(left, condition.operator, right))
+        if isinstance(condition, Exists):
+            found = yield from self.matches(condition.query, node)
+            return len(found) > 0
+        if isinstance(condition, Not):
+            return not (yield from self._holds(condition.condition, node))
+        assert isinstance(condition, Junction), "there are no other conditions"
+        for each in condition.conditions:
+            if (yield from self._holds(each, node)) == condition.is_any:
+                return condition.is_any
+        return not condition.is_any
+
+    def _operand(self, operand: Query | Node, node: Node) -> Incremental[Node | None]:
+        if isinstance(operand, Node):
+            return operand
+        found = yield from self.matches(operand, node)
+        return found[0] if len(found) == 1 else None
+
+    def _compare(self, left: Node, operator: bytes, right: Node) -> Incremental[bool]:
+        are_strings = left.kind == STRING and right.kind == STRING
+        if operator == b"=~":
+            return are_strings and (yield from self._search(left, right))
+        if operator in (b"==", b"!="):
+            is_equal = yield from are_equal(left, right, self.budget, False)
+            return is_equal == (operator == b"==")
+        if operator.startswith(b">"):
+            left, right = right, left
+        allows_equal = operator.endswith(b"=")
+        if left.is_number and right.is_number:
+            low, high = left.number(), right.number()
+            return low <= high if allows_equal else low < high
+        if are_strings:
+            self.budget.spend((left.size + right.size) // BYTES_PER_STEP)
+            first = yield from content_of(left)
+            second = yield from content_of(right)
+            return first <= second if allows_equal else first < second
+        return allows_equal and (yield from are_equal(left, right, self.budget, False))
+
+    def _search(self, string: Node, pattern: Node) -> Incremental[bool]:
+        self.budget.spend(pattern.size // BYTES_PER_STEP)
+        text = yield from content_of(pattern)
+        search = self._searches.get(text)
+        if search is None:
+            program = compile_regex(text)
+            steps = len(text) + len(program.instructions)
+            self.budget.spend(steps)
+            yield 8 * steps
+            if len(self._searches) == _SEARCHES_MAX:
+                self._searches.clear()
+            search = self._searches[text] = Search(program, self.budget)
+        return (yield from search.is_in(string))
