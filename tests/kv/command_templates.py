@@ -64,6 +64,13 @@ TEMPLATES = {
         XDELEX k DELREF IDS 2 m m; XACKDEL k g ACKED IDS 2 m m; XNACK k g FAIL IDS 2 m m;
         XREADGROUP GROUP g d CLAIM 0 STREAMS k >; XTRIM k MAXLEN n DELREF; XIDMPRECORD k p m m;
         XADD k IDMP p m ACKED MAXLEN n * f m; XCFGSET k IDMP-MAXSIZE n""",
+    "json": """JSON.SET k $.n m; JSON.SET k . [1] NX; JSON.MSET k $.n m j $ {"a":[]}; JSON.GET k;
+        JSON.GET k $.a[?@>2] .n; JSON.MGET k j $.a[-1]; JSON.MERGE k $ {"o":{"x":null,"y":1.5}};
+        JSON.DEL k $.a[::3]; JSON.FORGET k .o.y; JSON.CLEAR k $.o; JSON.TYPE k $.*; JSON.RESP k .o;
+        JSON.TOGGLE k $..b; JSON.NUMINCRBY k $..* 0.1; JSON.NUMMULTBY k .n n; JSON.STRLEN k $.s;
+        JSON.STRAPPEND k $.s "x"; JSON.ARRAPPEND k $.a members; JSON.ARRINSERT k .a 0 m;
+        JSON.ARRINDEX k $.a m; JSON.ARRLEN k .a; JSON.ARRPOP k $.a n; JSON.ARRTRIM k $.a 1 -1;
+        JSON.OBJKEYS k; JSON.OBJLEN k $.o; JSON.DEBUG MEMORY k""",
     "script": """EVAL source 1 k; EVALSHA sha 1 k; EVAL_RO source 1 k; EVALSHA_RO sha 1 k;
         FCALL pop 1 k; FCALL_RO pick 1 k; SCRIPT LOAD source; SCRIPT EXISTS sha; SCRIPT FLUSH;
         RAFTER.SCRIPT sha; FUNCTION LOAD REPLACE library; FUNCTION DELETE sets; FUNCTION FLUSH;
@@ -116,6 +123,10 @@ def filling(kind: str, size: int) -> list[str]:
         "hash": [f"HSET k {pairs}"],
         "zset": [f"ZADD k {pairs}"],
         "geo": [f"ZADD k {pairs}"],
+        "json": [
+            'JSON.SET k $ {"n":1,"s":"","o":{"x":1,"b":true},"a":[]}',
+            f"JSON.ARRAPPEND k $.a {members}",
+        ],
         "script": [f"SADD k {members}", "SCRIPT LOAD source", "FUNCTION LOAD REPLACE library"],
     }[kind]
 

@@ -13,7 +13,8 @@ DIFFERENCES = PAGE.with_name("redis-differences.md")
 TITLES = {
     "generic": "Keys", "string": "Strings", "hash": "Hashes", "list": "Lists", "set": "Sets",
     "sorted-set": "Sorted sets", "stream": "Streams", "bitmap": "Bitmaps", "geo": "Geospatial",
-    "hyperloglog": "HyperLogLog", "pubsub": "Pub/Sub", "transactions": "Transactions",
+    "hyperloglog": "HyperLogLog", "json": "JSON", "pubsub": "Pub/Sub",
+    "transactions": "Transactions",
     "scripting": "Scripts", "connection": "Connections", "server": "Server", "cluster": "Cluster",
 }  # fmt: skip
 """The groups of COMMAND DOCS, in the order of the page."""

@@ -32,6 +32,7 @@ OPTIONS = {
     "XADD k DELREF MAXLEN 1 * f v": 4,
     "XTRIM k MAXLEN 1 ACKED": 4,
     "XREADGROUP GROUP g c CLAIM 1 STREAMS k >": 4,
+    "JSON.GET k INDENT a NEWLINE b SPACE c NOESCAPE": 5,
 }
 """Commands with an option that raises their level. Every unreleased option needs one."""
 

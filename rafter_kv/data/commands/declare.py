@@ -115,11 +115,14 @@ class Declarations(Generic[_Fields, _Function]):
         topic: str,
         lines: tuple[str, ...],
         traits: Trait = Trait.NONE,
+        level: int = 0,
     ) -> None:
         """Declare a command that dispatches to those named `name|...`. HELP returns `lines`."""
         summary, group = f"A container for {topic} commands.", str(self._defaults["group"])
         self.specs.append(
-            CommandSpec(name, -2, (), since, summary, group=group, help=lines, traits=traits)
+            CommandSpec(
+                name, -2, (), since, summary, group=group, help=lines, traits=traits, level=level
+            )
         )
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
+from rafter_core.features import JSON_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.declare import READ
@@ -208,7 +209,8 @@ def _as_arrays(root: Node, matches: Matches) -> Incremental[Result]:
 def _children(parent: Node) -> Iterator[Node | None]:
     """Yield the children of a node, and None for time spent."""
     for page in child_pages(parent):
-        yield from page or [None]
+        yield from page
+        yield None
 
 
 def _scalar(node: Node, kind: str) -> Result:
@@ -220,7 +222,7 @@ def _scalar(node: Node, kind: str) -> Result:
 @command(b"JSON.DEBUG|MEMORY", -3, READ, "8.0.0",
          "Returns the sizes in bytes of the JSON values at a path.", PER_DOCUMENT,
          positions=(2, 2, 1), access=Access.METADATA, traits=Trait.NONE,
-         differs="Returns the length of the compact text, which is how a value is stored.")  # fmt: skip
+         differs="Returns the length of the compact text, as it is stored.")  # fmt: skip
 @incremental
 def json_memory(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.DEBUG MEMORY key [path]."""
@@ -238,4 +240,4 @@ def _size(node: Node, _matches: Matches) -> Incremental[Result]:
 
 
 _HELP: Final = ("MEMORY <key> [<path>]", "    Return the sizes in bytes of the values at <path>.")
-command.container(b"JSON.DEBUG", "8.0.0", "JSON debugging", _HELP)
+command.container(b"JSON.DEBUG", "8.0.0", "JSON debugging", _HELP, level=JSON_LEVEL)

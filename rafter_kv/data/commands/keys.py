@@ -29,6 +29,7 @@ from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.state.key_walk import keys_in, pick_key, scan_keys
 from rafter_kv.data.state.keyspace import KeySpace, type_name
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
+from rafter_kv.data.types.registry import TYPES
 from rafter_kv.results import (
     INVALID_CURSOR,
     NOT_AN_INTEGER,
@@ -136,7 +137,8 @@ def scan_options(arguments: Arguments) -> ScanOptions | str:
             case b"MATCH":
                 options.pattern = value
             case b"TYPE":
-                options.type_name = value.lower().decode("latin-1")
+                name = value.lower().decode("latin-1")
+                options.type_name = next((each for each in TYPES if each.lower() == name), name)
             case _:
                 return SYNTAX_ERROR
     return options

@@ -42,10 +42,10 @@ def _merging(target: Node, patch: Node, output: Output) -> Iterator[_Step]:
                     continue  # merged already, or deleted
                 if output.size > begin:
                     output.add(b",")
-                output.copy(
-                    member.source, member.head, member.end if change is None else member.begin
-                )
-                if change is not None:
+                if change is None:
+                    output.copy(member.source, member.head, member.end)
+                else:
+                    output.copy(member.source, member.head, member.begin)
                     yield nothing if parent is patch else member, change
             yield page_cost(page)
     output.add(b"}")

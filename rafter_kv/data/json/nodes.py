@@ -248,10 +248,9 @@ def member_of(parent: Node, label: bytes) -> Incremental[Node | None]:
     source, at = parent.source, parent.begin + 1
     cursor = Cursor(source, at)
     while at < parent.end:
-        head = source.find(label, at, min(at + _SEARCHED_BYTES + len(label), parent.end))
-        yield (
-            4 + (min(_SEARCHED_BYTES, parent.end - at) if head < 0 else head - at) // BYTES_PER_STEP
-        )
+        stop = min(at + _SEARCHED_BYTES + len(label), parent.end)
+        head = source.find(label, at, stop)
+        yield 4 + ((stop if head < 0 else head) - at) // BYTES_PER_STEP
         if head < 0:
             at += _SEARCHED_BYTES
             continue

@@ -30,9 +30,10 @@ _PROBES: Final[dict[bytes, bytes | None]] = {
         '"\\u0000\\u001f\x7f\xe9\u2028\U0001f600/\\b\\f\\n\\r\\t\\"\\\\<&"'.encode(),
     b'{"b":1,"a":{},"\\u0062":[true,false,null]}': b'{"b":[true,false,null],"a":{}}',
     **dict.fromkeys([
-        b"", b"1e999", b"NaN", b"-Infinity", b"01", b"1.", b".5", b"+1", b"[1,]", b'{"a":1,}', b"1 1",
+        b"", b"1e999", b"NaN", b"-Infinity", b"01", b"1.", b".5", b"+1", b"[1,]", b'{"a":1,}',
         b"{1:1}", b"\x0c1", b"\xef\xbb\xbf1", b"1\0", b"1//", b'"\n"', b'"\xff"', b'{"\xff":1}',
-        b'"\xed\xa0\x80"', b'"\xc0\x80"', rb'"\ud800"', rb'"\udc00"', rb'"\ud800\u0041"', rb'"\x41"',
+        b'"\xed\xa0\x80"', b'"\xc0\x80"', rb'"\ud800"', rb'"\udc00"', rb'"\ud800\u0041"',
+        rb'"\x41"', b"1 1",
     ]),
 }  # fmt: skip
 

@@ -145,7 +145,7 @@ class StreamData:
     producers: ProducerData = field(default_factory=ProducerData)
 
 
-Value: TypeAlias = bytes | ListData | SetData | HashData | SortedSetData | StreamData
+Value: TypeAlias = bytes | ListData | SetData | HashData | SortedSetData | StreamData | JsonData
 
 
 def before_redis_8(value: Value) -> Value:

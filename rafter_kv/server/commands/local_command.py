@@ -64,7 +64,8 @@ def with_subcommands(container: CommandSpec, subcommands: Sequence[CommandSpec])
     help_spec = CommandSpec(
         container.name + b"|HELP", 2, ANYTIME, max(container.since, "5.0.0"),
         "Returns helpful text about the different subcommands.", group=container.group,
-        categories=container.categories, handler=lambda *_: [f"+{line}" for line in lines],
+        level=container.level, categories=container.categories,
+        handler=lambda *_: [f"+{line}" for line in lines],
     )  # fmt: skip
     specs = (*subcommands, help_spec)
     by_name = {spec.name.partition(b"|")[2]: spec for spec in specs}

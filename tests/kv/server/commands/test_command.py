@@ -58,6 +58,7 @@ def test_an_entry_has_the_form_that_clients_expect() -> None:
 
 SINCE_7_2 = {
     *(spec.name for spec in field_expiry.command.specs),
+    *(name for name, spec in COMMANDS.items() if spec.group == "json"),
     b"DELEX",
     b"DELIFEQ",
     b"DIGEST",
