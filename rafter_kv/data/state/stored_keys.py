@@ -6,7 +6,7 @@ Small collections are unpacked while they are in use. Nothing here depends on th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sized
+from collections.abc import Callable, Mapping, Sized
 from typing import Final
 
 from rafter_kv.data.state.deadlines import Deadlines
@@ -43,6 +43,7 @@ class StoredKeys(ObservedKeys):
     __slots__ = (
         "_dropped_bytes",
         "_unpacked",
+        "definitions",
         "field_deadlines",
         "lazy_free",
         "live_bytes_max",
@@ -57,6 +58,8 @@ class StoredKeys(ObservedKeys):
         super().__init__(table)
         self.views: list[FrozenKeys | None] = [None, None]
         """By purpose. Another thread may close a view at any time."""
+        self.definitions: dict[str, Mapping[bytes, tuple[bytes, ...]]] = {}
+        """By kind of group state: see `rafter_kv.data.state.kinds.definitions`."""
         self.field_deadlines: Deadlines | None = None
         """For each hash, the earliest deadline of its fields; None until a field has one."""
         self.usage: KeyUsage | None = None
@@ -275,11 +278,11 @@ class StoredKeys(ObservedKeys):
     # All keys -----------------------------------------------------------------------------------
 
     def clear(self) -> None:
-        """Remove all keys in constant time: see `lazy_free`."""
+        """Remove all keys and definitions in constant time: see `lazy_free`."""
         self.note_all(FLUSHED)
         parts = [*self._retire(), RemovedKeys(self._unpacked.keys)]
         self.table, self._unpacked = self.table.emptied(), UnpackedKeys()
-        self.field_deadlines = None
+        self.definitions, self.field_deadlines = {}, None
         self.set_moving(self.moving)
         self.lazy_free(parts)
 

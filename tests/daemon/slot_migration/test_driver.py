@@ -1,7 +1,8 @@
 import asyncio
 from pathlib import Path
 
-from tests.daemon.slot_migration.kit import LOWER, Shard, on_shard
+from tests.daemon.slot_migration.kit import LOWER, UPPER, Shard, on_shard
+from tests.kv.data.state.kinds.kit import RULES, knowing_rules
 
 
 def test_a_target_at_maxmemory_aborts_the_migration_and_keeps_nothing(tmp_path: Path) -> None:
@@ -28,6 +29,25 @@ def test_a_swap_of_databases_during_the_copy_starts_it_again(tmp_path: Path) -> 
         assert await shard.ask("DBSIZE", "SELECT 1", "DBSIZE") == [0, b"OK", 100]
 
     on_shard(tmp_path, test)
+
+
+def test_a_new_group_has_definitions_before_any_key_and_the_latest_at_the_end(
+    tmp_path: Path,
+) -> None:
+    async def test(shard: Shard) -> None:
+        await shard.move(UPPER, 1)
+        await shard.ask(*[f"SET {{b}}{number} {'v' * 60_000}" for number in range(100)])
+        source, target = (shard.machine(group).databases.first for group in (1, 2))
+        RULES.set(source, {b"early": ()})
+        migration = shard.plan(LOWER, 2)
+        await shard.until(migration, lambda: shard.stored()[1])
+        assert RULES.of(target) == {b"early": ()}
+        RULES.set(source, {b"late": ()})
+        assert (await shard.finish(migration)).is_committed
+        assert RULES.of(target) == {b"late": ()}
+
+    with knowing_rules():
+        on_shard(tmp_path, test)
 
 
 def test_slots_do_not_move_to_a_group_whose_clock_would_expire_their_keys(tmp_path: Path) -> None:

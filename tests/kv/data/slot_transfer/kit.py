@@ -104,7 +104,7 @@ class Move:
     def hand_over(self) -> None:
         self.round()
         self.round()
-        self.export.begin_rest(Handover(FEATURE_LEVEL, True, is_source_emptied=True))
+        self.export.begin_rest(Handover(FEATURE_LEVEL, True, 1 not in self.table.groups))
         assert self.send(self.source.now_ms) == []
         self.target.migrate(HANDOVER, 2, self.table.pack())
         self.source.migrate(HANDOVER, 1, self.table.pack())
