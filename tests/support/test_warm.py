@@ -48,7 +48,7 @@ def test_an_exception_ends_a_process_as_any_other() -> None:
 def test_a_process_has_none_of_the_descriptors_of_others() -> None:
     other = warm.start(PROGRAM, "stay")
     # The three that are its own, and that of the directory it reads.
-    assert warm.run(PROGRAM, "descriptors").stdout == b"0 1 2 3"
+    assert warm.run(PROGRAM, "descriptors").stdout == b"4"
     other.kill()
     assert other.wait(SECONDS_MAX) == -signal.SIGKILL
 

@@ -14,7 +14,11 @@ def main() -> NoReturn:
             sys.stdout.buffer.write(os.fsencode(line) + b"\n")
         sys.stderr.buffer.write(sys.stdin.buffer.read())
     elif word == "descriptors":
-        sys.stdout.write(" ".join(sorted(os.listdir("/proc/self/fd"))))
+        # A Python that was built without getrandom keeps /dev/urandom open.
+        targets = [
+            os.path.realpath(f"/proc/self/fd/{name}") for name in os.listdir("/proc/self/fd")
+        ]
+        sys.stdout.write(str(sum(target != "/dev/urandom" for target in targets)))
     elif word == "raise":
         raise ValueError("said by the child")
     elif word == "stay":
