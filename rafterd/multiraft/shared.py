@@ -43,7 +43,7 @@ PEER_WORDS: Final = 8
 SHARDING_WORDS: Final = 8
 LOAD_WORDS: Final = 3
 NODES_MAX: Final = MEMBERS_MAX
-STATISTICS_WORDS: Final = 49_152
+STATISTICS_WORDS: Final = 65_536
 """For the statistics of commands and errors. `rafterd.serving.counts` has their layout."""
 SETTINGS_WORDS: Final = 8
 CERTIFICATE_WORDS: Final = 4

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from rafter_kv.data.command_spec import CommandSpec
+from rafter_kv.data.types.registry import TYPES
 from rafter_kv.server.commands.table import COMMANDS
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "commands.md"
@@ -17,7 +18,8 @@ TITLES = {
     "transactions": "Transactions",
     "scripting": "Scripts", "connection": "Connections", "server": "Server", "cluster": "Cluster",
 }  # fmt: skip
-"""The groups of COMMAND DOCS, in the order of the page."""
+"""The groups of COMMAND DOCS, in the order of the page. Those of other data types follow."""
+TITLES |= {t.group: t.plural.capitalize() for t in TYPES.values() if t.group not in TITLES}
 BEGIN = """\
 # Commands
 

@@ -1,59 +1,22 @@
 """The data commands, which the state machine executes, collected from their declarations."""
 
+from importlib import import_module
+from pkgutil import iter_modules
 from typing import Final
 
+from rafter_kv.data import commands
 from rafter_kv.data.command_spec import CommandSpec, Trait
-from rafter_kv.data.commands import (
-    bitfields,
-    bitmaps,
-    blocking,
-    conditional,
-    counters,
-    dump,
-    event_scope,
-    evict,
-    expiry,
-    feeds,
-    field_expiry,
-    geo,
-    hashes,
-    hyperloglog,
-    images,
-    inspection,
-    json_containers,
-    json_reads,
-    json_scalars,
-    json_writes,
-    keys,
-    lcs,
-    lists,
-    msetex,
-    rename,
-    scripts,
-    sets,
-    sort,
-    sorted_set_algebra,
-    sorted_set_encoding,
-    sorted_set_ranges,
-    sorted_sets,
-    stream_deletion,
-    stream_groups,
-    stream_info,
-    stream_producers,
-    stream_reading,
-    streams,
-    strings,
-    writer,
-)
+from rafter_kv.data.commands import scripts
 
-_MODULES: Final = (
-    bitfields, bitmaps, blocking, conditional, counters, dump, event_scope, evict, expiry, feeds,
-    field_expiry, geo, hashes, hyperloglog, images, inspection, keys, lcs, lists, msetex, rename,
-    scripts, sets, sort, sorted_set_algebra, sorted_set_encoding, sorted_set_ranges, sorted_sets,
-    stream_deletion, stream_groups, stream_info, stream_producers, stream_reading, streams, strings,
-    writer, json_containers, json_reads, json_scalars, json_writes,
-)  # fmt: skip
-DATA_SPECS: Final[list[CommandSpec]] = [spec for each in _MODULES for spec in each.command.specs]
+
+def _declared() -> list[CommandSpec]:
+    """Return what the modules of this package have declared with their `command`."""
+    names = sorted(each.name for each in iter_modules(commands.__path__, f"{commands.__name__}."))
+    modules = [import_module(name) for name in names if name != __name__]
+    return [spec for each in modules if hasattr(each, "command") for spec in each.command.specs]
+
+
+DATA_SPECS: Final = _declared()
 
 DATA_COMMANDS: Final = {spec.name: spec for spec in DATA_SPECS if spec.operation is not None}
 """Declarations by canonical name. It has subcommands (XGROUP|CREATE), but not their containers."""

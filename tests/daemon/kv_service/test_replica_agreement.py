@@ -231,7 +231,7 @@ def test_every_data_command_has_a_valid_template() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", ["list", "set", "hash", "zset", "geo", "stream"])
+@pytest.mark.parametrize("kind", sorted(TEMPLATES.keys() - {"string", "hyperloglog", "script"}))
 def test_packing_a_value_in_the_middle_of_a_command_changes_no_result(kind):
     """Creating or unpacking one key can pack another, which the command may have just emptied."""
 

@@ -3,13 +3,13 @@
 from pathlib import Path
 
 from rafter_kv.data.command_spec import Routing
-from rafter_kv.data.commands import field_expiry
 from rafter_kv.data.commands.scripts import LOW_MEMORY
 from rafter_kv.data.commands.table import DATA_COMMANDS, OPERATIONS, READ_OPERATIONS
 from tests.support.redis_server import running_redis
 
-SINCE_8 = {b"DELEX", b"DELIFEQ", b"DIGEST", *(spec.name for spec in field_expiry.command.specs)}
-SINCE_8 |= {b"MSETEX", b"XACKDEL", b"XCFGSET", b"XDELEX", b"XIDMPRECORD", b"XNACK"}
+SINCE_7_4 = {
+    name for name, spec in DATA_COMMANDS.items() if tuple(map(int, spec.since.split("."))) >= (7, 4)
+}
 ARITY_SINCE_7_2 = {b"ZRANK": -3, b"ZREVRANK": -3}
 """What the server that is compared with may be too old for."""
 
@@ -20,7 +20,7 @@ def test_arity_flags_and_key_positions_are_those_of_redis(tmp_path: Path) -> Non
     assert isinstance(replies, list)
     for spec, reply in zip(DATA_COMMANDS.values(), replies, strict=True):
         if reply is None:
-            assert spec.name in SINCE_8 or spec.name.startswith(b"RAFTER.")
+            assert spec.name in SINCE_7_4 or spec.name.startswith(b"RAFTER.")
             continue
         assert isinstance(reply, list)
         _, arity, flags, *positions = reply[:6]

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sized
 from contextlib import ExitStack, closing
 from dataclasses import MISSING, dataclass, fields, replace
 from functools import partial
-from typing import Any
+from typing import Any, get_args
 from unittest.mock import patch
 
 import msgspec
@@ -28,6 +28,7 @@ from rafter_kv.data.rdb.members import write_strings
 from rafter_kv.data.rdb.payload import load
 from rafter_kv.data.rdb.primitives import read_count, read_string
 from rafter_kv.data.rdb.source import Source
+from rafter_kv.data.rdb.values import Value
 from rafter_kv.data.state.digest import StateDigest
 from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.data.state.keyspace import KeySpace
@@ -267,6 +268,10 @@ def only_entry(entries: Iterator[Any]) -> tuple[Entry, list[Any]]:
 
 def test_every_type_has_a_sample() -> None:
     assert {title.split()[0] for title in WRITES} == {*TYPES, "tally"}
+
+
+def test_compiled_code_accepts_the_plain_class_of_every_type() -> None:
+    assert {each.plain for each in TYPES.values()} == {*get_args(Value)}
 
 
 def test_a_value_survives_a_restart_whether_it_is_idle_or_in_use(sample: Sample) -> None:

@@ -2,7 +2,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from rafter_kv.data.commands import field_expiry
 from rafter_kv.results import Result
 from rafter_kv.server.commands.command import describe, find
 from rafter_kv.server.commands.table import COMMANDS
@@ -57,25 +56,16 @@ def test_an_entry_has_the_form_that_clients_expect() -> None:
 
 
 SINCE_7_2 = {
-    *(spec.name for spec in field_expiry.command.specs),
-    *(name for name, spec in COMMANDS.items() if spec.group == "json"),
-    b"DELEX",
-    b"DELIFEQ",
-    b"DIGEST",
-    b"MSETEX",
-    b"XACKDEL",
-    b"XCFGSET",
-    b"XDELEX",
-    b"XIDMPRECORD",
-    b"XNACK",
-    b"CLUSTER|MYSHARDID",
-    b"WAITAOF",
+    *(
+        each.name
+        for spec in COMMANDS.values()
+        for each in (spec, *spec.subcommands)
+        if tuple(map(int, each.since.split("."))) >= (7, 2)
+    ),
     b"ZRANK",
     b"ZREVRANK",
     b"COMMAND|GETKEYS",
     b"COMMAND|GETKEYSANDFLAGS",
-    b"CLIENT|NO-TOUCH",
-    b"CLIENT|SETINFO",
 }
 """What the server that is compared with does not have, or with fewer arguments."""
 
