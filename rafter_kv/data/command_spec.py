@@ -216,6 +216,8 @@ class CommandSpec:
     # What the leader checks and converts: see `machine.admission` and `machine.wall_times`.
     stores: Stores | None = None
     expands_to: Callable[[Arguments], int] | None = None  # the size that its key may reach
+    # Whether it may add its arguments, or return its value, many times: a path with wildcards.
+    multiplies: Callable[[Arguments], bool] | None = None
     added_bytes: int = 0  # memory that it may add, however short its arguments are
     first_glob: int = 0  # the first argument that may be a glob pattern
     shift_times: ShiftTimes | None = None

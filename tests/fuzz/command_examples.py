@@ -65,6 +65,14 @@ _STREAM = """XADD k 1 a 1 & XADD k 2 a 1 & XADD k 3 b 1 & XGROUP CREATE k g 0
     XCLAIM k g d 0 1 2 TIME 1; XAUTOCLAIM k g d 0 0 COUNT 2; XINFO STREAM k FULL COUNT 5;
     XINFO STREAM k; XINFO GROUPS k; XINFO CONSUMERS k g"""
 
+_JSON = """JSON.SET k $ {"a":[1,2.5,[3]],"n":1,"s":"x","b":true}; JSON.SET k $.n 1;
+    JSON.DEL k $.a[0];
+    JSON.MSET k $.a[1] 2 j . 3; JSON.MERGE k $ {"n":null,"o":{"n":2}}; JSON.GET k INDENT 1 $..* .n;
+    JSON.MGET k j $.*; JSON.CLEAR k $.o; JSON.TYPE k $..*; JSON.RESP k $; JSON.TOGGLE k $.b;
+    JSON.NUMINCRBY k $..* 1; JSON.NUMMULTBY k .n 2; JSON.STRAPPEND k $.s "y"; JSON.STRLEN k $.s;
+    JSON.ARRAPPEND k $..* 1 2; JSON.ARRINSERT k $.a 1 2; JSON.ARRINDEX k $.a 1 0 5; JSON.OBJKEYS k;
+    JSON.ARRPOP k $.a 1; JSON.ARRTRIM k $..* 1 2; JSON.ARRLEN k .a; JSON.OBJLEN k $"""
+
 _COLLECTIONS = {
     "PFADD": _HYPERLOGLOG,
     "HSET": _HASH,
@@ -77,6 +85,7 @@ _SMALL = [
     "SET k 1" + _KEY,
     "GEOADD k 1 1 a 2 2 b" + _GEO,
     *[_STREAM] * 3,
+    _JSON,
     *(f"{add} k 1 2 3 4{commands}" for add, commands in _COLLECTIONS.items()),
 ]
 _LARGE = [f"{add} k {_MANY}{commands}" for add, commands in _COLLECTIONS.items()]

@@ -1,7 +1,7 @@
 """All targets of `make fuzz`."""
 
 from tests.core import fuzz_serializer
-from tests.fuzz import daemon, redis_formats, storage, transport
+from tests.fuzz import daemon, json_texts, redis_formats, storage, transport
 
 TARGETS = [
     *fuzz_serializer.TARGETS,
@@ -9,4 +9,5 @@ TARGETS = [
     *transport.TARGETS,
     *daemon.TARGETS,
     *redis_formats.TARGETS,
+    *json_texts.TARGETS,
 ]

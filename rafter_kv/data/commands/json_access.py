@@ -12,7 +12,7 @@ from rafter_kv.data.commands.declare import data_commands
 from rafter_kv.data.json.budget import BYTES_PER_STEP, Budget
 from rafter_kv.data.json.edits import Edit, edited
 from rafter_kv.data.json.nodes import DOUBLE, Node
-from rafter_kv.data.json.path_syntax import Path, parse_path
+from rafter_kv.data.json.path_syntax import Path, may_match_several, parse_path
 from rafter_kv.data.json.paths import Evaluation
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
@@ -25,9 +25,11 @@ from rafter_kv.results import (
     WRONG_TYPE,
     Arguments,
     CommandError,
+    PagedArray,
     Result,
     draining,
-    in_parts,
+    needs_pages,
+    paginate,
     wrong_arity,
 )
 
@@ -73,6 +75,11 @@ def store(keyspace: KeySpace, key: bytes, text: bytes, event: bytes) -> None:
         keyspace.replace(key, PackedCollection(DOCUMENT_KIND, encode([text])), event)
     else:
         keyspace.replace(key, Document(text), event)
+
+
+def has_wildcards(arguments: Arguments) -> bool:
+    """Return whether the path after a key may have several matches."""
+    return len(arguments) > 2 and len(arguments[2]) > 1 and may_match_several(arguments[2])
 
 
 def last_path(arguments: Arguments, at: int = 2) -> Path:
@@ -152,8 +159,7 @@ class Matches:
             del self.nodes[1:]
             yield from self.last_of(kind)
         results = yield from self.visiting(kind, visit)
-        reply: Result = yield from in_parts(results[0] if self.path.is_legacy else results)
-        return reply
+        return (yield from _in_pages(results[0] if self.path.is_legacy else results))
 
     def change(
         self, keyspace: KeySpace, arguments: Arguments, kind: str, visit: "Visit"
@@ -162,8 +168,13 @@ class Matches:
         last = (yield from self.last_of(kind)) if self.path.is_legacy else -1
         results = yield from self.visiting(kind, visit)
         yield from self.saving(keyspace, arguments[1], arguments[0].lower())
-        reply: Result = results[last] if last >= 0 else (yield from in_parts(results))
-        return reply
+        return (yield from _in_pages(results[last] if last >= 0 else results))
+
+
+def _in_pages(reply: Result) -> Incremental[Result]:
+    if isinstance(reply, list) and needs_pages(len(reply), 0):
+        return (yield from PagedArray("", paginate(draining(reply))).stored())
+    return reply
 
 
 Visit: TypeAlias = Callable[[Node, Matches], Incremental[Result]]

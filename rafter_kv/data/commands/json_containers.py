@@ -12,6 +12,7 @@ from rafter_kv.data.commands.json_access import (
     Matches,
     check_count,
     depth_of_deepest,
+    has_wildcards,
     json_commands,
     last_path,
     no_match,
@@ -42,7 +43,7 @@ from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
 from rafter_kv.results import NOT_AN_INTEGER, Arguments, CommandError, Result
 
-command: Final = json_commands()
+command: Final = json_commands(multiplies=has_wildcards)
 
 
 def _integer(arguments: Arguments, at: int, default: int = 0) -> int:
@@ -180,7 +181,7 @@ class _Insertion:
 
 @command(b"JSON.ARRPOP", -2, WRITE, "8.0.0",
          "Removes and returns an element of the JSON arrays at a path.", PER_DOCUMENT,
-         traits=Trait.REMOVES)  # fmt: skip
+         traits=Trait.REMOVES, multiplies=None)  # fmt: skip
 @incremental
 def json_arrpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.ARRPOP key [path [index]]. An index out of range means the nearest end."""
@@ -202,7 +203,7 @@ def _pop(index: int, array: Node, matches: Matches) -> Incremental[Result]:
 
 @command(b"JSON.ARRTRIM", 5, WRITE, "8.0.0",
          "Trims the JSON arrays at a path to a range of indexes.", PER_DOCUMENT,
-         traits=Trait.REMOVES)  # fmt: skip
+         traits=Trait.REMOVES, multiplies=None)  # fmt: skip
 @incremental
 def json_arrtrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.ARRTRIM key path start stop. `stop` is inclusive."""

@@ -11,6 +11,7 @@ from rafter_kv.data.commands.json_access import (
     PER_DOCUMENT,
     Matches,
     document_of,
+    has_wildcards,
     json_commands,
     last_path,
     matches_in,
@@ -30,7 +31,7 @@ from rafter_kv.data.json.nodes import (
     content_of,
 )
 from rafter_kv.data.json.output import Output
-from rafter_kv.data.json.path_syntax import Path, parse_path
+from rafter_kv.data.json.path_syntax import Path, may_match_several, parse_path
 from rafter_kv.data.json.paths import Evaluation
 from rafter_kv.data.json.printing import indent
 from rafter_kv.data.json.scalars import escaped
@@ -42,11 +43,19 @@ _AT_ONCE_BYTES_MAX: Final = 256 << 10
 _LAYOUT_OPTIONS: Final = (b"INDENT", b"NEWLINE", b"SPACE")
 _PATHS_MAX: Final = 4096
 
-command: Final = json_commands(traits=Trait.PLAIN_READ)
+command: Final = json_commands(traits=Trait.PLAIN_READ, multiplies=has_wildcards)
+
+
+def _has_options(arguments: Arguments) -> bool:
+    return len(arguments) > 3 or has_wildcards(arguments)
+
+
+def _ends_with_wildcards(arguments: Arguments) -> bool:
+    return may_match_several(arguments[-1])
 
 
 @command(b"JSON.GET", -2, READ, "8.0.0", "Returns the JSON values at one or more paths.",
-         PER_DOCUMENT, differs="`FORMAT` is not supported.")  # fmt: skip
+         PER_DOCUMENT, multiplies=_has_options, differs="`FORMAT` is not supported.")  # fmt: skip
 def json_get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """JSON.GET key [INDENT text] [NEWLINE text] [SPACE text] [path ...]."""
     document = document_of(keyspace.read(arguments[1], now_ms))
@@ -117,17 +126,23 @@ def _write(nodes: list[Node], is_legacy: bool, output: Output) -> Incremental[No
 
 
 @command(b"JSON.MGET", -3, READ, "8.0.0", "Returns the JSON values at a path in several keys.",
-         "O(N) where N is the size of the documents.", positions=(1, -2, 1))  # fmt: skip
+         "O(N) where N is the size of the documents.", positions=(1, -2, 1),
+         multiplies=_ends_with_wildcards)  # fmt: skip
 @incremental
 def json_mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.MGET key [key ...] path. Keys of other types are returned as nil."""
     path = parse_path(arguments[-1])
     replies: list[Result] = []
     known: dict[bytes, bytes | None] = {}  # so that repeating a key takes no memory
+    text_bytes = reply_bytes = 0
     for key in arguments[1:-1]:
         value = keyspace.read(key, now_ms)
         if isinstance(value, Document) and key not in known:
-            known[key] = yield from _one_of_several(value, path)
+            reply = yield from _one_of_several(value, path)
+            known[key] = reply
+            text_bytes, reply_bytes = text_bytes + len(value), reply_bytes + len(reply or b"")
+            if reply_bytes > reply_bytes_max(text_bytes):
+                return REPLY_TOO_LONG
         replies.append(known.get(key))
         yield 4
     return replies

@@ -11,6 +11,7 @@ from rafter_kv.data.commands.json_access import (
     PER_DOCUMENT,
     Matches,
     check_count,
+    has_wildcards,
     json_commands,
     last_path,
     read_matches,
@@ -39,7 +40,7 @@ from rafter_kv.results import EITHER, Arguments, CommandError, Result
 _OVERFLOW: Final = "-ERR result is not a number: it overflows a 64-bit integer or a double"
 _EXACT: Final = "An integer result outside of 64 bits is an error."
 
-command: Final = json_commands()
+command: Final = json_commands(multiplies=has_wildcards)
 
 
 @command(b"JSON.NUMINCRBY", 4, GROW, "8.0.0", "Adds to the JSON numbers at a path.", PER_DOCUMENT,
@@ -88,7 +89,8 @@ def _calculated(one: float, other: float, is_sum: bool) -> int | float:
     return double
 
 
-@command(b"JSON.TOGGLE", -2, GROW, "8.0.0", "Inverts the JSON booleans at a path.", PER_DOCUMENT)
+@command(b"JSON.TOGGLE", -2, GROW, "8.0.0", "Inverts the JSON booleans at a path.", PER_DOCUMENT,
+         multiplies=None)  # fmt: skip
 @incremental
 def json_toggle(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.TOGGLE key [path]."""

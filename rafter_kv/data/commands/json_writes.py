@@ -9,6 +9,7 @@ from rafter_kv.data.commands.json_access import (
     PER_DOCUMENT,
     Matches,
     depth_of_deepest,
+    has_wildcards,
     is_taken,
     json_commands,
     last_path,
@@ -24,7 +25,7 @@ from rafter_kv.data.json.merging import merge
 from rafter_kv.data.json.nodes import Node, root_of
 from rafter_kv.data.json.output import Output
 from rafter_kv.data.json.parser import TOO_LARGE, canonical
-from rafter_kv.data.json.path_syntax import Name, Path, Query, parse_path
+from rafter_kv.data.json.path_syntax import Name, Path, Query, may_match_several, parse_path
 from rafter_kv.data.json.paths import Evaluation
 from rafter_kv.data.json.scanning import DEPTH_MAX
 from rafter_kv.data.json.shortcut import short_canonical
@@ -43,10 +44,13 @@ from rafter_kv.results import (
 _NOT_AT_ROOT: Final = "-ERR new objects must be created at the root"
 _NOT_SINGULAR: Final = "-ERR wrong static path: only a path of names and indexes can add a member"
 _NO_ELEMENT: Final = "-ERR array index out of range"
+_TOO_MANY_EDITED: Final = "-ERR the documents to change are too large together; set fewer at a time"
+_EDITED_DOCUMENTS_MAX: Final = 4
+"""JSON.MSET holds its results until all are built. They may be this many of the largest size."""
 _AT_ONCE_BYTES_MAX: Final = 4 << 10
 _PATCH_BYTES_PER_STEP: Final = 8
 
-command: Final = json_commands()
+command: Final = json_commands(multiplies=has_wildcards)
 
 
 @command(b"JSON.SET", -4, GROW, "8.0.0", "Sets the JSON values at a path.", PER_DOCUMENT,
@@ -123,8 +127,13 @@ def _with_member(old: bytes, path: Path, value: bytes, bytes_max: int) -> Increm
     return (yield from output.cut(0))
 
 
+def _any_has_wildcards(arguments: Arguments) -> bool:
+    return any(may_match_several(path) for path in arguments[2::3])
+
+
 @command(b"JSON.MSET", -4, GROW, "8.0.0", "Sets JSON values in one or more keys atomically.",
          "O(N) where N is the size of the documents.", positions=(1, -1, 3), access=Access.WRITE,
+         multiplies=_any_has_wildcards,
          differs="Each path sees the values set before it. If one cannot be set, the command "
                  "fails and sets nothing.")  # fmt: skip
 @incremental
@@ -133,12 +142,16 @@ def json_mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
     if len(arguments) % 3 != 1:
         return wrong_arity(arguments[0])
     texts: dict[bytes, bytes] = {}
+    edited_bytes = 0
     for at in range(1, len(arguments), 3):
         key, path = arguments[at], parse_path(arguments[at + 1])
         old = texts.get(key) or (yield from take_text(keyspace, key, now_ms))
         text = yield from _with_value(old, path, arguments[at + 2], b"", write_limit(keyspace))
         if text is None:
             raise no_match(path)
+        edited_bytes += 0 if path.is_root else len(text) - len(texts.get(key, b""))
+        if edited_bytes > _EDITED_DOCUMENTS_MAX * write_limit(keyspace):
+            return _TOO_MANY_EDITED
         texts[key] = text
         yield 8 + len(path.text)
     for key in [*texts]:
@@ -182,9 +195,9 @@ def _merged(matches: Matches, patch: bytes, bytes_max: int) -> Incremental[bytes
 
 
 @command(b"JSON.DEL", -2, WRITE, "8.0.0", "Deletes the JSON values at a path.", PER_DOCUMENT,
-         access=Access.WRITE, traits=Trait.REMOVES)  # fmt: skip
+         access=Access.WRITE, traits=Trait.REMOVES, multiplies=None)  # fmt: skip
 @command(b"JSON.FORGET", -2, WRITE, "8.0.0", "Deletes the JSON values at a path, like JSON.DEL.",
-         PER_DOCUMENT, access=Access.WRITE, traits=Trait.REMOVES)  # fmt: skip
+         PER_DOCUMENT, access=Access.WRITE, traits=Trait.REMOVES, multiplies=None)  # fmt: skip
 @incremental
 def json_del(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.DEL key [path]. Deleting the root deletes the key."""
@@ -202,7 +215,7 @@ def json_del(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
 
 @command(b"JSON.CLEAR", -2, WRITE, "8.0.0",
          "Empties the arrays and objects at a path, and sets numbers to 0.", PER_DOCUMENT,
-         access=Access.WRITE, traits=Trait.REMOVES)  # fmt: skip
+         access=Access.WRITE, traits=Trait.REMOVES, multiplies=None)  # fmt: skip
 @incremental
 def json_clear(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.CLEAR key [path]. Returns how many values have changed."""

@@ -32,6 +32,7 @@ _NAME: Final = re.compile(rb"""[^\x00-\x20.\[\]()*?,'"=!<>&|]+""")
 _INTEGER: Final = re.compile(rb"-?[0-9]{1,19}")
 _QUOTED: Final = re.compile(rb""""[^"\\]*(?:\\.[^"\\]*)*"|'[^'\\]*(?:\\.[^'\\]*)*'""", re.DOTALL)
 _QUOTED_PART: Final = re.compile(rb"\\u[0-9a-fA-F]{4}|\\.|[\"\x00-\x1f]", re.DOTALL)
+_SEVERAL: Final = re.compile(rb"[*?,:]|\.\.")
 _WORD: Final = re.compile(rb"true|false|null")
 _OPERATOR: Final = re.compile(rb"==|!=|<=|>=|=~|<|>")
 
@@ -146,6 +147,11 @@ class Path:
 def parse_path(text: bytes) -> Path:
     """Return a path, which must not be modified. Raises CommandError."""
     return _cached(text) if len(text) <= _CACHED_BYTES_MAX else _parsed(text)
+
+
+def may_match_several(text: bytes) -> bool:
+    """Return False if a path is certain to have at most one match. It is not parsed."""
+    return len(text) > PATH_BYTES_MAX or _SEVERAL.search(text) is not None
 
 
 def _parsed(text: bytes) -> Path:

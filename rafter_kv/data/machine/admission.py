@@ -19,7 +19,7 @@ from rafter_kv.data.commands.sort import MAX_BYTES, stores_lookups
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.machine.batch_rules import REFUSED, TRANSACTION_WITHOUT_MEMORY, refuse_all
 from rafter_kv.data.machine.growth import COPYING, EXPANDING, Allowance, Growth
-from rafter_kv.data.machine.growth_bound import MAY_EXPAND, MAY_REPLY_MUCH
+from rafter_kv.data.machine.growth_bound import MAY_EXPAND, MAY_MULTIPLY, MAY_REPLY_MUCH, may_expand
 from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, OTHER, TOGETHER, TRANSACTION, step_of
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, Databases, count_names, split_database
 from rafter_kv.data.state.feed_set import Feed, FeedSet
@@ -40,7 +40,9 @@ _GROWING: Final = COPYING | EXPANDING
 _CHECKED: Final = (
     MAY_EXPAND | _STREAM_READS | frozenset(_FIRST_PATTERN) | names_with(Trait.DROPPABLE_REPLY)
 )
-_CHECKED_OR_MARK: Final = _CHECKED | frozenset((*DATABASE_PREFIXES[1:], TOGETHER, TRANSACTION))
+_CHECKED_OR_MARK: Final = (
+    _CHECKED | MAY_MULTIPLY | frozenset((*DATABASE_PREFIXES[1:], TOGETHER, TRANSACTION))
+)
 
 
 def needs_check(batch: Batch) -> bool:
@@ -54,12 +56,22 @@ def needs_check(batch: Batch) -> bool:
             continue
         if name in (TOGETHER, TRANSACTION):
             has_transaction = True
-        elif name in _CHECKED or (len(command) > 1 and command[1] in _CHECKED):
+        elif _is_checked(command):
             return step_of(batch.commands)[0] != FINISH
     for command in batch.writes() if has_transaction else ():
         if split_database(command)[1][0] in MAY_REPLY_MUCH:
             return step_of(batch.commands)[0] in (b"", HOLD, DECIDE)
     return False
+
+
+def _is_checked(marked: Arguments) -> bool:
+    name = marked[0]
+    if name in MAY_MULTIPLY:
+        return may_expand(marked)
+    if name in _CHECKED:
+        return True
+    name = marked[1] if len(marked) > 1 else b""  # after the prefix of a database
+    return name in _CHECKED or (name in MAY_MULTIPLY and may_expand(marked[1:]))
 
 
 def are_plain(names: Iterable[bytes]) -> bool:
@@ -132,8 +144,8 @@ def without_expansion(commands: Sequence[Arguments], positions: Sequence[int]) -
     """Refuse those of some commands that may add or return much, and the transactions with them."""
     if commands[0][0] == TOGETHER:
         return [(REFUSED, TRANSACTION_WITHOUT_MEMORY.encode())] * len(commands)
-    names = [split_database(command)[1][0] for command in commands]
-    found = [at for at in positions if names[at] in MAY_EXPAND or names[at] in MAY_REPLY_MUCH]
+    plain = [split_database(command)[1] for command in commands]
+    found = [at for at in positions if may_expand(plain[at]) or plain[at][0] in MAY_REPLY_MUCH]
     return _with_refusals(commands, dict.fromkeys(found, OUT_OF_MEMORY))
 
 

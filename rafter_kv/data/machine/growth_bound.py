@@ -34,6 +34,10 @@ from rafter_kv.results import Arguments, CommandError
 
 MAY_EXPAND: Final = COPYING | EXPANDING | frozenset((b"PFMERGE", b"XREADGROUP"))
 """Commands that can add far more than their own size."""
+MAY_MULTIPLY: Final = frozenset(
+    name for name, spec in DATA_COMMANDS.items() if spec.is_write and spec.multiplies is not None
+)
+"""Commands that can do so with some arguments only: see `may_expand`."""
 SMALL_BYTES: Final = 64 << 10
 """Growth up to this is like that of a plain write: it is neither measured nor reserved."""
 
@@ -65,12 +69,25 @@ _FEW_READS: Final = 8
 _MEMBER_BYTES: Final = 200
 """The overhead of a member in a collection that is too small to be compact."""
 _LOOSE_BYTES_MAX: Final = 2048 * _MEMBER_BYTES
+_FOLLOWED: Final = MAY_EXPAND | MAY_MULTIPLY | MAY_REPLY_MUCH
 _FOLLOWED_MAX: Final = 8192
 _LOOSE_GROWTH: Final = 64
 _CONVERSION_GROWTH: Final = 4
 """From the most compact type to the least: a set that is stored as a sorted set."""
+_PRINTING_GROWTH: Final = 3
+"""A match takes 2 bytes or more, and printing makes JSON up to 5 times as long, as for 1e15."""
 _RENAMING: Final = names_with(Trait.RENAMES)
 _LIST_MOVES: Final = names_with(Trait.LIST_MOVE)
+
+
+def _multiplies(command: Arguments) -> bool:
+    multiplies = DATA_COMMANDS[command[0]].multiplies
+    return multiplies is not None and multiplies(command)
+
+
+def may_expand(command: Arguments) -> bool:
+    """Return whether a command can add far more than its own size."""
+    return command[0] in MAY_EXPAND or (command[0] in MAY_MULTIPLY and _multiplies(command))
 
 
 class GrowthBound:
@@ -91,7 +108,7 @@ class GrowthBound:
         counts: dict[bytes, int] = {}
         if len(commands) > _FOLLOWED_MAX:
             counts = yield from count_names(commands)
-        if not (counts and MAY_EXPAND.isdisjoint(counts) and MAY_REPLY_MUCH.isdisjoint(counts)):
+        if not (counts and _FOLLOWED.isdisjoint(counts)):
             for at, command in enumerate(commands):
                 self.add(command)
                 if ends_page(at):
@@ -114,7 +131,7 @@ class GrowthBound:
             return
         keys = spec.keys(command)
         try:
-            if name in MAY_EXPAND:
+            if may_expand(command):
                 self._expand(command, keys)
             elif name in _RENAMING or name in _LIST_MOVES:
                 self._added[keys[1]] = max(self._added.get(keys[1], 0), self._size(keys[0]))
@@ -133,7 +150,7 @@ class GrowthBound:
         spec = DATA_COMMANDS[name]
         if spec.is_keyless:
             return self._converted(sum([each.used_bytes for each in self._databases.used()]))
-        if spec.patterns(command):
+        if spec.patterns(command) or _multiplies(command):
             return UNLIMITED
         keys, size_bytes = spec.keys(command), 0
         repeats = len(command) - 2 if name == b"HMGET" else 1
@@ -156,6 +173,12 @@ class GrowthBound:
             self.total_bytes += inflation.memory_bytes_max - inflation.size_bytes
         elif name in EXPANDING:  # strings, whose estimate is exact
             self._store(keys[0], expanded_bytes(command))
+        elif name in MAY_MULTIPLY:
+            each_bytes = _PRINTING_GROWTH * sum(map(len, command))
+            size_bytes = self._source(keys[0]) * each_bytes if len(keys) == 1 else UNLIMITED
+            for key in keys:
+                self._added[key] = min(self._added.get(key, 0) + size_bytes, UNLIMITED)
+            self.total_bytes += min(size_bytes, UNLIMITED)
         elif name == b"PFMERGE":
             self._store(keys[0], DATA_COMMANDS[name].added_bytes)
         elif name == b"XREADGROUP":

@@ -27,10 +27,10 @@ from rafter_kv.data.machine.effects import (
 )
 from rafter_kv.data.machine.growth import GROWTH_BYTES_MAX
 from rafter_kv.data.machine.growth_bound import (
-    MAY_EXPAND,
     MAY_REPLY_MUCH,
     SMALL_BYTES,
     SMALL_REPLY_BYTES,
+    may_expand,
 )
 from rafter_kv.data.machine.steps import NOT_STARTED, ONLY_KEY, TOGETHER
 from rafter_kv.data.machine.wall_times import in_group_time, with_wall_times
@@ -165,7 +165,7 @@ class Evaluator(ScriptData):
                 result = self._take_result(self.execute(database, command))
                 if name in MAY_REPLY_MUCH:
                     self._check_replies()
-                if name in MAY_EXPAND or (name != RUN and commands[0][0] == TOGETHER):
+                if may_expand(command) or (name != RUN and commands[0][0] == TOGETHER):
                     self._check_memory(0)
             except ScriptStopped:
                 overlay.forgo_adoption()

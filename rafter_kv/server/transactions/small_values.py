@@ -36,6 +36,7 @@ _PREDICTABLE: Final = frozenset(
     and spec.first_key == 1
     and spec.group not in ("server", "scripting")
     and spec.expands_to is None
+    and not (spec.is_write and spec.multiplies)
     and name not in (b"SPOP", b"MOVE")
 )
 """Commands whose effect and result follow from the value of their key and the time."""

@@ -55,6 +55,11 @@ def lines(text: str) -> Callable[[int], list[Command]]:
     return lambda number: [*text.replace("#", str(number)).split(";")]
 
 
+def multiplying(write: str) -> Callable[[int], list[Command]]:
+    arrays, value = ",".join(["[]"] * 400), "x" * 500
+    return lines(f'JSON.SET c# $ [{arrays}];{write} c# $.* "{value}"')
+
+
 def stream_of_long_names() -> bytes:
     entries = [StreamEntry((number, 0), [bytes(70_000 + number), b"1"]) for number in (1, 2, 3)]
     stream = StreamData(entries)
@@ -73,6 +78,9 @@ WAYS: dict[str, tuple[int, Callable[[int], list[Command]]]] = {
     "short members": (100, restoring(dump(SetData([b"%d" % n for n in range(900)])))),
     "long field names": (12, restoring(stream_of_long_names())),
     "short bitmaps": (500, lines("SETBIT c# 32000 1")),
+    "wildcards": (12, multiplying("JSON.SET")),
+    "wildcards that append": (12, multiplying("JSON.ARRAPPEND")),
+    "wildcards in another key": (12, multiplying("JSON.MSET other $ 1")),
     "copies": (12, lines("COPY string c#")),
     "copies in another database": (12, lines("COPY string c# DB 1")),
     "moved values": (12, lines("SETRANGE c# 200000 x;MOVE c# 1")),
