@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import Enum, Flag, auto
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from rafter_kv.data.state.overlay_view import OverlayView
 from rafter_kv.results import Arguments, Result
 
 if TYPE_CHECKING:
@@ -26,6 +27,12 @@ FindKeys: TypeAlias = Callable[[Arguments], Sequence[int]]
 """Returns the positions of the keys among the arguments, the name being at 0."""
 ShiftTimes: TypeAlias = Callable[[Arguments, int], Arguments]
 """Adds milliseconds to the Unix times in a command. Returns the same object if it has none."""
+Combine: TypeAlias = Callable[[Arguments, list[Any]], Result]
+"""Makes the reply to a keyless command from the results of the groups that were asked, even of only
+one. These are whole, and none is an error. It must not take long, and may raise CommandError."""
+InOverlay: TypeAlias = Callable[[OverlayView, Arguments], Result]
+"""Does what the operation of a keyless command does in one group, but in the overlay of a script or
+transaction. It may raise CommandError before its first change."""
 
 
 class Routing(Enum):
@@ -41,24 +48,19 @@ class Routing(Enum):
     """Every key in one group, else CROSSSLOT. Large ones are divided into parts: MSET."""
     TOGETHER = auto()
     """Every key in one group, else CROSSSLOT; never divided: SUNION, RENAME."""
-    ALL_SUM = auto()
-    """To every group, integer results added: DBSIZE."""
-    ALL_CONCAT = auto()
-    """To every group, arrays joined in group order: KEYS."""
-    ALL_OK = auto()
-    """To every group; +OK if all succeed: FLUSHALL."""
-    ALL_ONE = auto()
-    """To every group, the reply of a random one: RANDOMKEY."""
-    ALL_SAME = auto()
-    """To every group; all give the same answer: SCRIPT LOAD."""
-    ANY_TRUE = auto()
-    """To every group, an array with 1 where any has it: SCRIPT EXISTS."""
-    ANY_GROUP = auto()
-    """To one group, since all have the same data: FUNCTION LIST."""
     WAIT = auto()
     """To the groups of the keys, once one of them is ready: BLPOP."""
+    ALL_GROUPS = auto()
+    """To every group, from whichever port: FUNCTION LOAD."""
+    OWN_GROUPS = auto()
+    """Likewise, but on a shard's own port only to its groups, which may be none. For commands that
+    cluster clients send to every shard: DBSIZE."""
+    ANY_GROUP = auto()
+    """A read of one group, since all have the same data: FUNCTION LIST."""
     CURSOR = auto()
-    """To the group that the cursor names: SCAN."""
+    """Only SCAN: to the group that the cursor names."""
+    WALK = auto()
+    """Only KEYS: like OWN_GROUPS in a transaction, and otherwise a complete SCAN."""
     LOCAL = auto()
     """Answered by the connection itself."""
 
@@ -154,6 +156,8 @@ class Trait(Flag):
     INTERNAL = auto()  # clients cannot send it
     GETS_TABLE = auto()  # each group gets its number and the slot table as further arguments
     NO_DATA = auto()  # a logged command that an overlay need not run
+    ESCAPES_OVERLAY = auto()  # NO_DATA, yet affects later writes: never evaluated behind others
+    OF_ONE_REPLICA = auto()  # a read whose result differs between replicas, so it is never logged
     PLAIN_READ = auto()  # any replica can evaluate it: see `rafter_kv.data.machine.plain_reads`
     NO_TOUCH = auto()  # a plain read that does not protect its key from eviction
     MULTI_POP = auto()  # pops from the first of its keys that exists
@@ -212,6 +216,11 @@ class CommandSpec:
     division: Division | None = None
     level: int = 0  # the feature level from which all nodes can execute it
     find_level: Callable[[Arguments], int] | None = None  # if that depends on the arguments
+
+    # A data command without keys: see `commands.combining` and `commands.overlaid_keys`.
+    combine: Combine | None = None
+    in_overlay: InOverlay | None = None
+    reply_bytes_max: int | None = None  # of one group's result; None if that may hold all its data
 
     # What the leader checks and converts: see `machine.admission` and `machine.wall_times`.
     stores: Stores | None = None

@@ -13,7 +13,8 @@ from typing import Final
 from rafter_core.features import EFFECTS_LEVEL, ENTRY_RULES_LEVEL
 from rafter_core.sessions.batch import Batch, blob_of
 from rafter_core.slices import Slices
-from rafter_kv.data.commands.feeds import CREATE, DROP, TRIM
+from rafter_kv.data.command_spec import Trait
+from rafter_kv.data.commands.table import names_with
 from rafter_kv.data.machine.admission import measured_positions
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
@@ -43,6 +44,7 @@ from rafterd.multiraft.routing.requests import ReplyStatus, Request
 TICK_SECONDS: Final = 0.1
 BATCHES_MAX: Final = 256
 """Batches in one evaluation."""
+_ESCAPING: Final = names_with(Trait.ESCAPES_OVERLAY)
 
 
 class ScriptService(ScriptHooks):
@@ -310,7 +312,7 @@ def _may_follow(request: Request) -> bool:
     commands = request.batch.commands
     if commands[0][0] == TOGETHER and (len(commands[0]) > 1 or step_of(commands)[0]):
         return False
-    if commands[0][0] == TOGETHER and split_database(commands[-1])[1][0] in (CREATE, DROP, TRIM):
+    if commands[0][0] == TOGETHER and split_database(commands[-1])[1][0] in _ESCAPING:
         return False
     return request.size_bytes <= ENTRY_BYTES_MAX
 

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_TURN, Slices, Work
+from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.effects import EFFECTS, pack_effects, time_of
 from rafter_kv.data.machine.machine import KeyValueMachine
@@ -48,6 +49,8 @@ from rafterd.multiraft.routing.requests import ReplyStatus, Request
 LEASE_MILLISECONDS: Final = 1000
 """A workspace whose coordinator is silent for this long, times its `hold_seconds`, is discarded."""
 _NEVER_MS: Final = (1 << 62) - 1
+_IN_PARTS: Final = frozenset((RUN, *(name for name, spec in DATA_COMMANDS.items() if spec.combine)))
+"""The commands for which an overlay may return a long plain list."""
 
 MakeEvaluator = Callable[[int, Fiber, Claim], Evaluator]
 
@@ -316,7 +319,7 @@ class Workspaces(LocalWorkspaces):
         evaluator.check_size()
         if isinstance(result, PagedArray):
             return fiber.finish(result.stored())
-        if isinstance(result, list) and command[0] in (RUN, b"KEYS"):
+        if isinstance(result, list) and command[0] in _IN_PARTS:
             parted: Result = fiber.finish(in_parts(result))
             return parted
         if result == CROSS_GROUP:

@@ -70,6 +70,9 @@ LISTED: Final = Division(joining=Joining.ARRAY)
 PER_KEY: Final = "O(N) where N is the number of keys given."
 PER_BYTE: Final = "O(N) where N is the length of the value."
 
+_RESERVED: Final = {Routing.CURSOR: b"SCAN", Routing.WALK: b"KEYS"}
+_KEYLESS: Final = (Routing.ALL_GROUPS, Routing.OWN_GROUPS, Routing.ANY_GROUP, *_RESERVED)
+
 _Fields = ParamSpec("_Fields")
 _Function = TypeVar("_Function")
 
@@ -126,6 +129,31 @@ class Declarations(Generic[_Fields, _Function]):
         )
 
 
+def _keyless_problem(spec: CommandSpec, is_write: bool) -> str:
+    """Return what is wrong with the fields for commands without keys, or an empty string."""
+    routing, is_script = spec.routing, spec.group == "scripting"
+    if not spec.is_keyless:
+        is_mixed = routing in _KEYLESS or spec.combine is not None or spec.in_overlay is not None
+        return "has keys, so it takes no keyless routing, combine or in_overlay" if is_mixed else ""
+    needs_overlay = not (is_script or (is_write and Trait.NO_DATA in spec.traits))
+    problems = {
+        "has no keys, so its routing must be ALL_GROUPS, OWN_GROUPS or ANY_GROUP": (
+            routing not in _KEYLESS or _RESERVED.get(routing, spec.name) != spec.name
+        ),
+        "has no keys, so it cannot be a subcommand": b"|" in spec.name and not is_script,
+        "is a write, which ANY_GROUP would send to only one group": (
+            is_write and routing is Routing.ANY_GROUP
+        ),
+        "needs combine, which makes one reply of the groups' results": (
+            spec.combine is None and routing is not Routing.CURSOR
+        ),
+        "needs in_overlay, which executes it beside scripts": (
+            spec.in_overlay is None and needs_overlay
+        ),
+    }
+    return next((text for text, applies in problems.items() if applies), "")
+
+
 def _bind_operation(spec: CommandSpec, operation: Operation) -> CommandSpec:
     routing = spec.routing
     if routing is Routing.LOCAL:
@@ -133,12 +161,16 @@ def _bind_operation(spec: CommandSpec, operation: Operation) -> CommandSpec:
         by_keys = Routing.KEY if has_one_key else Routing.TOGETHER
         routing = by_keys if spec.blocking is None else Routing.WAIT
     is_write = spec.is_write or "write" in spec.flags
+    problem = _keyless_problem(spec, is_write)
+    if problem:
+        raise ValueError(f"the command {spec.name.decode()} {problem}")
     level = 0 if spec.name.decode() in LEVEL_0_COMMANDS else spec.level
     return replace(spec, operation=operation, routing=routing, is_write=is_write, level=level)
 
 
 data_commands = Declarations(CommandSpec, _bind_operation, positions=ONE, level=1).with_defaults
-"""Returns the decorator for a module of data commands."""
+"""Returns the decorator for a module of data commands. That raises ValueError for an incomplete
+declaration of a command without keys."""
 
 
 def counted_keys(at: int) -> FindKeys:

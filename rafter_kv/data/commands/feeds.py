@@ -8,7 +8,9 @@ import msgspec
 
 from rafter_core.features import FEED_BYTES_LEVEL, FEEDS_LEVEL
 from rafter_kv.data.command_spec import Routing, Trait
+from rafter_kv.data.commands.combining import all_ok, concatenated, summed
 from rafter_kv.data.commands.declare import NONE, data_commands
+from rafter_kv.data.commands.overlaid_keys import from_below
 from rafter_kv.data.commands.streams import xtrim
 from rafter_kv.data.state.feed_definition import unpack_definition
 from rafter_kv.data.state.feed_set import FEEDS_MAX, Change, Feed
@@ -28,6 +30,7 @@ RESET: Final = b"RESET"
 
 _FLAGS: Final = ("admin", "noscript")
 _TRAITS: Final = Trait.INTERNAL | Trait.NO_DATA
+_ESCAPING: Final = _TRAITS | Trait.ESCAPES_OVERLAY
 _decode_changes: Final = msgspec.msgpack.Decoder(list[Change]).decode
 
 command: Final = data_commands(
@@ -36,8 +39,8 @@ command: Final = data_commands(
 
 
 @command(CREATE, -4, (*_FLAGS, "denyoom"), summary="Starts a change feed in one group.",
-         positions=NONE, routing=Routing.ALL_OK,
-         traits=_TRAITS | Trait.GETS_TABLE)  # fmt: skip
+         positions=NONE, routing=Routing.OWN_GROUPS, combine=all_ok,
+         traits=_ESCAPING | Trait.GETS_TABLE)  # fmt: skip
 def create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """CREATE definition token last-sequence [RESET] group table.
 
@@ -63,7 +66,7 @@ def create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(DROP, -2, _FLAGS, summary="Ends a change feed in one group.", positions=NONE,
-         routing=Routing.ALL_SUM)  # fmt: skip
+         routing=Routing.OWN_GROUPS, combine=summed, traits=_ESCAPING)  # fmt: skip
 def drop(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """DROP stream [token]: 1 if the feed existed. A feed with a TTL takes its stream along."""
     feed = _find(keyspace, arguments)
@@ -76,7 +79,8 @@ def drop(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
 
 
 @command(LIST, 1, (*_FLAGS, "readonly"), summary="Returns the change feeds of one group.",
-         positions=NONE, routing=Routing.ALL_CONCAT, is_write=False)  # fmt: skip
+         positions=NONE, routing=Routing.OWN_GROUPS, combine=concatenated, in_overlay=from_below,
+         is_write=False)  # fmt: skip
 def list_feeds(keyspace: KeySpace, _arguments: Arguments, _now_ms: int) -> Result:
     """Return the definition, the last sequence or 0, and the outbox length of each feed."""
     return [
@@ -117,7 +121,8 @@ def confirm(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     return 1
 
 
-@command(TRIM, 4, _FLAGS, summary="Trims the stream of a change feed.", level=FEED_BYTES_LEVEL)
+@command(TRIM, 4, _FLAGS, summary="Trims the stream of a change feed.", level=FEED_BYTES_LEVEL,
+         traits=_ESCAPING)  # fmt: skip
 def trim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """TRIM stream token id: XTRIM with MINID, if the key is still the stream of that feed."""
     feed = _find(keyspace, arguments)

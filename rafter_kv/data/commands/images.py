@@ -9,7 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data.command_spec import Routing
+from rafter_kv.data.commands.combining import concatenated, summed
 from rafter_kv.data.commands.declare import EVERY_SHARD, NONE, SUMMED, data_commands
+from rafter_kv.data.commands.overlaid_keys import on_own
 
 if TYPE_CHECKING:
     from rafter_kv.data.state.keyspace import KeySpace
@@ -25,8 +27,8 @@ command: Final = data_commands(group="server")
 
 @command(b"RAFTER.IMAGE", 2, ("admin", "noscript"), "7.2.4",
          "Takes a backup snapshot in every group and returns the number of groups.", positions=NONE,
-         routing=Routing.ALL_SUM, tips=(*EVERY_SHARD, *SUMMED), is_write=True,
-         differs="See [backup](backup.md).")  # fmt: skip
+         routing=Routing.OWN_GROUPS, combine=summed, in_overlay=on_own, is_write=True,
+         tips=(*EVERY_SHARD, *SUMMED), differs="See [backup](backup.md).")  # fmt: skip
 def keep_image(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """Take a backup snapshot with the given name. Every replica returns the same result."""
     keyspace.databases.keep_image(arguments[1])
@@ -35,8 +37,8 @@ def keep_image(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result
 
 @command(b"RAFTER.MARK", 2, ("admin", "noscript"), "7.2.4",
          "Appends an archive barrier to every group's log and returns its positions.",
-         positions=NONE, routing=Routing.ALL_CONCAT, tips=EVERY_SHARD, is_write=True,
-         differs="See [backup](backup.md).")  # fmt: skip
+         positions=NONE, routing=Routing.OWN_GROUPS, combine=concatenated, in_overlay=on_own,
+         tips=EVERY_SHARD, is_write=True, differs="See [backup](backup.md).")  # fmt: skip
 def mark(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """Return the index of the entry that the mark is in.
 

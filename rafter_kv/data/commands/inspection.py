@@ -3,7 +3,7 @@
 from typing import Final
 
 from rafter_kv.costs import Incremental, pages_of
-from rafter_kv.data.command_spec import Access
+from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import READ, VARIES, data_commands
 from rafter_kv.data.commands.long_commands import run_inline
@@ -99,7 +99,7 @@ def reference_count(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Re
 
 
 @command(b"MEMORY|USAGE", -3, READ, "4.0.0", "Returns the memory usage of a key and its value.",
-         positions=_SUBCOMMAND, group="server", access=Access.METADATA,
+         positions=_SUBCOMMAND, group="server", access=Access.METADATA, traits=Trait.OF_ONE_REPLICA,
          differs="Counts all members and ignores `SAMPLES`.")  # fmt: skip
 def memory_usage(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """MEMORY USAGE key [SAMPLES count]: bytes. All members are counted, whatever the options."""

@@ -6,7 +6,9 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.algorithms.patterns import parse_pattern
 from rafter_kv.data.command_spec import Access, Routing, Trait
+from rafter_kv.data.commands import overlaid_keys
 from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.combining import all_ok, concatenated, summed, weighted_choice
 from rafter_kv.data.commands.declare import (
     ALL_SUCCEEDED,
     BY_SHARD,
@@ -26,13 +28,12 @@ from rafter_kv.data.commands.declare import (
     data_commands,
 )
 from rafter_kv.data.commands.long_commands import incremental
+from rafter_kv.data.commands.scan_options import scan_options
 from rafter_kv.data.state.key_walk import keys_in, pick_key, scan_keys
 from rafter_kv.data.state.keyspace import KeySpace, type_name
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
-from rafter_kv.data.types.registry import TYPES
 from rafter_kv.results import (
     INVALID_CURSOR,
-    NOT_AN_INTEGER,
     OK,
     SYNTAX_ERROR,
     TYPE_NONE,
@@ -41,9 +42,6 @@ from rafter_kv.results import (
 )
 from rafter_kv.slots import POSITION_BITS
 
-SCAN_COUNT_DEFAULT = 10
-SCAN_COUNT_MAX = 10_000
-"""The most keys that one SCAN examines per group, regardless of COUNT, to bound its pause."""
 _PER_KEY_HELD: Final = "O(N) where N is the number of keys in the key space."
 
 command: Final = data_commands(group="generic")
@@ -85,8 +83,8 @@ def type_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"KEYS", 2, READ, "1.0.0", "Returns all keys that match a pattern.", _PER_KEY_HELD,
-         positions=NONE, routing=Routing.ALL_CONCAT, tips=(*EVERY_SHARD, *VARIES_IN_ORDER),
-         categories=DANGEROUS_TO_KEYS, first_glob=1,
+         positions=NONE, routing=Routing.WALK, combine=concatenated, in_overlay=overlaid_keys.keys,
+         tips=(*EVERY_SHARD, *VARIES_IN_ORDER), categories=DANGEROUS_TO_KEYS, first_glob=1,
          differs="Iterates like `SCAN`, with the same guarantees.")  # fmt: skip
 @incremental
 def keys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
@@ -107,46 +105,9 @@ def keys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
     return found
 
 
-class ScanOptions:
-    """The MATCH, COUNT and TYPE options of SCAN."""
-
-    __slots__ = ("keys_count", "pattern", "type_name")
-
-    def __init__(self) -> None:
-        self.keys_count = SCAN_COUNT_DEFAULT
-        self.pattern = b"*"
-        self.type_name = ""
-        """In lower case; "" for all."""
-
-
-def scan_options(arguments: Arguments) -> ScanOptions | str:
-    """Return the options of a SCAN, or an error. The last of a repeated option wins."""
-    if len(arguments) % 2:
-        return SYNTAX_ERROR
-    options = ScanOptions()
-    for at in range(2, len(arguments), 2):
-        value = arguments[at + 1]
-        match arguments[at].upper():
-            case b"COUNT":
-                number = parse_integer(value)
-                if number is None:
-                    return NOT_AN_INTEGER
-                if number < 1:
-                    return SYNTAX_ERROR
-                options.keys_count = min(number, SCAN_COUNT_MAX)
-            case b"MATCH":
-                options.pattern = value
-            case b"TYPE":
-                name = value.lower().decode("latin-1")
-                options.type_name = next((each for each in TYPES if each.lower() == name), name)
-            case _:
-                return SYNTAX_ERROR
-    return options
-
-
 @command(b"SCAN", -2, READ, "2.8.0", "Iterates over the keys.", "O(1) for every call.",
          positions=NONE, routing=Routing.CURSOR, tips=(*VARIES, "request_policy:special"),
-         first_glob=3,
+         in_overlay=overlaid_keys.scan, first_glob=3,
          differs="Rejects cursors that it cannot have returned. Returns at most 10,000 keys per "
                  "call.")  # fmt: skip
 @incremental
@@ -177,15 +138,16 @@ def scan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
 
 
 @command(b"DBSIZE", 1, READ_FAST, "1.0.0", "Returns the number of keys.", positions=NONE,
-         routing=Routing.ALL_SUM, tips=(*EVERY_SHARD, *SUMMED), categories=OF_KEYS,
-         group="server")  # fmt: skip
+         routing=Routing.OWN_GROUPS, combine=summed, in_overlay=overlaid_keys.dbsize,
+         tips=(*EVERY_SHARD, *SUMMED), categories=OF_KEYS, group="server")  # fmt: skip
 def dbsize(keyspace: KeySpace, _arguments: Arguments, _now_ms: int) -> Result:
     """DBSIZE. Keys past their deadline count until they are removed, as in Redis."""
     return keyspace.key_count - keyspace.hidden_count
 
 
 @command(b"RANDOMKEY", 1, READ, "1.0.0", "Returns a random key.", positions=NONE,
-         routing=Routing.ALL_ONE, tips=(*EVERY_SHARD, *VARIES))  # fmt: skip
+         routing=Routing.OWN_GROUPS, combine=weighted_choice, in_overlay=overlaid_keys.randomkey,
+         tips=(*EVERY_SHARD, *VARIES))  # fmt: skip
 def randomkey(keyspace: KeySpace, _arguments: Arguments, now_ms: int) -> Result:
     """RANDOMKEY, within this group: [number of keys, key], or an empty list."""
     key = pick_key(keyspace, now_ms)
@@ -193,10 +155,12 @@ def randomkey(keyspace: KeySpace, _arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"FLUSHALL", -1, WRITE, "1.0.0", "Deletes all keys.", _PER_KEY_HELD, positions=NONE,
-         routing=Routing.ALL_OK, tips=(*EVERY_SHARD, *ALL_SUCCEEDED), categories=DANGEROUS_TO_KEYS,
-         group="server", traits=Trait.FLUSHES)  # fmt: skip
+         routing=Routing.OWN_GROUPS, combine=all_ok, in_overlay=overlaid_keys.flushall,
+         tips=(*EVERY_SHARD, *ALL_SUCCEEDED), categories=DANGEROUS_TO_KEYS, group="server",
+         traits=Trait.FLUSHES)  # fmt: skip
 @command(b"FLUSHDB", -1, WRITE, "1.0.0", "Deletes all keys of the database.", _PER_KEY_HELD,
-         positions=NONE, routing=Routing.ALL_OK, tips=(*EVERY_SHARD, *ALL_SUCCEEDED),
+         positions=NONE, routing=Routing.OWN_GROUPS, combine=all_ok,
+         in_overlay=overlaid_keys.flushdb, tips=(*EVERY_SHARD, *ALL_SUCCEEDED),
          categories=DANGEROUS_TO_KEYS, group="server", traits=Trait.FLUSHES)  # fmt: skip
 def flush(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """FLUSHALL [ASYNC | SYNC], and FLUSHDB for one database."""

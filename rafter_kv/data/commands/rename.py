@@ -3,7 +3,9 @@
 from typing import Final
 
 from rafter_kv.data.command_spec import Access, Routing, Stores, Trait
+from rafter_kv.data.commands import overlaid_keys
 from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.combining import all_ok
 from rafter_kv.data.commands.declare import (
     DANGEROUS_TO_KEYS,
     GROW,
@@ -109,7 +111,8 @@ def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"SWAPDB", 3, WRITE_FAST, "4.0.0", "Swaps two databases.", positions=NONE,
-         routing=Routing.ALL_OK, categories=DANGEROUS_TO_KEYS, group="server")  # fmt: skip
+         routing=Routing.OWN_GROUPS, combine=all_ok, in_overlay=overlaid_keys.swapdb,
+         categories=DANGEROUS_TO_KEYS, group="server")  # fmt: skip
 def swapdb(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """SWAPDB index1 index2."""
     numbers: list[int] = []

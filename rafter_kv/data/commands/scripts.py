@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data.command_spec import Routing
+from rafter_kv.data.commands.combining import any_true, first
 from rafter_kv.data.commands.declare import (
     ALL_SUCCEEDED,
     EVERY_SHARD,
@@ -64,38 +65,42 @@ command: Final = data_commands(group="scripting", positions=NONE)
 @command(b"FCALL_RO", -3, _RUN_READ, "7.0.0", "Executes a read-only function.", _BY_FUNCTION,
          find_keys=_KEYS)  # fmt: skip
 @command(b"SCRIPT|EXISTS", -3, _SCRIPT, "2.6.0", "Checks which scripts are in the script cache.",
-         "O(N) where N is the number of scripts asked for.", routing=Routing.ANY_TRUE,
-         tips=(*EVERY_SHARD, "response_policy:agg_logical_and"))  # fmt: skip
+         "O(N) where N is the number of scripts asked for.", routing=Routing.ALL_GROUPS,
+         combine=any_true, tips=(*EVERY_SHARD, "response_policy:agg_logical_and"))  # fmt: skip
 @command(b"SCRIPT|FLUSH", -2, _SCRIPT, "2.6.0", "Empties the script cache.",
-         "O(N) where N is the number of scripts.", routing=Routing.ALL_SAME, tips=_EVERY_NODE,
-         is_write=True)  # fmt: skip
+         "O(N) where N is the number of scripts.", routing=Routing.ALL_GROUPS, tips=_EVERY_NODE,
+         is_write=True, combine=first)  # fmt: skip
 @command(b"SCRIPT|LOAD", 3, (*_SCRIPT, "stale"), "2.6.0", "Caches a script and returns its SHA-1.",
-         "O(N) where N is the length of the script.", routing=Routing.ALL_SAME, tips=_EVERY_NODE,
-         is_write=True,
+         "O(N) where N is the length of the script.", routing=Routing.ALL_GROUPS, tips=_EVERY_NODE,
+         is_write=True, combine=first,
          differs="Each group caches up to 10,000 scripts and 16 MiB, and evicts the least recently "
                  "used.")  # fmt: skip
 @command(b"FUNCTION|DELETE", 3, _WRITE, "7.0.0", "Deletes a library of functions.",
-         routing=Routing.ALL_SAME, tips=(*EVERY_SHARD, *ALL_SUCCEEDED))  # fmt: skip
+         routing=Routing.ALL_GROUPS, tips=(*EVERY_SHARD, *ALL_SUCCEEDED),
+         combine=first)  # fmt: skip
 @command(b"FUNCTION|DUMP", 2, _SCRIPT, "7.0.0", "Returns all libraries in serialized form.",
-         "O(N) where N is the number of functions.", routing=Routing.ANY_GROUP)  # fmt: skip
+         "O(N) where N is the number of functions.", routing=Routing.ANY_GROUP,
+         combine=first)  # fmt: skip
 @command(b"FUNCTION|FLUSH", -2, _WRITE, "7.0.0", "Deletes all libraries.",
-         "O(N) where N is the number of functions.", routing=Routing.ALL_SAME,
-         tips=(*EVERY_SHARD, *ALL_SUCCEEDED))  # fmt: skip
+         "O(N) where N is the number of functions.", routing=Routing.ALL_GROUPS,
+         tips=(*EVERY_SHARD, *ALL_SUCCEEDED), combine=first)  # fmt: skip
 @command(b"FUNCTION|LIST", -2, _SCRIPT, "7.0.0", "Returns the libraries and their functions.",
          "O(N) where N is the number of functions.", routing=Routing.ANY_GROUP,
-         tips=VARIES_IN_ORDER)  # fmt: skip
+         tips=VARIES_IN_ORDER, combine=first)  # fmt: skip
 @command(b"FUNCTION|LOAD", -3, _GROW, "7.0.0", "Adds a library of functions.",
-         "O(1) (considering compilation time is redundant)", routing=Routing.ALL_SAME,
+         "O(1) (considering compilation time is redundant)", routing=Routing.ALL_GROUPS,
          tips=(*EVERY_SHARD, *ALL_SUCCEEDED),
+         combine=first,
          differs="The code of a library runs again for each call: its functions share no "
                  "state.")  # fmt: skip
 @command(b"FUNCTION|RESTORE", -3, _GROW, "7.0.0", "Restores libraries serialized by FUNCTION DUMP.",
-         "O(N) where N is the number of functions.", routing=Routing.ALL_SAME,
+         "O(N) where N is the number of functions.", routing=Routing.ALL_GROUPS,
          tips=(*EVERY_SHARD, *ALL_SUCCEEDED),
-         find_level=lambda arguments: format_level(arguments[2]))  # fmt: skip
+         find_level=lambda arguments: format_level(arguments[2]), combine=first)  # fmt: skip
 @command(b"FUNCTION|STATS", 2, (*_SCRIPT, "allow_busy"), "7.0.0",
          "Returns the number of libraries and functions.", routing=Routing.ANY_GROUP,
-         tips=("nondeterministic_output", *EVERY_SHARD, "response_policy:special"))  # fmt: skip
+         tips=("nondeterministic_output", *EVERY_SHARD, "response_policy:special"),
+         combine=first)  # fmt: skip
 def run(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """Run a script or function, or manage the stored ones."""
     host = keyspace.databases.script_host

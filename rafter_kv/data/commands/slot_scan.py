@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_kv.data.commands.keys import scan_options
+from rafter_kv.data.commands.scan_options import scan_options
 from rafter_kv.data.commands.scan_walks import Pass, Slots, slots_of_groups
 from rafter_kv.data.state.table.hashing import position_of
 from rafter_kv.results import INVALID_CURSOR, Arguments, Result

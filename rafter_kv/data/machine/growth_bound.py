@@ -148,6 +148,8 @@ class GrowthBound:
     def _replied(self, command: Arguments) -> int:
         name = command[0]
         spec = DATA_COMMANDS[name]
+        if spec.reply_bytes_max is not None:
+            return spec.reply_bytes_max
         if spec.is_keyless:
             return self._converted(sum([each.used_bytes for each in self._databases.used()]))
         if spec.patterns(command) or _multiplies(command):

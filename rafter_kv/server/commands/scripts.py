@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
+from rafter_kv.data.commands.combining import combined
 from rafter_kv.data.commands.declare import EVERY_SHARD
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.script_requests import FUNCTION_KIND, KILL, RUN, SCRIPT_KIND
-from rafter_kv.results import OK, LongResult, Result
+from rafter_kv.results import OK, Result
 from rafter_kv.server.commands.local_command import bind_handler, server_commands
 from rafter_kv.server.front_end.in_flight.reply_slot import (
     PENDING,
-    Combine,
     RepeatedGather,
     ReplySlot,
     combine_sum,
@@ -73,23 +73,6 @@ local: Final = server_commands(
 )
 
 
-def _any_true(results: list[Result]) -> Result:
-    """Join arrays of 0 and 1."""
-    whole = [each.whole() if isinstance(each, LongResult) else each for each in results]
-    rows: list[Any] = [each for each in whole if isinstance(each, list)]
-    found = 0
-    for row in rows:
-        found |= int.from_bytes(bytes(row))
-    return [*found.to_bytes(len(rows[0]) if rows else 0)]
-
-
-COMBINES: Final[dict[Routing, Combine]] = {
-    Routing.ALL_SAME: lambda results: results[0],
-    Routing.ANY_GROUP: lambda results: results[0],
-    Routing.ANY_TRUE: _any_true,
-}
-
-
 def with_handler(spec: CommandSpec) -> CommandSpec:
     """Give a subcommand of SCRIPT or FUNCTION a handler that sends it to the groups."""
 
@@ -123,7 +106,8 @@ def _ask_groups(
     groups: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
 ) -> None:
     asked = groups.groups[:1] if spec.routing is Routing.ANY_GROUP else groups.groups
-    gather = RepeatedGather(slot, position, len(asked), COMBINES[spec.routing], spec.is_write)
+    combine = partial(combined, spec, command[command.index(spec.name) :])
+    gather = RepeatedGather(slot, position, len(asked), combine, spec.is_write)
     gather.ask = partial(_ask_groups, groups, spec, command, slot, position)
     for part, group in enumerate(asked):
         groups.submit(group, [*command], spec.is_write, gather, part)

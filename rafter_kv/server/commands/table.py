@@ -44,7 +44,7 @@ _SPECS: Final[list[CommandSpec]] = sorted(
 
 def _subcommands(container: CommandSpec) -> list[CommandSpec]:
     return [
-        scripts.with_handler(spec) if spec.routing in scripts.COMBINES else spec
+        scripts.with_handler(spec) if spec.combine is not None else spec
         for spec in _SPECS
         if spec.name.startswith(container.name + b"|")
     ]

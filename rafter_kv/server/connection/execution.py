@@ -35,7 +35,6 @@ from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.server.transactions.outcomes import DONE
 from rafter_kv.server.transactions.planner import (
-    OF_ONE_REPLICA,
     STEPS_AT_ONCE_MAX,
     STEPS_PER_PAGE,
     plan,
@@ -47,6 +46,8 @@ if TYPE_CHECKING:
 _MONITOR: Final = "-ERR MONITOR isn't allowed for DENY BLOCKING client"
 _MOVES: Final = frozenset(name for name in names_with(Trait.LIST_MOVE) if COMMANDS[name].blocking)
 """Blocking commands that return one value: without any, that is the null of a value."""
+_MEMORY_USAGE: Final = b"MEMORY|USAGE"
+"""It must not be logged. Unless the transaction is interactive anyway, it is executed afterward."""
 
 
 def run_handler(
@@ -178,7 +179,7 @@ class _Execution(ReplySlot):
                 continue
             spec = _spec_of(command)
             self.note(position, spec.name)
-            if spec.name == OF_ONE_REPLICA and is_interactive < 0:
+            if spec.name == _MEMORY_USAGE and is_interactive < 0:
                 is_needed = self._client.front_end.coordinator.is_needed
                 is_interactive = int(any(map(is_needed, self.requests)))
             try:
@@ -199,11 +200,11 @@ class _Execution(ReplySlot):
         self._selected, self._is_interactive = database, is_interactive
 
     def _is_own(self, spec: CommandSpec, is_interactive: bool) -> bool:
-        if spec.handler is None and spec.name != OF_ONE_REPLICA:
+        if spec.handler is None and spec.name != _MEMORY_USAGE:
             return False
         if spec.name not in DATA_COMMANDS or self._client.front_end.feature_level < EFFECTS_LEVEL:
             return True
-        return spec.name == OF_ONE_REPLICA and not is_interactive
+        return spec.name == _MEMORY_USAGE and not is_interactive
 
     def submit(self, transaction: Transaction) -> None:
         """Start the transaction, and hold the connection if later commands could overtake it."""

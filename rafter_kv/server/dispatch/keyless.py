@@ -1,9 +1,9 @@
-"""Routes the commands without keys: SCAN, KEYS, DBSIZE, RANDOMKEY and FLUSHALL.
+"""Routes the commands without keys, by their `routing`, and joins the results by their `combine`.
 
-On the port that all shards share they go to all groups. On a shard's own port they go to the groups
-that the shard stands for: cluster clients ask every shard and join the replies. Such a client would
-miss a group that moves to a shard which has already replied. So while any group has no leader
-within reach, every shard waits for that group before it replies.
+Most, such as DBSIZE and SCAN, go to all groups only on the port that all shards share. On a shard's
+own port they go to the groups that the shard stands for: cluster clients ask every shard and join
+the replies. Such a client would miss a group that moves to a shard which has already replied. So
+while any group has no leader within reach, every shard waits for that group before it replies.
 
 Writes to several groups are transactions, so that no key escapes them by moving to another group.
 """
@@ -12,23 +12,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
+from rafter_kv.data.commands.combining import all_ok, combined
 from rafter_kv.data.commands.scan_walks import ALL_SLOTS
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.server.dispatch.scanning import KeysWalk, expected_slots, scan
 from rafter_kv.server.front_end.connection_state import HoldReason
 from rafter_kv.server.front_end.discovery.topology import groups_in_doubt, own_groups
 from rafter_kv.server.front_end.in_flight.reply_slot import (
-    Combine,
     RepeatedGather,
     Replies,
-    combine_arrays,
-    combine_ok,
-    combine_one,
-    combine_sum,
     joined_error,
 )
 from rafter_kv.slot_table import MOVED
@@ -37,26 +33,14 @@ if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import Groups
     from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 
-_COMBINE: Final[dict[Routing, Combine]] = {
-    Routing.ALL_SUM: combine_sum,
-    Routing.ALL_CONCAT: combine_arrays,
-    Routing.ALL_OK: combine_ok,
-    Routing.ALL_ONE: combine_one,
-}
-_NO_KEYS: Final[dict[Routing, Result]] = {
-    Routing.ALL_SUM: 0,
-    Routing.ALL_CONCAT: [],
-    Routing.ALL_ONE: None,
-}
-
 
 def ask_groups(
     front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
 ) -> int:
     """Submit a command that names no key; return 1 if it is answered already."""
     is_further_page = spec.routing is Routing.CURSOR and command[1].strip(b"0")
-    if is_further_page or not slot.connection.answers_for_shard:
-        return _ask(front_end, spec, command, slot, position, front_end.groups)
+    if is_further_page or not _is_for_shard(spec, slot):
+        return _ask(front_end, spec, command, slot, position, _of_cluster(front_end, spec))
     in_doubt = groups_in_doubt(front_end.cluster_view())
     if not in_doubt or slot.connection.is_transaction:
         return _ask(front_end, spec, command, slot, position, _of_shard(front_end, spec, slot))
@@ -64,6 +48,15 @@ def ask_groups(
     for part, group in enumerate(in_doubt):
         front_end.submit(group, [b"DBSIZE"], False, election, part)
     return 0
+
+
+def _is_for_shard(spec: CommandSpec, slot: ReplySlot) -> bool:
+    is_whole = spec.routing in (Routing.ALL_GROUPS, Routing.ANY_GROUP)
+    return slot.connection.answers_for_shard and not is_whole
+
+
+def _of_cluster(front_end: Groups, spec: CommandSpec) -> Sequence[int]:
+    return front_end.groups[:1] if spec.routing is Routing.ANY_GROUP else front_end.groups
 
 
 def _of_shard(front_end: Groups, spec: CommandSpec, slot: ReplySlot) -> list[int]:
@@ -78,7 +71,7 @@ def _of_shard(front_end: Groups, spec: CommandSpec, slot: ReplySlot) -> list[int
     if (is_flush or len(view.groups) == 1) and source.listed_slots == ALL_SLOTS:
         return sorted({each.group for each in view.groups})
     groups = {*own_groups(view)}
-    if table.epoch and (is_flush or spec.name == b"KEYS"):  # SCAN adds the slots itself
+    if table.epoch and (is_flush or spec.routing is Routing.WALK):  # SCAN adds the slots itself
         for first, last in expected_slots(source):
             groups.update(table.group_by_slot[first : last + 1])
     return sorted(groups)
@@ -129,9 +122,10 @@ class _WaitForLeaders(Replies):
 def is_plain_write(front_end: Groups, spec: CommandSpec) -> bool:
     """Return whether a write without keys is routed like one with a key: to the only group.
 
-    If that has split meanwhile, the command is refused and rerouted as a transaction.
+    If that has split meanwhile, the command is refused and rerouted as a transaction. Its result is
+    not combined, so it must be the reply already.
     """
-    is_public = spec.routing is Routing.ALL_OK and Trait.INTERNAL not in spec.traits
+    is_public = spec.combine is all_ok and Trait.INTERNAL not in spec.traits
     return is_public and len(front_end.groups) == 1
 
 
@@ -143,12 +137,16 @@ def _is_transaction(front_end: Groups, spec: CommandSpec, slot: ReplySlot) -> bo
 def _ask_again(
     front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
 ) -> None:
-    is_own = slot.connection.answers_for_shard
-    groups = _of_shard(front_end, spec, slot) if is_own else front_end.groups
+    is_own = _is_for_shard(spec, slot)
+    groups = _of_shard(front_end, spec, slot) if is_own else _of_cluster(front_end, spec)
     if groups:
         _gather(front_end, spec, command, slot, position, groups)
     else:
-        deliver((slot,), (position,), (_NO_KEYS.get(spec.routing, READ_ONLY),))
+        deliver((slot,), (position,), (_without_groups(spec, command),))
+
+
+def _without_groups(spec: CommandSpec, command: list[bytes]) -> Result:
+    return READ_ONLY if spec.is_write else combined(spec, command, [])
 
 
 def _ask(
@@ -162,10 +160,9 @@ def _ask(
     if spec.routing is Routing.CURSOR:
         return scan(front_end, command, slot, position, groups)
     if not groups:
-        slot.replies[position] = READ_ONLY if spec.is_write else _NO_KEYS[spec.routing]
+        slot.replies[position] = _without_groups(spec, command)
         return 1
-    is_list_of_keys = spec.routing is Routing.ALL_CONCAT and not spec.is_write
-    if is_list_of_keys and not slot.connection.is_transaction:
+    if spec.routing is Routing.WALK and not slot.connection.is_transaction:
         KeysWalk(front_end, groups, command[1], slot, position).begin()
         return 0
     if is_plain_write(front_end, spec):
@@ -185,7 +182,8 @@ def _gather(
     position: int,
     groups: Sequence[int],
 ) -> None:
-    gather = RepeatedGather(slot, position, len(groups), _COMBINE[spec.routing], spec.is_write)
+    combine = partial(combined, spec, command)
+    gather = RepeatedGather(slot, position, len(groups), combine, spec.is_write)
     gather.ask = partial(_ask_again, front_end, spec, command, slot, position)
     for part, group in enumerate(groups):
         place = [b"%d" % group, front_end.table.pack()] if Trait.GETS_TABLE in spec.traits else []

@@ -7,6 +7,7 @@ from typing import Final
 
 from rafter_core.sessions.session import item_bytes
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
+from rafter_kv.data.commands.combining import combined
 from rafter_kv.data.commands.newer_payloads import RESTORING, permitted
 from rafter_kv.data.commands.scripts import LOW_MEMORY, RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data.commands.slot_scan import scan_now
@@ -357,9 +358,7 @@ class Evaluator(ScriptData):
             self.check_size()
         elif ahead_ms:
             (result,) = with_wall_times([command], [result], ahead_ms)
-        if isinstance(result, list) and spec.name == b"RANDOMKEY":
-            return result[1] if result else None
-        return result
+        return result if spec.combine is None else combined(spec, command, [result])
 
     def _scan(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         """Scan the only group, with cursors that stay valid when slots move."""

@@ -10,20 +10,17 @@ it runs only if a later command needs the key. This saves copying a part of a la
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sized
-from typing import Any, Final
+from collections.abc import Callable, Sized
+from typing import Any, Final, TypeVar
 
 import msgpack
 import msgspec
 from mypy_extensions import mypyc_attr
 
 from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
+from rafter_kv.costs import Incremental
 from rafter_kv.data.algorithms.doubles import parse_double
-from rafter_kv.data.algorithms.patterns import parse_pattern
-from rafter_kv.data.command_spec import CommandSpec, Trait
-from rafter_kv.data.commands.arguments import parse_integer
-from rafter_kv.data.commands.keys import SCAN_COUNT_MAX, scan_options
-from rafter_kv.data.commands.rename import parse_database
+from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.machine.effects import (
     FLUSH_SCRIPTS,
@@ -39,7 +36,8 @@ from rafter_kv.data.state.change_log import ChangeLog, KeyChange
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, DATABASES, Databases, split_database
 from rafter_kv.data.state.event_sink import EventSink
 from rafter_kv.data.state.feed_set import FeedSet
-from rafter_kv.data.state.keyspace import KeySpace, type_name
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.state.overlay_view import OverlayView
 from rafter_kv.data.state.scripts import ScriptStore
 from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.data.state.string_limit import BAD_BIT_OFFSET, STRING_BYTES_DEFAULT
@@ -54,6 +52,7 @@ from rafter_kv.results import (
     OK,
     STRING_TOO_LONG,
     Arguments,
+    CommandError,
     LongCommand,
     LongResult,
     Result,
@@ -62,6 +61,8 @@ from rafter_kv.results import (
 )
 from rafter_kv.server.script_effects.adoption import Adoption
 from rafter_kv.server.script_effects.fiber import Fiber
+
+_T = TypeVar("_T")
 
 ARGUMENT_BYTES: Final = 32
 """The overhead counted for each argument of a write."""
@@ -72,7 +73,6 @@ _CHUNK_BYTES: Final = 64 << 10
 _BYTES_PER_STEP: Final = 512
 _LARGE_BYTES: Final = 1 << 20
 """An overlay that has written or added more is freed incrementally, and is not adopted."""
-_PICKS_MAX: Final = 16
 _DEFERRED_MAX: Final = 256
 """Deferred writes of an overlay; they are freed in one step."""
 _ADDITIONS: Final = names_with(Trait.DEFERRABLE)
@@ -120,7 +120,7 @@ class AppliedState(Base):
 
     def read(self, database: int, command: Arguments, now_ms: int) -> Result:
         result = begin_command(self._databases.find(database), command, now_ms)
-        if isinstance(result, LongCommand) and command[0] == b"SCAN":
+        if isinstance(result, LongCommand) and DATA_COMMANDS[command[0]].routing is Routing.CURSOR:
             return finish(result.executed())  # expired keys may be removed during a pause
         return result
 
@@ -249,7 +249,7 @@ class Overlay:
             return result
         self.fiber.spend(COMMAND_COST + len(command))
         if spec.is_keyless:
-            return self._read_all_keys(database, command)
+            return self._on_all_keys(self._layer(database), spec, command)
         layer = self._layers.get(database)
         if layer is None:
             return self._finished(self.base.read(database, command, self.now_ms))
@@ -345,7 +345,7 @@ class Overlay:
         if spec.name in _WITHOUT_DATA:
             return OK
         if not keys and spec.is_keyless:
-            return self._write_all_keys(layer, command)
+            return self._on_all_keys(layer, spec, command)
         if spec.name in _ADDITIONS and self._defer(layer, command):
             return 1
         return self._run(layer, keys, command)
@@ -520,99 +520,87 @@ class Overlay:
         layer = self._layer(database)
         return key not in layer.shadowed and self._shadow(layer, key)
 
-    # Commands on all keys of a database -------------------------------------------------------
+    def _on_all_keys(self, layer: _Layer, spec: CommandSpec, command: Arguments) -> Result:
+        assert spec.in_overlay is not None, "registration has checked it"
+        try:
+            return spec.in_overlay(_View(self, layer), command)
+        except CommandError as error:
+            return error.line
 
-    def _write_all_keys(self, layer: _Layer, command: Arguments) -> Result:
-        name = command[0]
-        layers = [*map(self._layer, range(DATABASES))] if name == b"FLUSHALL" else [layer]
-        if name == b"SWAPDB":
-            numbers = [parse_integer(word) for word in command[1:]]
-            layers = [self._layer(n) for n in numbers if n is not None and 0 <= n < DATABASES]
-        result = begin_command(layer.keyspace, command, self.now_ms)
-        if result == OK and name == b"SWAPDB":
-            one, other = parse_database(command[1]), parse_database(command[2])
-            self._layers[one], self._layers[other] = layers[1], layers[0]
-        elif result == OK:
-            for flushed in layers:
-                flushed.below, flushed.shadowed = None, {}
-        self.fiber.spend(_CLONE_COST * len(layers))
+
+class _View(OverlayView):
+    """A layer of an overlay, for one command without keys."""
+
+    def __init__(self, overlay: Overlay, layer: _Layer) -> None:
+        super().__init__(overlay.now_ms, overlay.random)
+        self._overlay = overlay
+        self._layer = layer
+
+    def shadowed(self) -> dict[bytes, bool]:
+        layer = self._layer
+        if layer.below is not None:
+            for key in [*layer.deferred]:
+                self.shadow(key)
+        return layer.shadowed
+
+    def shadow(self, key: bytes) -> None:
+        if key not in self._layer.shadowed:
+            self._overlay._shadow(self._layer, key)
+
+    def own(self) -> KeySpace:
+        self.shadowed()
+        self._overlay._spread(self._layer)
+        return self._layer.keyspace
+
+    def below(self) -> KeySpace | None:
+        base, below = self._overlay.base, self._layer.below
+        assert isinstance(base, AppliedState), "other bases are for commands of feature level 1"
+        return None if below is None else base._databases.find(below)
+
+    def is_flushed(self) -> bool:
+        return self._layer.below is None
+
+    def count_expired(self) -> int:
+        base, below, expired = self._overlay.base, self._layer.below, self._layer.expired
+        if below is None:
+            return 0
+        self.spend(len(expired))
+        return sum([base.clone(below, key, self.now_ms)[1] is not None for key in expired])
+
+    def run_own(self, command: Arguments) -> Any:  # noqa: ANN401 - by command
+        self.own()
+        keys = DATA_COMMANDS[command[0]].keys(command)
+        return self._overlay.whole(self._overlay._run(self._layer, keys, command))
+
+    def read_below(self, command: Arguments) -> Any:  # noqa: ANN401 - by command
+        overlay, below = self._overlay, self._layer.below
+        if below is None:
+            return self.run_own(command)
+        return overlay.whole(overlay.base.read(below, command, self.now_ms))
+
+    def flush(self, command: Arguments, is_all: bool) -> Result:
+        layers = [self._overlay._layer(n) for n in range(DATABASES)] if is_all else [self._layer]
+        result = begin_command(self._layer.keyspace, command, self.now_ms)
+        if result == OK:
+            for layer in layers:
+                layer.below, layer.shadowed = None, {}
+        self.spend(_CLONE_COST * len(layers))
         return result
 
-    def _read_all_keys(self, database: int, command: Arguments) -> Result:
-        layer = self._layer(database)
-        if command[0] == b"SCAN":
-            return self._scan(layer, command)
-        if command[0] == b"KEYS":
-            return [key for page in self._pages(layer, command[1]) for key in page]
-        count = layer.keyspace.key_count - sum(layer.shadowed.values())
-        self.fiber.spend(4 * _CLONE_COST + len(layer.shadowed) // 32 + len(layer.expired))
-        if layer.below is not None:
-            count += self._read_below(layer, [b"DBSIZE"])
-            for expired in layer.expired:
-                count -= self.base.clone(layer.below, expired, self.now_ms)[1] is not None
-        if command[0] == b"DBSIZE":
-            return count
-        key = self._random_key(layer, count)
-        return [] if key is None else [count, key]
+    def swap(self, command: Arguments, one: int, other: int) -> Result:
+        overlay = self._overlay
+        first, second = overlay._layer(one), overlay._layer(other)
+        result = begin_command(self._layer.keyspace, command, self.now_ms)
+        if result == OK:
+            overlay._layers[one], overlay._layers[other] = second, first
+        self.spend(2 * _CLONE_COST)
+        return result
 
-    def _read_below(self, layer: _Layer, command: Arguments) -> Any:  # noqa: ANN401 - by command
-        """Read the base of a layer, or the layer itself if it was flushed."""
-        if layer.below is None:
-            self._spread(layer)
-            return self.whole(begin_command(layer.keyspace, command, self.now_ms))
-        return self.whole(self.base.read(layer.below, command, self.now_ms))
+    def spend(self, cost: int) -> None:
+        self._overlay.fiber.spend(cost)
 
-    def _scan(self, layer: _Layer, command: Arguments) -> Result:
-        """Return a page of the base without the deleted keys. New keys come with the last page."""
-        options = scan_options(command)
-        if not isinstance(options, str):  # the base cannot pause, so the pattern is matched here
-            command = [*command, b"MATCH", b"*"]
-        page = self._read_below(layer, command)
-        if isinstance(options, str) or isinstance(page, str):
-            error: str = page
-            return error
-        self.fiber.spend(options.keys_count)
-        pattern = self.fiber.finish(parse_pattern(options.pattern))
-        position, typed = page
-        if layer.below is None or not layer.shadowed:
-            return [position, [*self.fiber.finish(pattern.select(typed))]]
-        kind, keys = options.type_name, typed
-        if kind:  # a shadowed key may have another type by now
-            _, keys = self._read_below(layer, [*command, b"TYPE", b""])
-        if position == b"0":
-            keys = [*keys, *[k for k, old in layer.shadowed.items() if not old]]
-        found: list[Result] = []
-        in_base = set(typed)
-        for key in self.fiber.finish(pattern.select(keys)):
-            self.fiber.spend(1)
-            if key in layer.shadowed:
-                value = layer.keyspace.look_at(key, self.now_ms)
-                if value is not None and kind in ("", type_name(value)):
-                    found.append(key)
-            elif key in in_base:
-                found.append(key)
-        return [position, found]
-
-    def _pages(self, layer: _Layer, pattern: bytes) -> Iterator[list[bytes]]:
-        options, position = [b"MATCH", pattern, b"COUNT", b"%d" % (SCAN_COUNT_MAX // 4)], b""
-        while position != b"0":
-            page: Any = self._scan(layer, [b"SCAN", position or b"0", *options])
-            position = page[0]
-            yield page[1]
-
-    def _random_key(self, layer: _Layer, count: int) -> bytes | None:
-        self._spread(layer)
-        for _ in range(_PICKS_MAX if count else 0):
-            is_own = self.random.below(count) < layer.keyspace.key_count
-            picked: Any = (
-                begin_command(layer.keyspace, [b"RANDOMKEY"], self.now_ms)
-                if is_own
-                else self._read_below(layer, [b"RANDOMKEY"])
-            )
-            if picked and (is_own or picked[1] not in layer.shadowed):
-                key: bytes = picked[1]
-                return key
-        return next((page[0] for page in self._pages(layer, b"*") if page), None)
+    def finish(self, work: Incremental[_T]) -> _T:
+        return self._overlay.fiber.finish(work)
 
 
 def size_of(command: Arguments) -> int:

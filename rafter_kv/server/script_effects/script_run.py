@@ -15,10 +15,10 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
 from rafter_core.slices import STEPS_PER_TURN
-from rafter_kv.data.command_spec import CommandSpec, Trait
+from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.arguments import parse_integer
-from rafter_kv.data.commands.keys import scan_options
 from rafter_kv.data.commands.rename import parse_database
+from rafter_kv.data.commands.scan_options import scan_options
 from rafter_kv.data.commands.table import names_with
 from rafter_kv.data.lua_runtime.runtime import (
     Program,
@@ -593,7 +593,7 @@ class Progress:
         if not self._tables:
             self._tables = [{} for _ in range(_TABLES)]
         name = spec.name
-        if name in (b"SCAN", b"KEYS") and isinstance(result, list):
+        if spec.routing in (Routing.CURSOR, Routing.WALK) and isinstance(result, list):
             self._note_keys(database, command, result)
         if self._count > KEYS_MAX or not keys:
             return

@@ -7,6 +7,7 @@ from contextlib import suppress
 from enum import Enum, auto
 
 from rafter_kv.data.command_spec import CommandSpec, Routing
+from rafter_kv.data.commands.combining import combined
 from rafter_kv.data.commands.scripts import SOURCE
 from rafter_kv.data.lua_runtime.functions import Functions
 from rafter_kv.data.lua_runtime.runtime import Program, known_script, load_script
@@ -14,7 +15,6 @@ from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.state.scripts import ScriptStore
 from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.results import CommandError, Result
-from rafter_kv.server.commands.scripts import COMBINES
 from rafter_kv.server.script_effects.overlay import size_of
 from rafter_kv.server.script_effects.script_run import WRITTEN_BYTES_ASSURED, ScriptData, stopped
 from rafter_kv.server.transactions.cross_group import Dispatcher, Take
@@ -72,14 +72,14 @@ class ClusterData(ScriptData):
 
     def manage(self, spec: CommandSpec, command: list[bytes]) -> Result:
         """Execute a subcommand of SCRIPT or FUNCTION."""
-        if spec.routing not in (Routing.ALL_SAME, Routing.ANY_TRUE):
+        if spec.routing is not Routing.ALL_GROUPS:
             return self._ask_coordinator(command)
         self._cached, self._functions = {}, None
         if spec.name == b"SCRIPT|FLUSH":
             self._found = None
         groups = self.participants.table.groups
         results = self.dispatcher.ask(0, [(group, [RUN, b"", *command]) for group in groups])
-        return COMBINES[spec.routing](results)
+        return combined(spec, command, results)
 
     def forward(self, group: int, database: int, run: list[bytes], take: Take) -> None:
         """Have the leader of a group evaluate a RUN in its workspace."""

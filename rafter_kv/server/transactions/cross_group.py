@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from rafter_core.features import EVENTS_LEVEL
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
+from rafter_kv.data.commands.combining import combined
 from rafter_kv.data.commands.event_scope import as_one_command
 from rafter_kv.data.commands.msetex import MSETEX, MsetexRequest
 from rafter_kv.data.commands.slot_scan import Round, scan_now
@@ -36,7 +37,7 @@ from rafter_kv.server.dispatch.splitter import (
     is_malformed,
     splitting,
 )
-from rafter_kv.server.front_end.in_flight.reply_slot import Combine, combine_arrays, combine_sum
+from rafter_kv.server.front_end.in_flight.reply_slot import Combine
 from rafter_kv.server.script_effects.evaluator import slots_of
 from rafter_kv.server.script_effects.overlay import Overlay, size_of
 from rafter_kv.server.transactions.commit import Commands
@@ -308,22 +309,9 @@ class Dispatcher:
             return f"-ERR {spec.name.decode()} cannot share a transaction with cross-group commands"
         if spec.routing is Routing.CURSOR:
             return self._scan(database, command)
-        results = self.ask(database, [(group, command) for group in self._groups])
-        combines: dict[Routing, Combine] = {
-            Routing.ALL_SUM: combine_sum,
-            Routing.ALL_CONCAT: combine_arrays,
-            Routing.ALL_ONE: self._pick_key,
-        }
-        return _combined(results, combines.get(spec.routing, _first))
-
-    def _pick_key(self, results: list[Any]) -> Result:
-        picks = [result for result in results if result]
-        chosen = self._random.below(max(1, sum([count for count, _ in picks])))
-        for count, key in picks:
-            chosen -= count
-            if chosen < 0:
-                return bytes(key)
-        return None
+        is_one = spec.routing is Routing.ANY_GROUP
+        groups = [self._participants.coordinator] if is_one else self._groups
+        return combined(spec, command, self.ask(database, [(group, command) for group in groups]))
 
     def _scan(self, database: int, command: list[bytes]) -> Result:
         """Return a page with a cursor that clients can use too."""

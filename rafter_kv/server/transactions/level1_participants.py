@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from rafter_core.sessions.outcome import Outcome, Status
+from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.effects import MESSAGES
 from rafter_kv.data.machine.steps import OTHER, keys_of
@@ -158,4 +159,4 @@ class Level1Participants(Participants):
 
 def _is_plain_read(marked: list[bytes]) -> bool:
     spec = DATA_COMMANDS.get(split_database(marked)[1][0])
-    return spec is not None and not (spec.is_write or spec.name == b"MEMORY|USAGE")
+    return spec is not None and not (spec.is_write or Trait.OF_ONE_REPLICA in spec.traits)

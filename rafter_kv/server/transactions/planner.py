@@ -7,9 +7,9 @@ from enum import Enum, auto
 from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
-from rafter_kv.data.command_spec import CommandSpec, Routing
+from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS, SOURCE
-from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.legacy.interface import runs_in_log
 from rafter_kv.data.machine.steps import ONLY_KEY, TRANSACTION
 from rafter_kv.data.script_requests import RUN, is_logged
@@ -27,8 +27,7 @@ WRITING: Final = LOGGED | {b"SORT_RO"}
 EVALUATED: Final = frozenset(
     name for name, spec in DATA_COMMANDS.items() if spec.group == "scripting" and name != SOURCE
 )
-OF_ONE_REPLICA: Final = b"MEMORY|USAGE"
-"""Its result differs between replicas, so it must not be in the log."""
+_OF_ONE_REPLICA: Final = names_with(Trait.OF_ONE_REPLICA)
 STEPS_AT_ONCE_MAX: Final = 8192
 """A transaction with more commands is planned and divided incrementally."""
 STEPS_PER_PAGE: Final = 256
@@ -135,7 +134,7 @@ def _add_command(found: Plan, command: list[bytes], table: SlotTable, level: int
     is_large = needs_slices(spec, command)
     found.is_large = found.is_large or is_large
     found.is_divided = found.is_divided or is_large or spec.is_keyless
-    if name == OF_ONE_REPLICA:
+    if name in _OF_ONE_REPLICA:
         return False
     if len(table.groups) == 1:
         return True

@@ -9,7 +9,6 @@ A command whose keys lie in several groups gets a `Gather` of the same form in b
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
@@ -20,7 +19,7 @@ from rafter_core.sessions.outcome import Outcome, Status, status_of
 from rafter_kv.data.commands.scan_walks import Slots
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import Encoder
-from rafter_kv.results import OK, PagedArray, Result, is_error
+from rafter_kv.results import OK, Result, is_error
 from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter
 from rafter_kv.server.front_end.monitoring.slow_log import shortened
@@ -337,28 +336,12 @@ def joined_error(results: list[Result], is_write: bool) -> str | None:
 
 
 def combine_sum(results: list[Result]) -> Result:
-    """Add integer results: DEL, EXISTS, DBSIZE."""
+    """Add integer results: DEL, EXISTS."""
     return sum(result for result in results if isinstance(result, int))
 
 
-def combine_arrays(results: list[Result]) -> Result:
-    """Join arrays: KEYS without a walk."""
-    arrays = [each.whole() if isinstance(each, PagedArray) else each for each in results]
-    return [item for array in arrays if isinstance(array, list) for item in array]
-
-
-def combine_one(results: list[Result]) -> Result:
-    """Pick one of the `[count, key]` results, weighted by count: RANDOMKEY."""
-    found = [result for result in results if isinstance(result, list) and len(result) == 2]
-    if not found:
-        return None
-    counts = [count for count, _ in found if isinstance(count, int)]
-    (chosen,) = random.choices(found, counts)
-    return chosen[1]
-
-
 def combine_ok(results: list[Result]) -> Result:
-    """Return OK; errors are handled earlier: FLUSHALL."""
+    """Return OK; errors are handled earlier: MSET."""
     assert all(type(result) is str for result in results)
     return OK
 

@@ -1,4 +1,4 @@
-from rafter_kv.data.commands.keys import SCAN_COUNT_MAX
+from rafter_kv.data.commands.scan_options import SCAN_COUNT_MAX
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import KeySpace

@@ -3,7 +3,7 @@ from collections.abc import Iterator
 import pytest
 import redis
 
-from rafter_kv.data.commands.keys import SCAN_COUNT_MAX
+from rafter_kv.data.commands.scan_options import SCAN_COUNT_MAX
 from rafter_kv.data.commands.scan_walks import ScanWalks
 from rafter_kv.server.dispatch.scanning import GROUPS_A_CALL_MAX
 from rafter_kv.slots import group_by_slot, slot_of

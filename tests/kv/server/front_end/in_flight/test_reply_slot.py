@@ -9,7 +9,6 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
     Gather,
     ReplySlot,
     combine_ok,
-    combine_one,
     combine_sum,
     joined_error,
 )
@@ -85,13 +84,6 @@ def test_a_read_may_be_sent_again_whatever_became_of_its_parts() -> None:
 
 def test_the_result_is_ok_if_all_parts_are() -> None:
     assert combine_ok(["+OK", "+OK"]) == "+OK"
-
-
-def test_the_choice_of_an_answer_is_weighted_by_its_number_of_keys() -> None:
-    answers: list[Result] = [[], [10, b"many"], [1, b"few"]]
-    chosen = [combine_one(answers) for _ in range(1000)]
-    assert chosen.count(b"few") < 300 < chosen.count(b"many")
-    assert combine_one([[], []]) is None
 
 
 def test_results_for_a_lost_connection_are_dropped() -> None:
