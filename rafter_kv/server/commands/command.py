@@ -14,6 +14,7 @@ from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import SYNTAX_ERROR
 from rafter_kv.server.commands.local_command import ANYTIME, REGISTRY, server_commands
 from rafter_kv.server.commands.long_handlers import incremental
+from rafter_kv.server.commands.modules import MODULES
 
 if TYPE_CHECKING:
     from rafter_kv.results import Result
@@ -199,7 +200,8 @@ def _list_names(_connection: ClientConnection, command: list[bytes]) -> Result:
         return SYNTAX_ERROR
     kind, value = command[3].upper(), command[4]
     if kind == b"MODULE":
-        return []
+        prefixes = tuple([each.prefix for each in MODULES if each.name.encode() == value])
+        return [_name(spec) for spec in specs if spec.name.startswith(prefixes)]
     if kind == b"ACLCAT":
         category = value.lower().decode("utf-8", "replace")
         return [_name(spec) for spec in specs if category in categories_of(spec)]

@@ -29,6 +29,7 @@ from rafter_kv.server.commands.local_command import (
     server_commands,
 )
 from rafter_kv.server.commands.long_handlers import ask_shards, incremental
+from rafter_kv.server.commands.modules import module_list
 from rafter_kv.server.commands.replication import refuse_timeout
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, EVERYTHING
 from rafter_kv.server.front_end.front_end import ALL_COMMANDS
@@ -147,7 +148,7 @@ def _hello(connection: ClientConnection, command: list[bytes]) -> Incremental[Re
         b"id": connection.client_id,
         b"mode": connection.front_end.limits.announced_mode.encode(),
         b"role": b"master",
-        b"modules": [],
+        b"modules": module_list(connection.front_end),
         **({b"availability_zone": zone.encode()} if zone else {}),
     }
 

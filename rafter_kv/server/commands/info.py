@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.compilation import is_compiled
 from rafter_kv.costs import Incremental, pages_of
-from rafter_kv.data.commands.declare import EVERY_SHARD, VARIES, VARIES_IN_ORDER
+from rafter_kv.data.commands.declare import EVERY_SHARD, VARIES
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import wrong_arity
 from rafter_kv.server.commands.local_command import ADMIN, ANYTIME, FAST, server_commands
 from rafter_kv.server.commands.long_handlers import incremental
+from rafter_kv.server.commands.modules import module_info
 from rafter_kv.server.front_end.discovery.topology import own_groups
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.version import RAFTER_VERSION, REDIS_VERSION
@@ -69,9 +70,11 @@ def info_text(
     is_all = not wanted.isdisjoint(_EVERYTHING)
     if len(command) == 1 or b"default" in wanted:
         wanted |= {*names.values()} - _ON_REQUEST
+    lines = {title: [*fields.items()] for title, fields in sections.items()}
+    lines["Modules"] = module_info(front_end)
     texts = [
-        f"# {title}\r\n" + "".join(f"{name}:{value}\r\n" for name, value in fields.items())
-        for title, fields in sections.items()
+        f"# {title}\r\n" + "".join(f"{name}:{value}\r\n" for name, value in fields)
+        for title, fields in lines.items()
         if is_all or names[title] in wanted
     ]
     return "\r\n".join(texts).encode("utf-8", "replace")
@@ -134,6 +137,7 @@ def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
         },
         "Replication": {"role": "master", "connected_slaves": 0},
         "CPU": _processor_seconds(),
+        "Modules": {},
         "Commandstats": {},
         "Errorstats": {},
         "Latencystats": {},
@@ -161,12 +165,6 @@ def _processor_seconds() -> dict[str, object]:
 def _time(_connection: ClientConnection, _command: list[bytes]) -> Result:
     seconds, microseconds = divmod(time.time_ns() // 1000, 1_000_000)
     return [b"%d" % seconds, b"%d" % microseconds]
-
-
-@local(b"MODULE|LIST", 2, ("admin", "noscript"), "4.0.0", "Returns the loaded modules: none.",
-       tips=VARIES_IN_ORDER)  # fmt: skip
-def _module_list(_connection: ClientConnection, _command: list[bytes]) -> Result:
-    return []
 
 
 @local(b"LOLWUT", -1, ("readonly", "fast"), "5.0.0", "Returns the version.")
@@ -227,10 +225,3 @@ def _monitor(connection: ClientConnection, _command: list[bytes]) -> Result:
     slot = connection.own_slot()
     watch = connection.front_end.clients.watch
     return watch.begin_monitor(connection, slot, connection.current_position)
-
-
-_MODULE_HELP: Final = (
-    "LIST",
-    "    Return a list of loaded modules. There are none.",
-)
-local.container(b"MODULE", "4.0.0", "module", _MODULE_HELP)

@@ -17,6 +17,7 @@ from rafter_kv.server.commands import (
     latency,
     memory,
     migrate,
+    modules,
     nodes,
     persistence,
     pubsub,
@@ -34,7 +35,7 @@ from rafter_kv.server.commands.local_command import REGISTRY, with_subcommands
 _MODULES: Final = (
     authentication, cluster, command, configuration, connection, full_sync, images, info, latency,
     memory, migrate, nodes, persistence, pubsub, replication, scripts, sentinel, slow_log, tracking,
-    transactions, user_changes, users, feeds,
+    transactions, user_changes, users, feeds, modules,
 )  # fmt: skip
 _SPECS: Final[list[CommandSpec]] = sorted(
     [*DATA_SPECS, *(spec for each in _MODULES for spec in each.local.specs)],

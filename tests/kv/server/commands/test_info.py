@@ -108,5 +108,5 @@ def test_lead_answers_once_the_node_leads_the_group(client: RawClient) -> None:
 
 
 def test_there_are_no_modules_and_lolwut_tells_the_version(client: RawClient) -> None:
-    assert client.command(b"MODULE", b"LIST") == b"*0\r\n"
+    assert b"$6\r\nReJSON\r\n$3\r\nver\r\n:20800\r\n" in client.command(b"MODULE", b"LIST")
     assert b"Redis ver. 7.4.0, rafter ver. " in client.command(b"LOLWUT", b"VERSION", b"5")
