@@ -5,7 +5,7 @@ from typing import Final
 
 from rafter_core.features import JSON_LEVEL
 from rafter_kv.costs import Incremental
-from rafter_kv.data.command_spec import Access, Trait
+from rafter_kv.data.command_spec import Access, Routing, Trait
 from rafter_kv.data.commands.declare import READ
 from rafter_kv.data.commands.json_access import (
     PER_DOCUMENT,
@@ -127,7 +127,7 @@ def _write(nodes: list[Node], is_legacy: bool, output: Output) -> Incremental[No
 
 @command(b"JSON.MGET", -3, READ, "8.0.0", "Returns the JSON values at a path in several keys.",
          "O(N) where N is the size of the documents.", positions=(1, -2, 1),
-         multiplies=_ends_with_wildcards)  # fmt: skip
+         routing=Routing.SPLIT_ARRAY, multiplies=_ends_with_wildcards)  # fmt: skip
 @incremental
 def json_mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.MGET key [key ...] path. Keys of other types are returned as nil."""

@@ -28,7 +28,7 @@ from rafter_core.sessions.session import BatchStatus, Session, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE, slice_end
 from rafter_core.state_machine import Update
 from rafter_kv.costs import Incremental
-from rafter_kv.data.command_spec import Operation, Routing, Trait
+from rafter_kv.data.command_spec import Operation, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.data.commands.newer_payloads import RESTORING
@@ -99,9 +99,9 @@ _SHORT_BYTES: Final = 1024
 _BOUNDED: Final = names_with(Trait.DROPPABLE_REPLY) | {
     name
     for name, spec in DATA_COMMANDS.items()
-    if not spec.is_write and spec.division is None and spec.routing is not Routing.SPLIT_ARRAY
+    if not spec.is_write and spec.division is None and name != b"MGET"
 }
-"""Excludes pops, whose reply is the only copy, and reads with one value per argument."""
+"""Excludes pops, whose reply is the only copy, and reads with one stored value per argument."""
 
 STORED_BYTES_MAX: Final = 2 << 30
 """Part of the state machine. The command that crosses it still runs."""
