@@ -18,7 +18,7 @@ from contextlib import closing, contextmanager
 from fnmatch import fnmatchcase
 
 from bench.compare.members import directory_of
-from bench.costs.data import KINDS, SIZELESS
+from bench.costs.data import KINDS, ONLY_IN_RAFTER, SIZELESS
 from bench.costs.matrix import RATIO_MAX, REPETITIONS, Cell, Matrix, Server
 from bench.costs.samples import SAMPLES, Sample, Work
 from bench.pages import add_update_option, machine, markdown, publish
@@ -66,9 +66,12 @@ def main() -> None:
                     cells += matrix.cells(possible, size)
             if not options.no_growth and kind not in SIZELESS:
                 growing += too_fast_growing(matrix, samples)
+    alone = [cell for cell in cells if cell.sample.kind in ONLY_IN_RAFTER]
+    cells = [cell for cell in cells if cell.sample.kind not in ONLY_IN_RAFTER]
     cells.sort(key=lambda cell: cell.ratio, reverse=True)
     print(markdown(COLUMNS, map(_row, cells[: options.rows])))
-    publish({"costs": summary(cells)}, options.update)
+    tables = {"costs": summary(cells) if cells else "", "document-costs": by_size(alone)}
+    publish({name: table for name, table in tables.items() if table}, options.update)
     failing = [" ".join(_row(cell)) + " times Redis" for cell in cells if cell.is_too_slow]
     print(*failing, *growing, sep="\n")
     sys.exit(1 if growing or failing else 0)
@@ -116,6 +119,18 @@ def too_fast_growing(matrix: Matrix, samples: list[Sample]) -> Iterator[str]:
                 f"{_title(one.sample)} grows too fast: {one.rafter:.1f} µs at {one.size:,} "
                 f"members, {other.rafter:.1f} µs at {other.size:,}"
             )
+
+
+def by_size(cells: list[Cell]) -> str:
+    """Return the CPU times of plain commands on a hot key, with a column for each size."""
+    rows: dict[Sample, list[str]] = {}
+    for cell in cells:
+        if cell.access == "hot":
+            title = cell.sample.lines[0].replace("{{", "{").replace("}}", "}")
+            rows.setdefault(cell.sample, [f"`{title}`"]).append(f"{cell.rafter:,.0f}")
+    sizes = [f"{size:,}" for size in dict.fromkeys(cell.size for cell in cells)]
+    note = f"Microseconds by the number of fields. {machine()}."
+    return markdown(("command", *sizes), rows.values(), note) if rows else ""
 
 
 def summary(cells: list[Cell]) -> str:

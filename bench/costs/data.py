@@ -37,6 +37,11 @@ def _stream(size: int, has_group: bool = True) -> Iterator[str]:
         yield "XREADGROUP GROUP group reader STREAMS {k} >"
 
 
+def _document(size: int) -> Iterator[str]:
+    fields = ",".join(f'"member:{number:06}":{number}' for number in range(size))
+    yield f'JSON.SET {{k}} $ {{{fields},"on":true,"text":"a","list":[1,2,3]}}'
+
+
 KINDS: dict[str, Callable[[int], Iterator[str]]] = {
     "string": lambda size: iter([f"SET {{k}} {'abcdefghij' * size}"]),
     "word": lambda _: iter(["SET {k} 1000"]),
@@ -52,12 +57,15 @@ KINDS: dict[str, Callable[[int], Iterator[str]]] = {
     "stream": _stream,
     "moving stream": _stream,
     "capped stream": lambda size: _stream(size, has_group=False),
+    "document": _document,
     "keys": lambda size: _members("MSET", "{m} {n}", size),
     "server": lambda _: iter([]),
 }
 """The commands that create the value `{k}` of a size: its members, or tens of bytes."""
 SIZELESS = ("word", "server")
 KEYLESS = ("keys", "server")
+ONLY_IN_RAFTER = ("document",)
+"""The Redis of `make servers` has no JSON module."""
 
 
 class Placeholders:

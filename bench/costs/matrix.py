@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import math
 import socket
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 import hiredis
 
-from bench.costs.data import KEYLESS, KINDS, Command, Placeholders, words
+from bench.costs.data import KEYLESS, KINDS, ONLY_IN_RAFTER, Command, Placeholders, words
 from bench.costs.samples import IN_REDIS, PREPARATION, REFUSED, Sample, Work
 from bench.transactions import cpu_time
 from rafter_kv.client.connection import pack_command
@@ -100,7 +101,7 @@ class Server:
 
 
 class Cell(NamedTuple):
-    """The CPU time of one command, in microseconds."""
+    """The CPU time of one command, in microseconds. `redis` is NaN if Redis lacks it."""
 
     sample: Sample
     size: int
@@ -142,7 +143,7 @@ class Matrix:
         is_hot = is_plain or kind in KEYLESS
         members = self._members // (_STREAM_SHARE if kind.endswith("stream") else 1)
         key_count = 2 if is_hot else min(max(2, members // size), KEYS_MAX)
-        for server in self._servers:
+        for server in self._servers_of(kind):
             server.fill(kind, size, key_count)
         values = Placeholders(size, key_count)
         for sample in samples:
@@ -154,10 +155,15 @@ class Matrix:
                         cell = self._measure(cell, values, more) if cell.is_too_slow else cell
                     yield cell
 
+    def _servers_of(self, kind: str) -> tuple[Server, ...]:
+        return self._servers[:1] if kind in ONLY_IN_RAFTER else self._servers
+
     def _measure(self, cell: Cell, values: Placeholders, repetitions: int) -> Cell:
+        servers = self._servers_of(cell.sample.kind)
+
         def spend(count: int) -> list[float]:
             calls = [values.next(cell.is_scattered) for _ in range(count)]
-            return [each.seconds(cell.sample, calls, cell.is_script) for each in self._servers]
+            return [each.seconds(cell.sample, calls, cell.is_script) for each in servers]
 
         length = len(cell.sample.lines)
         count = PIPELINE // length
@@ -169,11 +175,11 @@ class Matrix:
         else:
             spend(count // 4)  # a hot key is unpacked
             rounds = [spend(count)]
-        while len(rounds) < repetitions or sum(own for own, _ in rounds) < self._seconds:
+        while len(rounds) < repetitions or sum(each[0] for each in rounds) < self._seconds:
             rounds.append(spend(count))
-        while not any(other for _, other in rounds):  # the kernel has not yet counted a short run
+        while not any(each[-1] for each in rounds):  # the kernel has not yet counted a short run
             rounds.append(spend(count))
-        own, other = (
+        own, *other = (
             sum(each) * 1e6 / (len(each) * count * length) for each in zip(*rounds, strict=True)
         )
-        return cell._replace(rafter=own, redis=other)
+        return cell._replace(rafter=own, redis=other[0] if other else math.nan)
