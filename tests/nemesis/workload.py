@@ -241,6 +241,29 @@ def _spread(generator: random.Random, name: bytes, value: bytes) -> Step:
     return Step("write", (parts[place], value), (b"SET", keys[place], value), replies.ok)
 
 
+def _json_spread(generator: random.Random, name: bytes, value: bytes) -> Step:
+    """Write or read documents in all keys: directly, in a transaction or in a script."""
+    keys, parts = keys_of("json_spread", name.decode()), _parts_of(name.decode())
+    text = b'{"value":"%b"}' % value
+    write = (b"JSON.MSET", *[word for key in keys for word in (key, b"$", text)])
+    step, chance = reading("json_spread", name.decode()), generator.random()
+    if chance < 0.1:  # a write whose last triple fails leaves only the read
+        failing = (*write, name + b".absent", b"$.value", b"1")
+        return _together(
+            step.kind, step.arguments, [failing, step.words], replies.last(step.result_of)
+        )
+    if chance < 0.6:
+        step = Step("write_many", (tuple((part, text) for part in parts),), write, replies.ok)
+    chance = generator.random()
+    if chance < 0.2:
+        declared = keys[: generator.randint(0, len(keys))]
+        script = (b"EVAL", RUN_UNDECLARED, b"%d" % len(declared), *declared)
+        return step._replace(words=(*script, *step.words))
+    if chance < 0.4:
+        return _together(step.kind, step.arguments, [step.words], replies.last(step.result_of))
+    return step
+
+
 def _mirror(generator: random.Random, name: bytes, value: bytes) -> Step:
     """Append to all keys: they are always equal."""
     chance = generator.random()
@@ -363,6 +386,7 @@ SORTS: dict[str, Callable[[random.Random, bytes, bytes], Step]] = {
     "set": _set,
     "hash": _hash,
     "spread": _spread,
+    "json_spread": _json_spread,
     "mirror": _mirror,
     "ledger": _ledger,
     "tally": _tally,
@@ -375,7 +399,7 @@ LEASES = ("lease", "lease_field")
 """Objects that expire, so that two copies or two final reads may differ."""
 SUMS = ("sum", "tagged_sum")
 """Objects for scripts: with keys in any groups, and with keys under one hash tag."""
-OF_SEVERAL_GROUPS = ("spread", "mirror", "ledger", "tally")
+OF_SEVERAL_GROUPS = ("spread", "json_spread", "mirror", "ledger", "tally")
 CROSS_GROUP = (*OF_SEVERAL_GROUPS, "sum")
 
 
@@ -398,6 +422,9 @@ def keys_of(sort: str, name: str) -> list[bytes]:
 def reading(sort: str, name: str) -> Step:
     """Return the operation that reads a whole object."""
     keys = keys_of(sort, name)
+    if sort == "json_spread":
+        read = (b"JSON.MGET", *keys, b".")
+        return Step("read_many", (_parts_of(name),), read, replies.so_many_values(len(keys)))
     if sort in (*OF_SEVERAL_GROUPS, *SUMS):
         return _read_together(sort, name)
     if sort == "batch":

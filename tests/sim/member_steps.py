@@ -1,4 +1,4 @@
-"""Simulated client operations on lists, sets and hashes.
+"""Simulated client operations on lists, sets, hashes and JSON documents.
 
 Further commands of all types have unchecked replies. They exercise the comparison of replicas and
 snapshots.
@@ -58,6 +58,23 @@ def read_hash(key: str, name: bytes) -> Intent:
     return Intent(key, "read", (), (b"HGET", name, key.encode()))
 
 
+def document_step(draw: random.Random, key: str, name: bytes, value: bytes) -> Intent:
+    """Use a document as a register."""
+    luck, text = draw.random(), b'{"value":"%b"}' % value
+    if luck < 0.4:
+        return read_document(key, name)
+    if luck < 0.8:
+        command = draw.choice((b"JSON.SET", b"JSON.MSET", b"JSON.MERGE"))
+        return Intent(key, "write", (text,), (command, name, b"$", text))
+    if luck < 0.9:
+        return Intent(key, "set_if_absent", (text,), (b"JSON.SET", name, b"$", text, b"NX"))
+    return Intent(key, "delete", (), (b"JSON.DEL", name))
+
+
+def read_document(key: str, name: bytes) -> Intent:
+    return Intent(key, "read", (), (b"JSON.GET", name))
+
+
 # ---- commands whose answers nobody judges --------------------------------------------------------
 
 
@@ -67,6 +84,25 @@ def _values(draw: random.Random, value: bytes) -> list[bytes]:
 
 def _scored(draw: random.Random, value: bytes) -> list[bytes]:
     return [word for each in _values(draw, value) for word in (b"%d" % draw.randint(0, 99), each)]
+
+
+_DOCUMENT = b'{"n":1,"x":0.1,"on":true,"text":"","list":[],"inner":{"n":2,"list":[3]}}'
+_DOCUMENT_CHANGES = (
+    b"JSON.NUMINCRBY $..n 3", b"JSON.NUMMULTBY $.x 1.1", b"JSON.TOGGLE $.on",
+    b'JSON.STRAPPEND $.text "ab"', b"JSON.ARRAPPEND $..list 1.5 {}", b"JSON.ARRPOP $..list",
+    b"JSON.ARRINSERT $..list 0 null", b"JSON.ARRTRIM $..list 1 9", b"JSON.CLEAR $.inner.*",
+    b"JSON.DEL $.list[?(@>1)]", b'JSON.MERGE $.inner {"n":null,"m":1e-7}', b"JSON.SET $.inner.n 0",
+)  # fmt: skip
+
+
+def _document_change(draw: random.Random, tag: bytes, _value: bytes) -> list[bytes]:
+    """Change a document by a path, in a script that first creates it if necessary."""
+    name, *arguments = draw.choice(_DOCUMENT_CHANGES).split()
+    source = (
+        b"redis.call('JSON.SET', KEYS[1], '$', ARGV[1], 'NX') "
+        b"return redis.call(ARGV[2], KEYS[1], unpack(ARGV, 3))"
+    )
+    return [b"EVAL", source, b"1", tag + b"j", _DOCUMENT, name, *arguments]
 
 
 UNJUDGED: tuple[Callable[[random.Random, bytes, bytes], list[bytes]], ...] = (
@@ -87,10 +123,12 @@ UNJUDGED: tuple[Callable[[random.Random, bytes, bytes], list[bytes]], ...] = (
     lambda draw, tag, value: [b"XADD", tag + b"x", b"MAXLEN", b"20", b"*", b"field", value],
     lambda draw, tag, value: [b"SETBIT", tag + b"b", b"%d" % draw.randint(0, 999), b"1"],
     lambda draw, tag, value: [b"PFADD", tag + b"p", value],
-    lambda draw, tag, value: [b"COPY", tag + draw.choice(b"lshzx").to_bytes(), tag + b"c",
+    _document_change,
+    _document_change,
+    lambda draw, tag, value: [b"COPY", tag + draw.choice(b"lshzxj").to_bytes(), tag + b"c",
                               b"REPLACE"],
     lambda draw, tag, value: [b"PEXPIRE", tag + b"c", b"%d" % draw.randint(1, 2000)],
-    lambda draw, tag, value: [b"DEL", tag + draw.choice(b"lmsthzxc").to_bytes()],
+    lambda draw, tag, value: [b"DEL", tag + draw.choice(b"lmsthzxjc").to_bytes()],
 )  # fmt: skip
 """Each makes a command of a tag in braces and a value that nobody else writes."""
 

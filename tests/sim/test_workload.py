@@ -43,7 +43,7 @@ def test_values_are_unique_and_keys_are_left_in_time() -> None:
         key for key, kind, _ in intents if kind is not None and not key.startswith("pool")
     )
     assert max(per_key.values()) <= OPERATIONS_PER_KEY_MAX
-    values = [command[2] for _, kind, command in intents if kind in ("write", "push", "put")]
+    values = [command[-1] for _, kind, command in intents if kind in ("write", "push", "put")]
     assert len(values) == len(set(values))
 
 
@@ -74,6 +74,6 @@ def test_every_key_is_read_back_and_every_group_probed() -> None:
 
 def test_a_mismatched_echo_is_reported() -> None:
     workload = Workload(random.Random(1), GROUPS, 16)
-    echo = next(each for each in iter(lambda: workload.next(1), None) if each.kind is None)
+    echo = next(each for each in iter(lambda: workload.next(1), None) if each.command[0] == b"ECHO")
     assert not echo.problem(echo.command[1])
     assert "out of order" in echo.problem(b"another")

@@ -1,8 +1,8 @@
 """Clients of a simulation that run transactions over several groups: those of the nemesis.
 
 They transfer between accounts, append to mirrored strings, count under WATCH, and set keys by MSET,
-COPY and scripts (`tests/nemesis/workload.py`). Others renew and observe a lease that expires,
-or use the keys and the stream of a change feed (`tests/nemesis/feed_audit.py`).
+JSON.MSET, COPY and scripts (`tests/nemesis/workload.py`). Others renew and observe a lease that
+expires, or use the keys and the stream of a change feed (`tests/nemesis/feed_audit.py`).
 """
 
 from __future__ import annotations

@@ -13,16 +13,18 @@ from tests.sim.scripts import SCRIPTS_SHARE, as_script
 OPERATIONS_PER_KEY_MAX = 200
 OLD_KINDS = ("register", "register", "register", "counter", "list", "batch")
 """What nodes of feature level 0 have. So often is each drawn."""
-KINDS = (*OLD_KINDS, "queue", "set", "hash", "pool", "others")
+KINDS = (*OLD_KINDS, "queue", "set", "hash", "document", "pool", "others")
 STEPS: dict[str, Callable[[random.Random, str, bytes, bytes], Intent]] = {
     "queue": member_steps.queue_step,
     "set": member_steps.set_step,
     "hash": member_steps.hash_step,
+    "document": member_steps.document_step,
 }
 READS: dict[str, Callable[[str, bytes], Intent]] = {
     "queue": member_steps.read_queue,
     "set": member_steps.read_set,
     "hash": member_steps.read_hash,
+    "document": member_steps.read_document,
 }
 KEY_CONCURRENCY = 16
 READERS = 3
