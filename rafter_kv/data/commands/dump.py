@@ -46,6 +46,7 @@ from rafter_kv.data.state.table.hashing import bucket_of
 from rafter_kv.data.state.unpacked_keys import TINY_BYTES
 from rafter_kv.data.types.streams import plain_parts_of_stream
 from rafter_kv.data.values.collection import Value
+from rafter_kv.data.values.document import Document
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.long_string import LONG_BYTES
 from rafter_kv.data.values.packed_array import OF_TABLE, PACKED_BYTES_MAX, as_dense, encode
@@ -168,7 +169,7 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
         return _BAD_DATA
     # Only decompression is bound by the setting: a longer string may be moving between groups.
     limit = max(write_limit(keyspace), min(len(payload), existing_limit(keyspace)))
-    if isinstance(value, bytes) and len(value) > limit:
+    if isinstance(value, (bytes, Document)) and len(value) > limit:
         return STRING_TOO_LONG
     if deadline_ms and deadline_ms <= now_ms:
         keyspace.remove(key)

@@ -10,12 +10,13 @@ from typing import Final, cast
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.expiring_hashes import redis_fields, redis_head, valkey_fields
 from rafter_kv.data.rdb.file_reader import Entry
+from rafter_kv.data.rdb.modules import DOCUMENT_END, document_head
 from rafter_kv.data.rdb.primitives import read_length, write_length
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.spool import Spool, spooled
 from rafter_kv.data.rdb.stream_writer import write_stream
 from rafter_kv.data.rdb.types import REDIS_7_0, VALKEY_9, Record, ValueType
-from rafter_kv.data.rdb.values import HashData, StreamData, Value, before_redis_8
+from rafter_kv.data.rdb.values import HashData, JsonData, StreamData, Value, before_redis_8
 from rafter_kv.data.types.registry import write_value
 from rafter_kv.results import finish
 
@@ -66,6 +67,8 @@ class RdbWriter:
                 self._add_hash(entry.key, cast("Iterator[HashData]", parts), spool)
             elif isinstance(first, StreamData):
                 self._add_stream(entry.key, cast("Iterator[StreamData]", parts), spool)
+            elif isinstance(first, JsonData):
+                self._add_document(entry.key, cast("Iterator[JsonData]", parts), spool)
             else:
                 self._add_members(entry.key, parts, spool)
 
@@ -84,6 +87,15 @@ class RdbWriter:
             spool.append(b"".join(chunks))
         self._begin(kind, key, write_length(count))
         for chunk in spool:
+            self._put(chunk)
+
+    def _add_document(self, key: bytes, parts: Iterator[JsonData], spool: Spool) -> None:
+        size_bytes = 0
+        for part in parts:
+            size_bytes += len(part.text)
+            spool.append(part.text)
+        self._begin(ValueType.MODULE, key, document_head(size_bytes))
+        for chunk in chain(spool, [DOCUMENT_END]):
             self._put(chunk)
 
     def _add_stream(self, key: bytes, parts: Iterator[StreamData], spool: Spool) -> None:

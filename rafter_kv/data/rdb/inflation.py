@@ -48,6 +48,8 @@ _ITEM_BYTES_MAX: Final = 200
 _VALUE_BYTES_MAX: Final = 2000
 _GROUP_GROWTH_MAX: Final = 320
 """The most memory that a byte of a stream's groups and consumers turns into."""
+_NUMBER_GROWTH_MAX: Final = 5
+"""In a JSON document, 1e15 becomes 1000000000000000.0."""
 _ENTRY_ITEMS_MIN: Final = 5
 _BYTES_PER_STEP: Final = 256
 
@@ -92,6 +94,9 @@ class Inflation:
                     self._skip_node(kind)
                 if kind in _STREAMS:
                     self._overhead_bytes += _GROUP_GROWTH_MAX * (len(self._payload) - source.offset)
+            elif kind == ValueType.MODULE:
+                self._skip_member("lls")  # an ID, a tag and the text of a document
+                self._overhead_bytes += _NUMBER_GROWTH_MAX * self.size_bytes
             elif kind in BY_RDB_TYPE:  # without a layout here, assume the worst
                 self._overhead_bytes += _ITEM_BYTES_MAX * len(self._payload)
                 return

@@ -47,8 +47,9 @@ def read_module_id(source: Source) -> tuple[str, int]:
 
 
 DOCUMENT_ID: Final = module_id(JSON_TYPE, TEXT_ENCODING)
-_DOCUMENT_HEAD: Final = bytes((ValueType.MODULE,)) + DOCUMENT_ID
-_DOCUMENT_NAME: Final = int.from_bytes(_DOCUMENT_HEAD) >> _ENCODING_BITS
+DOCUMENT_END: Final = write_length(_END)
+_PAYLOAD_START: Final = bytes((ValueType.MODULE,)) + DOCUMENT_ID
+_DOCUMENT_NAME: Final = int.from_bytes(_PAYLOAD_START) >> _ENCODING_BITS
 
 
 def skip_module_data(source: Source) -> None:
@@ -67,10 +68,14 @@ def skip_module_data(source: Source) -> None:
                 raise RdbError(f"data of a module have the unknown form {form}")
 
 
+def document_head(size_bytes: int) -> bytes:
+    """Return what precedes a text of this length. DOCUMENT_END follows it."""
+    return DOCUMENT_ID + write_length(_STRING) + write_length(size_bytes)
+
+
 def write_document(text: bytes) -> list[bytes]:
     """Return the chunks of a value of the RDB type MODULE."""
-    head = DOCUMENT_ID + write_length(_STRING) + write_length(len(text))
-    return [head, text, write_length(_END)]
+    return [document_head(len(text)), text, DOCUMENT_END]
 
 
 def read_document(source: Source) -> bytes:
@@ -90,10 +95,10 @@ def read_document(source: Source) -> bytes:
 
 def is_document(payload: bytes) -> bool:
     """Return whether a payload of DUMP claims to be a JSON document, in any encoding."""
-    head = payload[: len(_DOCUMENT_HEAD)]
+    head = payload[: len(_PAYLOAD_START)]
     return int.from_bytes(head) >> _ENCODING_BITS == _DOCUMENT_NAME
 
 
 def is_binary_document(payload: bytes) -> bool:
     """Return whether a payload of DUMP is a JSON document in an encoding that is not read."""
-    return is_document(payload) and not payload.startswith(_DOCUMENT_HEAD)
+    return is_document(payload) and not payload.startswith(_PAYLOAD_START)

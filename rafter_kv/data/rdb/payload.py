@@ -12,14 +12,14 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.errors import FooterError, RdbError
 from rafter_kv.data.rdb.expiring_hashes import redis_fields, redis_head
-from rafter_kv.data.rdb.modules import is_document, write_document
+from rafter_kv.data.rdb.modules import DOCUMENT_END, document_head, is_document
 from rafter_kv.data.rdb.packed import unpack_listpack
 from rafter_kv.data.rdb.primitives import read_count, read_string, write_length
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.stream_writer import write_stream
 from rafter_kv.data.rdb.types import REDIS_7_2, REDIS_7_4, REDIS_NEWEST, VALKEY_9, ValueType
 from rafter_kv.data.rdb.value_reader import check_dialect, read_value, unread_kind
-from rafter_kv.data.rdb.values import HashData, StreamData, Value
+from rafter_kv.data.rdb.values import HashData, JsonData, StreamData, Value
 from rafter_kv.data.types.registry import BY_RDB_TYPE, is_empty, write_value
 from rafter_kv.results import joining
 
@@ -83,15 +83,7 @@ def dump(value: Value) -> bytes:
     The state of XADD IDMP needs 8.6, and entries that XNACK has released need 8.8. A JSON
     document needs RedisJSON 2 or Valkey's JSON module.
     """
-    return _payload(*write_value(value))
-
-
-def dump_document(text: bytes) -> bytes:
-    """Return the payload of a JSON document, without checking its text."""
-    return _payload(ValueType.MODULE, write_document(text))
-
-
-def _payload(kind: int, chunks: list[bytes]) -> bytes:
+    kind, chunks = write_value(value)
     version = _VERSIONS.get(kind, REDIS_NEWEST)
     payload = b"".join([bytes((kind,)), *chunks, version.to_bytes(2, "little")])
     return payload + crc64(payload).to_bytes(8, "little")
@@ -102,8 +94,8 @@ def dump_in_slices(
 ) -> Generator[int, None, bytes]:
     """Like `dump`, for a value in chunks. Streams are not supported.
 
-    `count` is the number of its members, or of the bytes of a string. For a hash with expiring
-    fields, `earliest_ms` is the earliest of their deadlines.
+    `count` is the number of its members, or of the bytes of a string or document. For a hash with
+    expiring fields, `earliest_ms` is the earliest of their deadlines.
     """
     chunks: list[bytes] = []
     checksum = kind = 0
@@ -111,6 +103,8 @@ def dump_in_slices(
         if earliest_ms and isinstance(part, HashData):
             kind, head = ValueType.EXPIRING_HASH, redis_head(count, earliest_ms)
             strings = [redis_fields(part, earliest_ms)]
+        elif isinstance(part, JsonData):
+            kind, head, strings = ValueType.MODULE, document_head(count), [part.text]
         else:
             kind, (_, *strings) = write_value(part)
             head = write_length(count)
@@ -122,8 +116,9 @@ def dump_in_slices(
             for view in views_of(chunk):
                 checksum = crc64(view, checksum)
                 yield STEPS_PER_SLICE
-    version = _VERSIONS.get(kind, REDIS_NEWEST).to_bytes(2, "little")
-    chunks += (version, crc64(version, checksum).to_bytes(8, "little"))
+    end = DOCUMENT_END if kind == ValueType.MODULE else b""
+    end += _VERSIONS.get(kind, REDIS_NEWEST).to_bytes(2, "little")
+    chunks += (end, crc64(end, checksum).to_bytes(8, "little"))
     return (yield from joining(chunks))
 
 

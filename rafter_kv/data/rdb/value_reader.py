@@ -46,7 +46,6 @@ def unread_kind(kind: int) -> str:
 
 _UNREAD_KINDS: Final = {
     6: "values of modules from before Redis 4",
-    7: "values of modules",
     22: "hashes with expiring fields, of a pre-release of Redis 7.4,",
     23: "hashes with expiring fields, of a pre-release of Redis 7.4,",
     28: "arrays of Redis 8.8",

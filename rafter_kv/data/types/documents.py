@@ -7,14 +7,14 @@ from rafter_core.features import JSON_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.json.parser import canonical
 from rafter_kv.data.rdb.errors import RdbError
-from rafter_kv.data.rdb.primitives import read_string, write_length
+from rafter_kv.data.rdb.modules import read_document, write_document
 from rafter_kv.data.rdb.source import Source
+from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.values import JsonData
 from rafter_kv.data.types.data_type import Command, DataType
 from rafter_kv.data.values.document import DOCUMENT_KIND, Document
-from rafter_kv.results import CommandError, joining
+from rafter_kv.results import CommandError, finish, joining
 
-_RDB_TYPE: Final = 101
 _BYTES_MAX: Final = 512 << 20
 
 
@@ -36,7 +36,7 @@ def _build(parts: Iterator[JsonData]) -> Incremental[Document]:
 
 
 def _load(_kind: int, source: Source, _part_bytes: int) -> Iterator[JsonData]:
-    yield JsonData(read_string(source))
+    yield JsonData(read_document(source))
 
 
 def _rebuild(key: bytes, parts: Iterator[JsonData]) -> Iterator[Command]:
@@ -53,10 +53,10 @@ JSON: Final[DataType[Document, JsonData]] = DataType(
     whole=lambda value: JsonData(value.ready_text or b"".join(value.blocks())),
     parts=lambda value: map(JsonData, value.blocks()),
     build=_build,
-    rdb_types=(_RDB_TYPE,),
-    dump=lambda part: (_RDB_TYPE, [write_length(len(part.text)), part.text]),
+    rdb_types=(ValueType.MODULE,),
+    dump=lambda part: (ValueType.MODULE, write_document(part.text)),
     load=_load,
     rebuild=_rebuild, length_command=b"JSON.DEBUG MEMORY", length=lambda part: len(part.text),
     strings=lambda part: [part.text],
-    content=lambda parts, _: [_text(parts)],
+    content=lambda parts, _: enumerate(finish(_build(parts)).blocks()),
 )  # fmt: skip

@@ -61,7 +61,7 @@ def _fault(data_type: DataType[Any, Any]) -> str:
     if data_type.event_class not in _EVENT_CLASSES:
         return 'no setting enables its class of events; use "d"'
     for rdb_type in data_type.rdb_types:
-        is_skipped = rdb_type in (ValueType.MODULE, ValueType.ARRAY)
+        is_skipped = rdb_type == ValueType.ARRAY
         if rdb_type in BY_RDB_TYPE or is_skipped or not 0 <= rdb_type < Record.SLOT:
             return f"the RDB type {rdb_type} is not free"
     for code, stored in data_type.classes.items():

@@ -18,6 +18,7 @@ from rafter_kv.data.rdb.file_reader import (
     NAMED_KEYS_MAX,
     Entry,
 )
+from rafter_kv.data.rdb.values import JsonData
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
@@ -65,7 +66,7 @@ def refusal_of(entry: Entry, database: int) -> str:
 
 
 def _longest_text(entry: Entry, database: int) -> int:
-    """Return the length of a string, or of the longest member of a collection."""
+    """Return the length of a string or document, or of the longest member of a collection."""
     if database >= DATABASES:
         raise RdbError(
             f"it has keys in database {database}, and rafter has 0 to {DATABASES - 1}; "
@@ -73,7 +74,7 @@ def _longest_text(entry: Entry, database: int) -> int:
         )
     strings = BY_CLASS[type(entry.value)].strings
     lengths = (max(map(len, strings(part)), default=0) for part in chain([entry.value], entry.more))
-    return sum(lengths) if isinstance(entry.value, bytes) else max(lengths)
+    return sum(lengths) if isinstance(entry.value, bytes | JsonData) else max(lengths)
 
 
 def name_omissions(dump: Dump) -> None:

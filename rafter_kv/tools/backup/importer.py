@@ -267,7 +267,10 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
         for some in [parts] if is_one_sequence else (iter([part]) for part in parts):
             execute(client, (for_key(name, each) for each in commands_of(name, some)))
         length = call(*data_type.length_command.split(), name, read_only=True)
-        if isinstance(length, int) and length < expected:
+        # A document is written at once, and may be stored as a shorter text.
+        if isinstance(length, int) and length < (
+            1 if isinstance(entry.value, JsonData) else expected
+        ):
             raise ServerError("ERR the value was evicted while it was written; raise maxmemory")
         if entry.expires_ms is not None:
             call(b"PEXPIREAT", name, entry.expires_ms)

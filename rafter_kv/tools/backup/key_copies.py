@@ -10,7 +10,8 @@ import msgspec
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError, Unavailable
 from rafter_kv.data.rdb.modules import is_binary_document
-from rafter_kv.data.rdb.payload import dump_document, load
+from rafter_kv.data.rdb.payload import dump, load
+from rafter_kv.data.rdb.values import JsonData
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.tools.backup.all_groups import milliseconds
 from rafter_kv.tools.backup.exact_writer import checked, patiently
@@ -86,7 +87,7 @@ def _read_at_once(
     copies = _copies(replies[2:], milliseconds(*replies[1]) if expiry == b"PTTL" else 0)
     for at, copy in enumerate(copies):
         if copy.payload is not None and keys[at] in documents:
-            copies[at] = Copy(dump_document(copy.payload), copy.expires_ms)
+            copies[at] = Copy(dump(JsonData(copy.payload)), copy.expires_ms)
     return fields[b"master_replid"], int(fields[b"master_repl_offset"]), copies
 
 

@@ -93,7 +93,8 @@ def test_a_truncated_transaction_is_dropped_and_named(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (written("JSON.SET k $ 1; EVAL x 0"), "EVAL, JSON.SET"),
+        (written("TS.ADD k 1 1; EVAL x 0"), "EVAL, TS.ADD"),
+        (written("FT.DROPINDEX index DD"), "FT.DROPINDEX"),
         (written("SET k x; INCR k"), "INCR .* not an integer"),
         (written("SELECT 16"), "above 15"),
         (written("SET k x").replace(b"$1", b"?1"), "damaged before byte"),

@@ -1,6 +1,6 @@
 import pytest
 
-from rafter_kv.tools.backup.propagated import spec_of, translated
+from rafter_kv.tools.backup.propagated import drops_documents, is_about_indexes, spec_of, translated
 
 
 @pytest.mark.parametrize(
@@ -29,3 +29,24 @@ def test_only_executable_commands_have_a_declaration() -> None:
     assert spec_of(b"XGROUP create s g 0".split()) is not None
     assert spec_of([b"SET", b"k"]) is None
     assert spec_of([b"JSON.SET", b"k"]) is None
+
+
+@pytest.mark.parametrize(
+    ("line", "drops"),
+    [
+        ("FT._CREATEIFNX i SCHEMA DD TAG", False),
+        ("_FT.ALIASADD a i", False),
+        ("FT._DROPINDEXIFX i", False),
+        ("FT._DROPINDEXIFX i _FORCEKEEPDOCS", False),
+        ("FT.DROP i keepdocs", False),
+        ("FT._DROPIFX i", True),
+        ("FT.DROPINDEX i dd", True),
+    ],
+)
+def test_only_some_commands_about_indexes_delete_keys(line: str, drops: bool) -> None:
+    command = line.encode().split()
+    assert (is_about_indexes(command), drops_documents(command)) == (True, drops)
+
+
+def test_a_search_command_that_writes_a_key_is_not_about_indexes() -> None:
+    assert not is_about_indexes([b"FT.SUGADD", b"key", b"word", b"1"])
