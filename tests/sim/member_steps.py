@@ -95,14 +95,16 @@ _DOCUMENT_CHANGES = (
 )  # fmt: skip
 
 
-def _document_change(draw: random.Random, tag: bytes, _value: bytes) -> list[bytes]:
+def document_script(draw: random.Random, tag: bytes) -> Intent:
     """Change a document by a path, in a script that first creates it if necessary."""
     name, *arguments = draw.choice(_DOCUMENT_CHANGES).split()
     source = (
         b"redis.call('JSON.SET', KEYS[1], '$', ARGV[1], 'NX') "
         b"return redis.call(ARGV[2], KEYS[1], unpack(ARGV, 3))"
     )
-    return [b"EVAL", source, b"1", tag + b"j", _DOCUMENT, name, *arguments]
+    return Intent(
+        "", None, (), (b"EVAL", source, b"1", b"{%b}j" % tag, _DOCUMENT, name, *arguments)
+    )
 
 
 UNJUDGED: tuple[Callable[[random.Random, bytes, bytes], list[bytes]], ...] = (
@@ -123,8 +125,8 @@ UNJUDGED: tuple[Callable[[random.Random, bytes, bytes], list[bytes]], ...] = (
     lambda draw, tag, value: [b"XADD", tag + b"x", b"MAXLEN", b"20", b"*", b"field", value],
     lambda draw, tag, value: [b"SETBIT", tag + b"b", b"%d" % draw.randint(0, 999), b"1"],
     lambda draw, tag, value: [b"PFADD", tag + b"p", value],
-    _document_change,
-    _document_change,
+    lambda draw, tag, value: [b"JSON.MERGE", tag + b"j", b"$", _DOCUMENT],
+    lambda draw, tag, value: [b"JSON.DEL", tag + b"j", b"$..list[%d]" % draw.randint(-1, 1)],
     lambda draw, tag, value: [b"COPY", tag + draw.choice(b"lshzxj").to_bytes(), tag + b"c",
                               b"REPLACE"],
     lambda draw, tag, value: [b"PEXPIRE", tag + b"c", b"%d" % draw.randint(1, 2000)],

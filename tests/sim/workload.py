@@ -95,6 +95,8 @@ class Workload:
         if kind in ("pool", "others") and self.is_reader(client):
             kind = "queue"
         if kind == "others":
+            if self._has_scripts and draw.random() < SCRIPTS_SHARE:
+                return member_steps.document_script(draw, tag)
             return member_steps.unjudged_step(draw, tag, value, self._databases)
         if kind == "pool":
             return self._pool(tag, database, value)
