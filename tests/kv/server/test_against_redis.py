@@ -516,6 +516,8 @@ def test_commands_of_streams_are_declared_as_in_redis(ports: tuple[int, int]) ->
 
 
 def test_hello_has_the_fields_of_redis(clients: Clients) -> None:
-    ours, theirs = (client.command(b"HELLO").split(b"\r\n") for client in clients)
+    replies = [client.command(b"HELLO").partition(b"modules") for client in clients]
+    assert b"ReJSON" in replies[0][2], "this Redis has no modules, so their list differs"
+    ours, theirs = (fields.split(b"\r\n") for fields, _, _ in replies)
     different = [a for a, b in zip(ours, theirs, strict=True) if a != b]
     assert len(different) <= 3, "only the version with its length and the client id may differ"
