@@ -140,6 +140,18 @@ def memory_ratio(port: int, pid: int, count: int) -> Figure:
     return Figure("memory_ratio", (resident_bytes() - before) / text_bytes, "x", "<= 1.4")
 
 
+def _call(client: RawClient, *command: bytes) -> None:
+    """Execute a command, and drop a long reply as it arrives."""
+    client.send(request(*command))
+    if command[0] != b"JSON.GET":
+        _checked(client.reply())
+        return
+    head = client.line()
+    _checked(head)
+    for left in range(int(head[1:]) + 2, 0, -(1 << 16)):
+        client.exactly(min(left, 1 << 16))
+
+
 def pauses(cluster: Cluster, size_bytes: int) -> Iterator[Figure]:
     """Run commands on long documents of three shapes."""
     node, size_bytes = cluster[1], size_bytes - 100
@@ -154,7 +166,7 @@ def pauses(cluster: Cluster, size_bytes: int) -> Iterator[Figure]:
             commands += [each.encode().split() for each in ("GET k $", "SET k $.n 2", *lines)]
             for name, *words in [*commands, [b"DEL", b"k"]]:
                 with probed_node.probing(node.directory, node.node) as seen:
-                    _checked(client.command(b"JSON." + name, *words))
+                    _call(client, b"JSON." + name, *words)
                     time.sleep(0.3)
                 title = b" ".join([name, *words[1:2]]).decode()
                 goal = f"<= {PAUSE_TARGET_MS:.0f}"

@@ -35,7 +35,7 @@ LEFT_OUT = {
     "`CLUSTER MEET`, `ADDSLOTS`, `SETSLOT`, `RESET` and others that change a cluster":
         "Use `rafter-cli node` and `rafter-cli reshard`",
     "`SHUTDOWN`": "Send SIGTERM, or use `systemctl stop`",
-    "`MODULE LOAD`, `LOADEX`, `UNLOAD`": "Modules are not supported",
+    "`MODULE LOAD`, `LOADEX`, `UNLOAD`": "Modules cannot be loaded. [JSON](json.md) is built in",
     "`SCRIPT DEBUG`, `PFDEBUG`, `PFSELFTEST`": "Debugging aids that depend on Redis internals",
 }  # fmt: skip
 """Unsupported Redis 7.4 commands, with the reason or an alternative."""

@@ -146,10 +146,12 @@ def json_arrinsert(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Inc
     output = Output(bytes_max, TOO_LARGE)
     for at in range(first, len(arguments)):
         output.add(b",")
-        output.add((yield from canonical(arguments[at], bytes_max, DEPTH_MAX - depth - 1)))
+        value = yield from canonical(arguments[at], bytes_max, DEPTH_MAX - depth - 1)
+        output.add(value)
         yield 8
     output.add(b",")
-    insertion = _Insertion((yield from output.cut(0)), len(arguments) - first, index)
+    elements = yield from output.cut(0)
+    insertion = _Insertion(elements, len(arguments) - first, index)
     return (yield from matches.change(keyspace, arguments, ARRAY, insertion.visit))
 
 

@@ -209,7 +209,8 @@ def _as_arrays(root: Node, matches: Matches) -> Incremental[Result]:
                 continue
             if node is not root and node.head < node.begin:
                 matches.budget.reply(node.begin - node.head)
-                reply.append((yield from content_of(node.name())))
+                name = yield from content_of(node.name())
+                reply.append(name)
             kind = node.kind
             matches.budget.reply(node.size if kind == STRING else 1)
             if kind in (ARRAY, OBJECT):
@@ -217,7 +218,8 @@ def _as_arrays(root: Node, matches: Matches) -> Incremental[Result]:
                 reply.append(nested)
                 stack += ((children, reply), (_children(node), nested))
                 break
-            reply.append((yield from content_of(node)) if kind == STRING else _scalar(node, kind))
+            value = (yield from content_of(node)) if kind == STRING else _scalar(node, kind)
+            reply.append(value)
     return whole[0]
 
 

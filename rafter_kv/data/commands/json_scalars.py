@@ -35,7 +35,7 @@ from rafter_kv.data.json.scalars import INTEGER_MAX, INTEGER_MIN, number_text
 from rafter_kv.data.json.scanning import ALL
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
-from rafter_kv.results import EITHER, Arguments, CommandError, Result
+from rafter_kv.results import EITHER, Arguments, CommandError, Result, draining
 
 _OVERFLOW: Final = "-ERR result is not a number: it overflows a 64-bit integer or a double"
 _EXACT: Final = "An integer result outside of 64 bits is an error."
@@ -60,7 +60,7 @@ def json_calculate(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Inc
     numbers: list[Result] = []
     output, last = Output(ALL, TOO_LARGE), b""
     output.add(b"[")
-    for node in matches.nodes:
+    for node in draining(matches.nodes):
         if numbers:
             output.add(b",")
         if node.is_number:
@@ -74,7 +74,8 @@ def json_calculate(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Inc
         yield 16
     output.add(b"]")
     yield from matches.saving(keyspace, arguments[1], arguments[0].lower())
-    return [EITHER, last if matches.path.is_legacy else (yield from output.cut(0)), numbers]
+    text = last if matches.path.is_legacy else (yield from output.cut(0))
+    return [EITHER, text, numbers]
 
 
 def _calculated(one: float, other: float, is_sum: bool) -> int | float:

@@ -225,7 +225,8 @@ def json_clear(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increme
         if node.has_children or (node.is_number and node.number() != 0):
             changing.append(node)
         yield 2
-    for begin, end, _ in draining((yield from outermost(changing, False))):
+    spans = yield from outermost(changing, False)
+    for begin, end, _ in draining(spans):
         empty = {b"[": b"[]", b"{": b"{}"}.get(matches.text[begin : begin + 1], b"0")
         matches.edits.append((begin, end, empty))
         yield 2

@@ -46,7 +46,8 @@ def are_equal(left: Node, right: Node, budget: Budget, is_strict: bool) -> Incre
             return False
         budget.spend(max(one.size, other.size) // BYTES_PER_STEP)
         children = yield from children_of(one, budget)
-        if len(children) != (yield from length_of(other)):
+        length = yield from length_of(other)
+        if len(children) != length:
             return False
         labels = (yield from labels_of(other)) if other.is_object else None
         partners = (yield from children_of(other, budget)) if labels is None else []

@@ -11,34 +11,32 @@ _BYTES_PER_TABLE: Final = 64 << 10
 class Labels:
     """Maps labels to positions, in several dicts, so that no step resizes or frees a large one."""
 
-    __slots__ = ("_tables",)
+    __slots__ = ("_count", "_tables")
 
     def __init__(self, text_bytes: int) -> None:
-        """Prepare for the labels of a text of this length."""
-        self._tables: list[dict[bytes, tuple[int, int]]] = [
-            {} for _ in range(1 + text_bytes // _BYTES_PER_TABLE)
-        ]
+        """Prepare for the labels of a text of up to this length."""
+        self._count = 1 + text_bytes // _BYTES_PER_TABLE
+        self._tables: dict[int, dict[bytes, tuple[int, int]]] = {}
 
     def put(self, label: bytes, span: tuple[int, int]) -> bool:
         """Add or replace a label; return whether it is new."""
-        table = self._tables[hash(label) % len(self._tables)]
+        table = self._tables.setdefault(hash(label) % self._count, {})
         count = len(table)
         table[label] = span
         return len(table) > count
 
     def take(self, label: bytes, parent: Node) -> Node | None:
         """Remove a label, and return that member of the object that was indexed."""
-        span = self._tables[hash(label) % len(self._tables)].pop(label, None)
-        if span is None:
+        table = self._tables.get(hash(label) % self._count)
+        if table is None or label not in table:
             return None
-        return Node(parent.source, span[0] - len(label), span[0], span[1], parent.depth + 1)
+        begin, end = table.pop(label)
+        return Node(parent.source, begin - len(label), begin, end, parent.depth + 1)
 
     def freeing(self) -> Incremental[None]:
         """Remove all labels."""
-        for table in self._tables:
-            count = len(table)
-            table.clear()
-            yield count // 4
+        while self._tables:
+            yield 1 + len(self._tables.popitem()[1]) // 4
 
 
 def labels_of(parent: Node) -> Incremental[Labels]:

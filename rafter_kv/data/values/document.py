@@ -65,7 +65,7 @@ class Document(Collection):
             yield b"".join(views)
 
     def as_array(self) -> bytes | None:
-        return encode(self._chunks)
+        return encode([b"".join(self._chunks)])
 
     def take_array(self, data: bytes) -> bool:
         text = string_at(data, 1)
