@@ -21,6 +21,7 @@ from rafter_transport.ring_pair import ShardEnd, is_supported
 from rafter_transport.tls import PeerTls
 from tests.support.garbage import collected
 from tests.support.ports import free_ports
+from tests.support.waiting import until
 
 DEADLINE_SECONDS = 20.0
 HOST = "127.0.0.1"
@@ -47,6 +48,32 @@ QUICK = Limits(
     # Beyond the deadline, so that the kernel never ends what a test expects us to end.
     unacknowledged_seconds=10 * DEADLINE_SECONDS,
 )
+
+
+class HandshakeDeadlines:
+    """The deadlines of listeners with these `limits`, which pass only when the test says so."""
+
+    def __init__(self, limits: Limits) -> None:
+        self.limits = limits._replace(handshake_seconds=1000 * DEADLINE_SECONDS)
+        self._timers: list[tuple[asyncio.TimerHandle, Callable[..., object], Any]] = []
+        loop: Any = asyncio.get_running_loop()
+        self._call_later, loop.call_later = loop.call_later, self._record
+
+    def _record(
+        self, seconds: float, call: Callable[..., object], *arguments: Any, **more: Any
+    ) -> Any:
+        timer = self._call_later(seconds, call, *arguments, **more)
+        if seconds == self.limits.handshake_seconds:
+            self._timers.append((timer, call, arguments))
+        return timer
+
+    async def expire(self, connections: int) -> None:
+        """Wait until this many connections were accepted, and let their time run out."""
+        await until(lambda: len(self._timers) >= connections)
+        for timer, call, arguments in self._timers:
+            if not timer.cancelled():
+                timer.cancel()
+                call(*arguments)
 
 
 def _is_of_closed_server(context: dict[str, Any]) -> bool:

@@ -13,7 +13,16 @@ from rafter_transport.handshake import decode_answer, encode_hello
 from rafter_transport.limits import HANDSHAKE_BYTES_MAX
 from rafter_transport.payload import ITEM_OVERHEAD_BYTES, pack_item
 from tests.support.waiting import eventually
-from tests.transport.support import QUICK, Peer, RawPeer, addresses, every_loop, make_hello, run
+from tests.transport.support import (
+    QUICK,
+    HandshakeDeadlines,
+    Peer,
+    RawPeer,
+    addresses,
+    every_loop,
+    make_hello,
+    run,
+)
 
 EDGES = (-1, 0, 1)
 SMALL = QUICK._replace(
@@ -270,7 +279,8 @@ def test_the_total_of_connections_is_limited(loop_kind: str, edge: int) -> None:
 @every_loop
 def test_a_handshake_within_its_time_and_one_without_end(loop_kind: str) -> None:
     async def main() -> None:
-        async with one(SMALL._replace(handshake_seconds=0.3)) as peer:
+        deadlines = HandshakeDeadlines(SMALL)
+        async with one(deadlines.limits) as peer:
             mute = await RawPeer.dial(peer.port)
             slow = await RawPeer.dial(peer.port)
             hello = encode_hello(make_hello(2))
@@ -278,6 +288,7 @@ def test_a_handshake_within_its_time_and_one_without_end(loop_kind: str) -> None
                 slow.writer.write(bytes((byte,)))
                 await asyncio.sleep(0)
             decode_answer(await slow.read())
+            await deadlines.expire(2)
             await mute.until_closed()
             # The time of the one is over, and that of the other does not count any more.
             slow.write(b"\x91\x92\x03\x91\xa4late")

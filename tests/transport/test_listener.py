@@ -12,6 +12,7 @@ from rafter_transport.payload import join_payload, pack_item
 from tests.transport.support import (
     HOST,
     QUICK,
+    HandshakeDeadlines,
     LogRecorder,
     Peer,
     RawPeer,
@@ -162,11 +163,11 @@ def test_a_connection_without_a_handshake_is_closed_at_the_deadline(loop_kind: s
 @every_loop
 def test_the_deadline_ends_with_the_handshake(loop_kind: str) -> None:
     async def main() -> None:
-        limits = QUICK._replace(handshake_seconds=0.05)
-        async with Peer(make_hello(1), addresses(1, 2), limits=limits) as peer:
+        deadlines = HandshakeDeadlines(QUICK)
+        async with Peer(make_hello(1), addresses(1, 2), limits=deadlines.limits) as peer:
             known = await shake_hands(peer)
-            # Its deadline lies behind that of the known one.
             silent = await RawPeer.dial(peer.port)
+            await deadlines.expire(2)
             await silent.until_closed()
             known.write(frame_of(b"still here"))
             await peer.recorder.until(lambda: peer.recorder.of(Channel.RAFT) == [b"still here"])

@@ -18,6 +18,7 @@ from tests.transport.support import (
     CLUSTER_ID,
     HOST,
     QUICK,
+    HandshakeDeadlines,
     LogRecorder,
     Peer,
     RawPeer,
@@ -207,7 +208,8 @@ def test_strangers_in_the_middle_of_tls_are_counted_bounded_and_ended_at_the_dea
     loop_kind: str, authority: Authority
 ) -> None:
     async def main() -> None:
-        limits = QUICK._replace(handshaking_max=3, handshake_seconds=0.1)
+        deadlines = HandshakeDeadlines(QUICK._replace(handshaking_max=3))
+        limits = deadlines.limits
         with LogRecorder() as log:
             async with Peer(
                 make_hello(1), addresses(1), limits=limits, tls=authority.tls(1)
@@ -218,6 +220,7 @@ def test_strangers_in_the_middle_of_tls_are_counted_bounded_and_ended_at_the_dea
                 turned_away = await RawPeer.dial(peer.port)
                 await turned_away.until_closed()
                 assert peer.exchanger.counters.connections_over_limit_total == 1
+                await deadlines.expire(3)
                 for raw in silent:
                     await raw.until_closed()
                 assert "no handshake in time" in log.lines[-1]
@@ -256,11 +259,13 @@ def test_a_node_that_ends_tls_and_then_says_nothing_is_ended_at_the_same_deadlin
     loop_kind: str, authority: Authority
 ) -> None:
     async def main() -> None:
-        limits = QUICK._replace(handshake_seconds=0.1)
+        deadlines = HandshakeDeadlines(QUICK)
+        limits = deadlines.limits
         context = authority.tls(2).read().client
         async with Peer(make_hello(1), addresses(1), limits=limits, tls=authority.tls(1)) as peer:
             raw = RawPeer(*await asyncio.open_connection(HOST, peer.port, ssl=context))
             assert raw.writer.get_extra_info("ssl_object").version() == "TLSv1.3"
+            await deadlines.expire(1)
             await raw.until_closed()
             with contextlib.suppress(ssl.SSLError):
                 await raw.close()
