@@ -119,9 +119,7 @@ class ShardServices:
         # Not the slices of the engine: many client commands must not delay the groups.
         slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
         self._status = self._make_status(slices)
-        self._replica_watch = ReplicaWatch(
-            boot.shard, self._status, self.engine.replicas, self.host.watch
-        )
+        self._replica_watch = self._make_replica_watch()
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
         self._evictor = self._make_evictor()
         self._address_space = self._make_address_space()
@@ -256,6 +254,9 @@ class ShardServices:
             run=partial(self._loop.run_in_executor, None),
             on_fatal=on_fatal,
         )
+
+    def _make_replica_watch(self) -> ReplicaWatch:
+        return ReplicaWatch(self._boot.shard, self._status, self.engine.replicas, self.host.watch)
 
     def _make_status(self, slices: Slices) -> StatusGatherer:
         return StatusGatherer(
