@@ -34,7 +34,7 @@ from rafter_kv.data.json.output import Output
 from rafter_kv.data.json.path_syntax import Path, may_match_several, parse_path
 from rafter_kv.data.json.paths import Evaluation
 from rafter_kv.data.json.printing import indent
-from rafter_kv.data.json.scalars import escaped
+from rafter_kv.data.json.scalars import Number, escaped
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.document import Document
 from rafter_kv.results import EITHER, SYNTAX_ERROR, Arguments, Result, draining
@@ -193,9 +193,9 @@ def json_resp(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
     return (yield from matches.answer("", _as_arrays))
 
 
-def number_result(number: float) -> Result:
+def number_result(number: Number) -> Result:
     """Return a number for a reply, whose integers are signed."""
-    return float(number) if number >= 1 << 63 else number
+    return float(number) if isinstance(number, int) and number >= 1 << 63 else number
 
 
 def _as_arrays(root: Node, matches: Matches) -> Incremental[Result]:

@@ -31,7 +31,7 @@ from rafter_kv.data.json.nodes import (
 from rafter_kv.data.json.output import Output
 from rafter_kv.data.json.parser import TOO_LARGE, canonical
 from rafter_kv.data.json.path_syntax import parse_path
-from rafter_kv.data.json.scalars import INTEGER_MAX, INTEGER_MIN, number_text
+from rafter_kv.data.json.scalars import INTEGER_MAX, INTEGER_MIN, Number, number_text
 from rafter_kv.data.json.scanning import ALL
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
@@ -78,7 +78,7 @@ def json_calculate(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Inc
     return [EITHER, text, numbers]
 
 
-def _calculated(one: float, other: float, is_sum: bool) -> int | float:
+def _calculated(one: Number, other: Number, is_sum: bool) -> Number:
     if isinstance(one, int) and isinstance(other, int):
         integer = one + other if is_sum else one * other
         if not INTEGER_MIN <= integer <= INTEGER_MAX:

@@ -9,7 +9,7 @@ from typing import Final
 from rafter_core.long_bytes import Assembly
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import BYTES_PER_STEP, Incremental
-from rafter_kv.data.json.scalars import CHARACTERS, number_of, unescaped
+from rafter_kv.data.json.scalars import CHARACTERS, Number, number_of, unescaped
 from rafter_kv.data.json.scanning import (
     ALL,
     COMMA,
@@ -94,7 +94,7 @@ class Node:
         """Return a copy of its text, in one step."""
         return self.source[self.begin : self.end]
 
-    def number(self) -> int | float:
+    def number(self) -> Number:
         """Return the value of a number."""
         return number_of(self.text())
 

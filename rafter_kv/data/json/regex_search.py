@@ -30,7 +30,8 @@ _EDGE: Final = -1
 _OF_WORD: Final = 1
 _OTHER: Final = 0
 _FIRST: Final[_State] = (frozenset(), _EDGE)
-_MATCHED: Final[_State] = (frozenset([-1]), _EDGE)
+_MATCHED: Final = 2
+"""In place of the kind of a character: the search is over."""
 _REMEMBERED_MAX: Final = 1 << 16
 _CHARACTERS_PER_STEP: Final = 4
 _CASED_END: Final = 0x530
@@ -70,7 +71,7 @@ class Search:
         for piece in content_pieces(string):
             for character in piece.decode():
                 state = self._following(state, ord(character))
-                if state is _MATCHED:
+                if state[1] == _MATCHED:
                     return True
                 if self._cost >= 128:
                     yield self._cost
@@ -78,7 +79,7 @@ class Search:
         state = self._following(state, _EDGE)
         yield self._cost
         self._cost = 0
-        return state is _MATCHED
+        return state[1] == _MATCHED
 
     def _following(self, state: _State, code: int) -> _State:
         self._cost += 2 + len(state[0]) // 16  # equal sets may have to be compared
@@ -118,7 +119,7 @@ class Search:
                 stack.append(at + 1)
         self._budget.spend(steps)
         self._cost += 8 * steps
-        return _MATCHED if len(instructions) in seen else (frozenset(waiting), after)
+        return frozenset(waiting), _MATCHED if len(instructions) in seen else after
 
 
 def _holds(assertion: int, before: int, after: int) -> bool:

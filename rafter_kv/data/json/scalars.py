@@ -5,7 +5,10 @@ that identify it. A string escapes only quotes, backslashes and control characte
 """
 
 import re
-from typing import Final
+from typing import Final, TypeAlias
+
+Number: TypeAlias = int | float
+"""Compiled code would turn an integer into a double if it were declared as `float`."""
 
 INTEGER_MIN: Final = -(1 << 63)
 INTEGER_MAX: Final = (1 << 64) - 1
@@ -28,7 +31,7 @@ _ESCAPES: Final = {bytes([code]): b"\\u%04x" % code for code in range(32)} | {
 }
 
 
-def number_of(text: bytes) -> int | float:
+def number_of(text: bytes) -> Number:
     """Return the value of a text that matches NUMBER. It is infinite if it overflows."""
     if len(text) <= 20 and text.lstrip(b"-").isdigit():
         integer = int(text)
@@ -37,7 +40,7 @@ def number_of(text: bytes) -> int | float:
     return float(text)
 
 
-def number_text(number: float) -> bytes:
+def number_text(number: Number) -> bytes:
     """Return the text of a finite number. A double has an exponent below 1e-5 and from 1e16."""
     text = repr(number).encode()
     if b"e" not in text:

@@ -110,6 +110,11 @@ def test_a_refused_write_changes_nothing(documents: Documents, line: str) -> Non
     assert (documents.text, documents.run("EXISTS no")) == (START, 0)
 
 
+def test_integers_stay_integers_in_replies_if_they_fit() -> None:
+    reply = Documents("[9223372036854775807,9223372036854775808,1.0]").run("JSON.RESP k")
+    assert repr(reply) == "['+[', 9223372036854775807, 9.223372036854776e+18, 1.0]"
+
+
 def test_deleting_the_root_deletes_the_key(documents: Documents) -> None:
     assert (documents.run("JSON.DEL k $"), documents.run("EXISTS k")) == (1, 0)
 

@@ -126,6 +126,12 @@ def test_members_and_elements_are_found_anywhere_in_a_long_text() -> None:
     assert selected("$.first[*]", text) == [*map(text_of, elements)]
 
 
+def test_integers_are_compared_exactly() -> None:
+    text = b"[9007199254740992,9007199254740993,9007199254740992.0]"
+    assert selected("$[?@>9007199254740992]", text) == [b"9007199254740993"]
+    assert selected("$[?@==9007199254740993]", text) == [b"9007199254740993"]
+
+
 def test_containers_are_equal_whatever_the_order_of_members() -> None:
     text = b'[{"a":1,"b":[2.0]},{"b":[2],"a":1.0},{"a":1,"c":[2]},{"a":1},[1,[2]]]'
     assert selected("$[?@==$[0]]", text) == [b'{"a":1,"b":[2.0]}', b'{"b":[2],"a":1.0}']
