@@ -84,6 +84,16 @@ def test_one_failing_triple_changes_no_group(client: Any, way: str) -> None:
             assert texts(client, [*KEYS, "new"]) == [b"[1]"] * len(KEYS) + [None]
 
 
+def test_the_commands_around_a_failing_one_run_once(client: Any) -> None:
+    failing = ["JSON.MSET", *triples(KEYS, "$", 1), "absent", "$.x", 1]
+    pipeline = client.pipeline().incr("count").execute_command(*failing)
+    pipeline.execute_command("JSON.MSET", *triples(KEYS[1:], "$", 2))
+    pipeline.eval("redis.pcall(unpack(ARGV)) return redis.call('INCR', 'count')", 0, *failing)
+    first, error, written, second = pipeline.execute(raise_on_error=False)
+    assert (first, written, second, "at the root" in str(error)) == (1, b"OK", 2, True)
+    assert texts(client) == [None, *[b"2"] * len(KEYS[1:])]
+
+
 def test_a_write_by_path_fails_a_transaction_that_watches_it(client: Any) -> None:
     client.execute_command("JSON.MSET", *triples(KEYS, "$", "[1]"))
     with client.pipeline() as watching:

@@ -43,7 +43,7 @@ from rafter_kv.server.script_effects.overlay import Overlay, size_of
 from rafter_kv.server.transactions.commit import Commands
 from rafter_kv.server.transactions.copied_values import TOO_LARGE, CopiedValues, copying_reads
 from rafter_kv.server.transactions.moves import Move, move_of
-from rafter_kv.server.transactions.participants import Participants
+from rafter_kv.server.transactions.participants import MISPREDICTED, Participants, Restart
 from rafter_kv.slots import slot_of
 
 COPIED_KEYS_MAX = 400_000
@@ -56,9 +56,13 @@ Take = Callable[[Result], None]
 
 
 class Dispatcher:
-    """Sends commands to the participants. Those that need no earlier result travel together."""
+    """Sends commands to the participants. Those that need no earlier result travel together.
 
-    def __init__(self, participants: Participants, random: SeededRandom) -> None:
+    If it `predicts`, it may assume that a command succeeds, and raise Restart otherwise.
+    """
+
+    def __init__(self, participants: Participants, random: SeededRandom, predicts: bool) -> None:
+        self._predicts = predicts
         self._participants = participants
         self._fiber = participants.fiber
         self._random = random
@@ -172,6 +176,8 @@ class Dispatcher:
             return self._split(database, spec, command)
         if spec.name == MSETEX:
             return self._msetex(database, command)
+        if spec.name == b"JSON.MSET" and self._predicts:
+            return self._set_documents(database, spec, command)
         if Trait.MULTI_POP in spec.traits:
             return self._pop(database, spec, command)
         if Trait.STREAM_READ in spec.traits:
@@ -221,6 +227,24 @@ class Dispatcher:
             for part in parts
         ]
         return _combined(self.ask(database, subcommands), _first)
+
+    def _set_documents(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
+        """Let each group set its own documents, so that none has to travel.
+
+        If one refuses, the others' writes are discarded with the attempt. The last attempt runs the
+        command on copies, which yields its error.
+        """
+        if is_malformed(spec, command):
+            return wrong_arity(spec.name)
+        parts: dict[int, list[bytes]] = {}
+        for at in spec.key_positions(command):
+            part = parts.setdefault(self.group_of(command[at]), [spec.name])
+            part += command[at : at + spec.key_step]
+            self._fiber.spend(4)
+        results = self.ask(database, [*parts.items()])
+        if any(map(is_error, results)):
+            raise Restart(MISPREDICTED)
+        return _first(results)
 
     def _pop(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
         keys, narrowed = spec.keys(command), [*command]
@@ -284,9 +308,11 @@ class Dispatcher:
             try:
                 result = overlay.whole(overlay.execute_on_clones(database, spec, command))
                 if not copied.missing:
-                    for number, write in copied.changes(overlay):
-                        writes = self._as_one([write], events.get((number, write[1]), []))
-                        self._write([(number, each) for each in writes])
+                    self._write([
+                        (number, each)
+                        for number, write in copied.changes(overlay)
+                        for each in self._as_one([write], events.get((number, write[1]), []))
+                    ])  # fmt: skip
                     return result
             finally:
                 overlay.close()

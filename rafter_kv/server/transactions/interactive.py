@@ -26,13 +26,13 @@ from rafter_kv.server.transactions.contention import INTERACTIVE_ROUNDS_MAX, Mem
 from rafter_kv.server.transactions.level1_participants import Level1Participants
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
 from rafter_kv.server.transactions.participants import (
+    MISPREDICTED,
     RELOCATE,
     Failure,
     LockSet,
     Participants,
     Restart,
 )
-from rafter_kv.server.transactions.small_values import MISPREDICTED
 from rafter_kv.server.transactions.step_runner import StepRunner
 from rafter_kv.server.transactions.timeouts import Deadlines
 from rafter_kv.slot_table import MOVED

@@ -45,6 +45,8 @@ RELOCATE: Final = "relocate"
 """The reason of a `Restart` in another shard."""
 TRIPS_MAX: Final = 6
 """An attempt that may relocate does so after this many round trips to one group."""
+MISPREDICTED: Final = "mispredicted"
+"""The reason of a `Restart` after a leader's result differed from the expected one."""
 
 
 class Restart(Exception):

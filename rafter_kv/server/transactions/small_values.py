@@ -20,10 +20,8 @@ from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.results import Arguments, LongResult, Result
 from rafter_kv.server.script_effects.overlay import COMMAND_COST, size_of
 from rafter_kv.server.transactions.cross_group import Dispatcher
-from rafter_kv.server.transactions.participants import Participants, Restart
+from rafter_kv.server.transactions.participants import MISPREDICTED, Participants, Restart
 
-MISPREDICTED: Final = "mispredicted"
-"""The reason of a `Restart` after a leader's result differed from that of the copy."""
 KEYS_MAX: Final = 4096
 BYTES_MAX: Final = 4 << 20
 _PREFETCHED_MAX: Final = 128
