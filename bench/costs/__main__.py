@@ -126,7 +126,7 @@ def by_size(cells: list[Cell]) -> str:
     rows: dict[Sample, list[str]] = {}
     for cell in cells:
         if cell.access == "hot":
-            title = cell.sample.lines[0].replace("{{", "{").replace("}}", "}")
+            title = cell.sample.lines[0].format(k="key", o="other", m="field", u=1, dump="…")
             rows.setdefault(cell.sample, [f"`{title}`"]).append(f"{cell.rafter:,.0f}")
     sizes = [f"{size:,}" for size in dict.fromkeys(cell.size for cell in cells)]
     note = f"Microseconds by the number of fields. {machine()}."

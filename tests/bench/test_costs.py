@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.costs.__main__ import summary, too_fast_growing
+from bench.costs.__main__ import by_size, summary, too_fast_growing
 from bench.costs.data import KINDS, Placeholders
 from bench.costs.matrix import Cell, Matrix, Server
 from bench.costs.samples import SAMPLES, Sample, Work
@@ -52,6 +52,14 @@ def test_linear_growth_and_high_ratios_are_reported() -> None:
     assert [cell.is_too_slow for cell in cells] == [False, False, True, False, True, False]
     assert "| HLEN | hash | 3,000 | scattered | 30.0 | 1.0 | 30 |" in summary(cells)
     assert "2,000" not in summary(cells)
+
+
+def test_documents_have_a_table_without_redis() -> None:
+    samples = [Sample("document", Work.BULK, "JSON.GET {k}")]
+    matrix = Matrix(PacedServer(0), PacedServer(999), 0.006, 1000)
+    cells = [cell for size in (10, 2000) for cell in matrix.cells(samples, size)]
+    assert not any(cell.is_too_slow for cell in cells)
+    assert "| `JSON.GET key` | 100 | 100 |" in by_size(cells)
 
 
 class PacedServer(Server):

@@ -4,12 +4,14 @@ import json
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
 
+from rafter_kv.tools.backup.importer import ARGUMENT_BYTES_MAX
 from tests.cluster.backups import cli
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.workload import connect
@@ -94,11 +96,23 @@ def test_a_file_is_imported_and_the_server_loads_the_export(
     assert (done.returncode, INDEXES in done.stderr.decode()) == (0, True), done.stderr
     check(client.execute_command)
     redis_cli = [need_tool("redis-cli"), "-p", str(cluster[1].client_port), "--rdb", str(path)]
-    for export in (lambda: cli(cluster, "export", str(path)), lambda: subprocess.run(redis_cli)):
+    sync = partial(subprocess.run, redis_cli, check=False)
+    for export in (partial(cli, cluster, "export", str(path)), sync):
         path.unlink()
         assert export().returncode == 0
         with start(TEXT, program=program) as target:
             check(calling(target))
+
+
+def test_a_document_too_large_for_one_payload_is_imported(
+    start: Start, cluster: Cluster, client: Any, tmp_path: Path
+) -> None:
+    text = b"x" * ARGUMENT_BYTES_MAX
+    with start(TEXT) as source:
+        ask(source, "JSON.SET", "large", "$", b'[ 1.50, "%b" ]' % text)
+        play(source, "SAVE")
+    assert cli(cluster, "import", str(tmp_path / "dump.rdb")).returncode == 0
+    assert client.execute_command("JSON.GET", "large") == b'[1.5,"%b"]' % text
 
 
 def test_migrate_moves_documents_in_both_directions(
