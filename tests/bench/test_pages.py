@@ -12,6 +12,7 @@ def test_the_table_of_the_readme_equals_that_of_the_performance_page() -> None:
         "rates",
         "cpu",
         "costs",
+        "document-costs",
         "dataset",
         "member-memory",
         "large-group",

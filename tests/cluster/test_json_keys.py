@@ -149,7 +149,8 @@ def test_scan_finds_a_type_in_any_case(client: Any, way: str) -> None:
     client.execute_command("JSON.MSET", *triples(KEYS, "$", 1))
     client.hset("hash", "field", 1)
     for name, expected in ("ReJSON-RL", KEYS), ("rejson-rl", KEYS), ("HASH", ["hash"]), ("x", []):
-        cursor, found = None, []
+        cursor = None
+        found: list[bytes] = []
         while cursor != 0:
             cursor, keys = call(client, way, "SCAN", cursor or 0, "COUNT", 1000, "TYPE", name)
             cursor, found = int(cursor), found + keys
