@@ -6,6 +6,7 @@ batch, which would be copied for its request, its entry and its record.
 
 from __future__ import annotations
 
+import ctypes
 import io
 import struct
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
@@ -22,6 +23,10 @@ STRING_CHUNK_BYTES: Final = 256 << 10
 _FIXED_ARRAY: Final = 0x90
 _ARRAY_16: Final = struct.Struct(">BH")
 _HEADER_32: Final = struct.Struct(">BI")
+_allocate: Final[Callable[[None, int], bytes]] = ctypes.PYFUNCTYPE(
+    ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t
+)(("PyBytes_FromStringAndSize", ctypes.pythonapi))
+"""Returns bytes with any content. `bytes(length)` may clear them, which takes as long as a copy."""
 
 
 class LongBytes:
@@ -48,7 +53,7 @@ class Assembly:
 
     def __init__(self, length: int) -> None:
         # It writes into a private bytes object, and returns that without copying.
-        self._file = io.BytesIO(bytes(length))
+        self._file = io.BytesIO(bytes(length) if length < 1 << 20 else _allocate(None, length))
         self.missing_bytes = length
 
     def add(self, chunk: Chunk) -> None:
