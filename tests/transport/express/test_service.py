@@ -110,7 +110,7 @@ def test_a_sender_that_times_out_finds_the_verified_part_on_retry(
         chunks = chunks_of(40)
         store = MemoryStore()
         store.parts[manifest_for(chunks)] = chunks[:30]
-        impatient = QUICK_EXPRESS._replace(progress_seconds=0.05)
+        impatient = QUICK_EXPRESS._replace(progress_seconds=0.05, tries_max=1000)
         async with (
             Station(1, nodes, limits=impatient) as sender,
             Station(2, nodes, open_sink=lambda _, manifest: SlowSink(store, manifest)) as receiver,
