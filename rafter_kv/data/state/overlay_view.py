@@ -45,7 +45,10 @@ class OverlayView:
         raise NotImplementedError
 
     def count_expired(self) -> int:
-        """Count the shadowed keys that are still stored below, although they have expired."""
+        """Count the shadowed keys that are still stored below, although they have expired.
+
+        It pauses only after it has counted.
+        """
         raise NotImplementedError
 
     def run_own(self, command: Arguments) -> Any:  # noqa: ANN401 - by command

@@ -564,8 +564,9 @@ class _View(OverlayView):
         base, below, expired = self._overlay.base, self._layer.below, self._layer.expired
         if below is None:
             return 0
-        self.spend(len(expired))
-        return sum([base.clone(below, key, self.now_ms)[1] is not None for key in expired])
+        count = sum([base.clone(below, key, self.now_ms)[1] is not None for key in expired])
+        self.spend(len(expired))  # not earlier: the caller may just have counted all keys below
+        return count
 
     def run_own(self, command: Arguments) -> Any:  # noqa: ANN401 - by command
         self.own()

@@ -10,11 +10,12 @@ from rafter_kv.data.values.packed_array import is_dense
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import Arguments
+from rafter_kv.server.script_effects.fiber import PAUSE_COST, Fiber
 from rafter_kv.server.script_effects.overlay import Overlay
 from tests.differential import large
 from tests.differential.replies import are_alike
 from tests.kv.random_commands import random_lists
-from tests.kv.server.script_effects.kit import CHANGES, NOW_MS, State, Steps, steps_of, within
+from tests.kv.server.script_effects.kit import CHANGES, NOW_MS, Loop, State, Steps, steps_of, within
 from tests.support.garbage import key_spaces, uncollected
 
 
@@ -119,6 +120,24 @@ def test_a_key_that_has_expired_in_the_base_is_absent_and_can_be_made_again() ->
     assert run(overlay, [b"DBSIZE"]) == 1
     base.commit(overlay)
     assert base.digests() == State(b"SET a 1").digests()
+
+
+@pytest.mark.parametrize("steps_left", range(0, 200, 10))
+def test_dbsize_is_exact_when_expired_keys_are_removed_during_a_pause(steps_left: int) -> None:
+    keys = [b"%d" % number for number in range(20)]
+    base = State(*[b"SET %b 1 PX 10" % key for key in keys])
+    overlay, counts = base.overlay(NOW_MS + 20), []
+    for key in keys:
+        run(overlay, [b"INCR", key])
+    fiber = overlay.fiber = Fiber(Loop().slices)
+    fiber.cost = PAUSE_COST - steps_left
+    if fiber.begin(
+        lambda: counts.append(overlay.execute(0, DATA_COMMANDS[b"DBSIZE"], [b"DBSIZE"]))
+    ):
+        assert base.machine.databases.first.remove_due(NOW_MS + 20, 100) == 20
+        for _ in fiber.rest():
+            pass
+    assert counts == [20]
 
 
 def steps_in(text: str) -> Steps:
