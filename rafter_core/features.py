@@ -66,4 +66,5 @@ FEED_NOEVICT_LEVEL: Final = 5  # NOEVICT in the definition of a feed
 ADDRESS_SPACE_LEVEL: Final = 5  # shards report their spare address space to other nodes
 DRILLS_LEVEL: Final = 5  # the cluster's settings have the result of the last restore drill
 SETTINGS_PATCH_LEVEL: Final = 5  # group 0 logs only the changed end of the settings
+UNKNOWN_ARCHIVES_LEVEL: Final = 5  # a recovered cluster disowns even archives that it does not know
 JSON_LEVEL: Final = 5

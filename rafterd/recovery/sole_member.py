@@ -8,10 +8,16 @@ from typing import NamedTuple
 import msgspec
 
 from rafter_core.entries import EntryKind
-from rafter_core.features import FEATURE_LEVEL, LAYOUT_LEVEL, MIGRATIONS_LEVEL, SETTINGS_LEVEL
+from rafter_core.features import (
+    FEATURE_LEVEL,
+    LAYOUT_LEVEL,
+    MIGRATIONS_LEVEL,
+    SETTINGS_LEVEL,
+    UNKNOWN_ARCHIVES_LEVEL,
+)
 from rafter_core.state_machine import Update
 from rafter_kv.slot_table import SlotTable
-from rafter_kv.tools.backup.archive_table import RECOVERED
+from rafter_kv.tools.backup.archive_table import RECOVERED, ArchiveRecord
 from rafter_storage.file_system import FileSystem
 from rafter_storage.identity import draw_incarnation
 from rafter_storage.salvage import Salvaged
@@ -144,10 +150,14 @@ class AloneMap:
         """
         settings = self.state.settings
         document = Document.unpack(settings.document, [])
-        if document.archives:
+        archives = {**(document.archives or {})}
+        # The first document decides whose users count, so only a running node may begin one.
+        if settings.document and self.state.feature_level >= UNKNOWN_ARCHIVES_LEVEL:
+            archives[RECOVERED] = ArchiveRecord(0)  # the copy may be older than an archive
+        if archives:
             document.archives = {
                 name: msgspec.structs.replace(record, holder="", unfinished=RECOVERED, positions={})
-                for name, record in document.archives.items()
+                for name, record in archives.items()
             }
             self._add(ChangeSettings(settings.version, 0, document.pack()))
 

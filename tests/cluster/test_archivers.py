@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -177,6 +178,32 @@ def test_a_recovered_node_archives_only_after_a_take_over(tmp_path: Path) -> Non
         for option in ("--take-over", "--once"):
             assert cli(cluster, "archive", option, str(folder)).returncode == 0
         assert cli(cluster, "restore", str(folder)).returncode == 0
+
+
+def test_a_clone_from_before_the_archive_began_has_to_take_it_over(tmp_path: Path) -> None:
+    for folder in (original := tmp_path / "original", own := tmp_path / "own"):
+        folder.mkdir()
+    with running_cluster(tmp_path, groups=1) as cluster:
+        node = cluster[1]
+        wait_for(lambda: node.metric("rafter_settings_version"), "the cluster has settings")
+        node.terminate()
+        shutil.copytree(node.data_directory, tmp_path / "clone")
+        node.start()
+        node.wait_ready()
+        assert cli(cluster, "archive", "--once", str(original)).returncode == 0
+        cluster.stop()
+        shutil.rmtree(node.data_directory)
+        (tmp_path / "clone").rename(node.data_directory)
+        assert recover(node, "--yes").returncode == 0
+        node.start()
+        node.wait_ready()
+        wait_for(node.has_all_commands, "it knows its feature level")
+        files = {*original.iterdir()}
+        done = cli(cluster, "archive", "--once", str(original))
+        assert (done.returncode, b"this one was recovered" in done.stderr) == (1, True)
+        assert {*original.iterdir()} == files
+        for option, folder in (("--full", own), ("--once", own), ("--take-over", original)):
+            assert cli(cluster, "archive", option, str(folder)).returncode == 0
 
 
 def test_a_lease_is_renewed_without_logging_the_users_again(tmp_path: Path) -> None:

@@ -20,7 +20,9 @@ TEXT_LENGTH_MAX: Final = 300
 NEW_ARCHIVE: Final = "new"
 """The holder of this lease may give a name to a folder that has none."""
 RECOVERED: Final = "recovered"
-"""What `rafterd recover` records as the last file, so that the archive has to be taken over."""
+"""What `rafterd recover` records as the last file, so that the archive has to be taken over.
+
+A record of this name stands for all archives that the recovered cluster does not know."""
 
 _Word = Annotated[str, Meta(pattern=r"\A[!-~]{0,300}\Z")]
 _Text = Annotated[str, Meta(max_length=TEXT_LENGTH_MAX)]
@@ -32,7 +34,7 @@ class ArchiveRecord(msgspec.Struct, frozen=True):
     """One archive. Times are Unix times."""
 
     created_ms: int
-    """0 for a forgotten archive that still has to be taken over, which is reported nowhere."""
+    """0 if it only says that the archive has to be taken over. Then it is reported nowhere."""
     location: str = ""
     holder: str = ""
     """The archiver that has the lease, as `host:pid:nonce`; empty once it is released."""
@@ -157,7 +159,7 @@ class ArchiveTable:
             raise CommandError(
                 f"-ERR The cluster has {ARCHIVES_MAX} archives; use rafter-cli archive --forget"
             )
-        record = records.get(request.name) or ArchiveRecord(0)
+        record = records.get(request.name) or records.get(RECOVERED) or ArchiveRecord(0)
         records[request.name] = replace(
             record,
             created_ms=record.created_ms or self._now_ms(),
