@@ -54,20 +54,28 @@ def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[in
         # Earlier versions report nothing of group 0.
         if (rows[node]["state"] == GroupState.SERVING if node in rows else not planned.group)
     }
+    # One that has just started may not have been heard yet, which is no sign of a broken link.
+    usable -= {
+        other for _, other in _unheard(usable, rows) if rows[other].get("applied_earlier") == 0
+    }
     cut_off = _cut_off(usable, rows)
     found = Replicas(planned.group, members, live, is_exact)
     return Verdict(found, found._replace(healthy=usable - cut_off), behind, cut_off)
 
 
+def _unheard(nodes: set[int], rows: Rows) -> list[tuple[int, int]]:
+    """Return the pairs of these nodes of which the first does not hear the second."""
+    known = nodes & rows.keys()
+    return [
+        (node, other)
+        for node in known
+        for other in unpack_nodes(rows[node].get("unheard", 0), 0) & known
+    ]
+
+
 def _cut_off(nodes: set[int], rows: Rows) -> set[int]:
     """Return some of the nodes, without which the others all hear each other."""
-    broken = {
-        frozenset((node, other))
-        for node in nodes & rows.keys()
-        for other in unpack_nodes(rows[node].get("unheard", 0), 0) & nodes & rows.keys()
-        # A replica that has just started may not have been heard yet.
-        if rows[other].get("applied_earlier")
-    }
+    broken = {frozenset(pair) for pair in _unheard(nodes, rows)}
     found = set()
     while broken:
         counts = Counter(node for pair in broken for node in pair)

@@ -75,7 +75,7 @@ class PeerWatch:
         self._on_return = on_return
         self._ticks = 0
         self.returns = 0
-        """How often a silent shard has responded again."""
+        """How often a silent shard has responded again, or a node for the first time."""
         # By node: its number of shards, and those of its shards that are watched.
         self._shards: dict[int, tuple[int, dict[int, _Peer]]] = {}
 
@@ -121,6 +121,7 @@ class PeerWatch:
         if known is None or known[0] != count:
             shards = sorted({shard_of_group(group, count) for group in self._groups[node]})
             known = self._shards[node] = count, {shard: _Peer() for shard in shards}
+            self.returns += 1
         return known[1]
 
     def _check_shard(self, node: int, shard: int, peer: _Peer) -> None:

@@ -73,10 +73,11 @@ class Nodes:
     def reports(self) -> dict[int, list[Any]]:
         return {node: local_report(shared) for node, shared in self.shared.items()}
 
-    def status(self) -> ClusterStatus:
+    def status(self, reports: dict[int, list[Any]] | None = None) -> ClusterStatus:
         config = self.config
         registry = Registry(1, {node: (at.host, at.port) for node, at in config.nodes.items()})
-        parts: Any = config, registry, MapView(), Places(config), self.reports(), self.shared[1]
+        reports = reports or self.reports()
+        parts: Any = config, registry, MapView(), Places(config), reports, self.shared[1]
         return parse_status(finish(status_reply(*parts)))
 
     def is_ready(self) -> bool:
@@ -146,6 +147,8 @@ def test_an_idle_replica_behind_a_broken_link_does_not_count(
     nodes: Nodes, broken: set[tuple[int, int]], cut_off: int
 ) -> None:
     nodes.broken = broken
+    for shared in nodes.shared.values():
+        shared.set_group(0, GroupCounter.APPLIED, 9)
     for _ in range(2):
         nodes.second(9, 9, 9)
     status = nodes.status()
@@ -154,6 +157,25 @@ def test_an_idle_replica_behind_a_broken_link_does_not_count(
     nodes.broken = set()
     nodes.second(9, 9, 9)
     assert survival_text(nodes.status()) == "survives the loss of any node"
+
+
+def test_a_replica_that_has_just_started_counts_only_once_all_others_hear_it(nodes: Nodes) -> None:
+    nodes.broken = {(3, 2)}
+    nodes.second(9, 9, 9)
+    status = nodes.status()
+    assert problems_of(status) == ["group 1 lacks a replica"]
+    assert groups_that_need(1, status, status) == [0, 1]
+
+
+def test_a_broken_link_to_a_node_of_an_earlier_version_is_noticed(nodes: Nodes) -> None:
+    nodes.broken = {(3, 2)}
+    for _ in range(2):
+        nodes.second(9, 9, 9)
+    reports = nodes.reports()
+    reports[3][2] = [row[:-4] for row in reports[3][2] if row[0]]
+    status = nodes.status(reports)
+    assert "node 3 is cut off from another voter of group 1" in problems_of(status)
+    assert 1 in groups_that_need(1, status, status)
 
 
 def test_the_only_voter_has_a_quorum_whatever_the_map_plans(nodes: Nodes) -> None:
