@@ -42,6 +42,9 @@ from rafter_kv.results import EITHER, SYNTAX_ERROR, Arguments, Result, draining
 _AT_ONCE_BYTES_MAX: Final = 256 << 10
 _LAYOUT_OPTIONS: Final = (b"INDENT", b"NEWLINE", b"SPACE")
 _PATHS_MAX: Final = 4096
+_PATHS_BYTES_MAX: Final = 128 << 10
+"""Parsed paths take up to 200 times the memory of their text."""
+_TOO_MANY_PATHS: Final = "-ERR more than 4096 paths, or 128 KiB of them; ask for fewer at a time"
 
 command: Final = json_commands(traits=Trait.PLAIN_READ, multiplies=has_wildcards)
 
@@ -74,7 +77,7 @@ def json_get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def _get(document: Document, arguments: Arguments) -> Incremental[Result]:
     layout = dict.fromkeys(_LAYOUT_OPTIONS, b"")
     paths: dict[bytes, Path] = {}
-    words = iter(arguments[2:])
+    words, count, size_bytes = iter(arguments[2:]), 0, 0
     for word in words:
         option = word[:9].upper()
         if option in layout:
@@ -84,11 +87,12 @@ def _get(document: Document, arguments: Arguments) -> Incremental[Result]:
             layout[option] = setting
         elif option != b"NOESCAPE":
             paths[word] = parse_path(word)
-        if len(paths) > _PATHS_MAX:
-            return f"-ERR more than {_PATHS_MAX} paths; ask for fewer at a time"
+            count, size_bytes = count + 1, size_bytes + len(word)
+        if count > _PATHS_MAX or size_bytes > _PATHS_BYTES_MAX:
+            return _TOO_MANY_PATHS
         yield 1 + len(word)
     text = yield from document.text()
-    reply = yield from _selected(text, [*paths.values()] or [parse_path(b".")])
+    reply = yield from _selected(text, [*paths.values()] or [parse_path(b".")], count > 1)
     if not any(layout.values()):
         return reply
     output = Output(reply_bytes_max(len(text)), REPLY_TOO_LONG)
@@ -96,18 +100,18 @@ def _get(document: Document, arguments: Arguments) -> Incremental[Result]:
     return (yield from output.cut(0))
 
 
-def _selected(text: bytes, paths: list[Path]) -> Incremental[bytes]:
-    """Return what one path selects, or an object with what each of several selects."""
+def _selected(text: bytes, paths: list[Path], has_names: bool) -> Incremental[bytes]:
+    """Return what one path selects, or with `has_names` an object with what each selects."""
     evaluation, output = Evaluation(text), Output(reply_bytes_max(len(text)), REPLY_TOO_LONG)
     is_legacy = all(path.is_legacy for path in paths)
     for path in paths:
-        if len(paths) > 1:
+        if has_names:
             output.add((b',"%b":' if output.size else b'{"%b":') % escaped(path.text))
         nodes = yield from evaluation.matches(path.query)
         if is_legacy and not nodes:
             raise no_match(path)
         yield from _write(nodes, is_legacy, output)
-    if len(paths) > 1:
+    if has_names:
         output.add(b"}")
     return (yield from output.cut(0))
 

@@ -9,6 +9,7 @@ from typing import Final
 from rafter_core.long_bytes import Assembly
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import BYTES_PER_STEP, Incremental
+from rafter_kv.data.json.budget import Budget
 from rafter_kv.data.json.scalars import CHARACTERS, Number, number_of, unescaped
 from rafter_kv.data.json.scanning import (
     ALL,
@@ -37,6 +38,8 @@ _KINDS: Final = {
 }  # fmt: skip
 _SHORT_BYTES: Final = 512
 _CHILD_COST: Final = 8
+_FALSE_HIT_STEPS: Final = 2
+"""For each member that has the wanted name inside. Part of the state machine."""
 _PAGE_NODES: Final = 64
 _SEARCHED_BYTES: Final = 256 << 10
 _STRING: Final = rb'"[^"\\]*(?:\\.[^"\\]*)*"'
@@ -240,7 +243,7 @@ def element_of(array: Node, index: int) -> Incremental[Node | None]:
     return (yield from _child(array, at, at))
 
 
-def member_of(parent: Node, label: bytes) -> Incremental[Node | None]:
+def member_of(parent: Node, label: bytes, budget: Budget) -> Incremental[Node | None]:
     """Return the member of an object that has a `Node.label`.
 
     It searches for the text, and then checks that this is not within another member.
@@ -257,6 +260,7 @@ def member_of(parent: Node, label: bytes) -> Incremental[Node | None]:
         yield from cursor.seek(head, UNCOUNTED)
         if cursor.is_between_children and source[head - 1] in (COMMA, OPEN_OBJECT):
             return (yield from _child(parent, head, head + len(label)))
+        budget.spend(_FALSE_HIT_STEPS)
         yield from cursor.seek(parent.end, 1, _SHORT_BYTES)
         at = cursor.at + 1
     return None

@@ -76,6 +76,15 @@ class Parser:
 
     def parse(self) -> Incremental[bytes]:
         """Return the canonical text."""
+        try:
+            return (yield from self._parse())
+        except CommandError:
+            for container in self._open:
+                if container.labels is not None:
+                    yield from container.labels.freeing()
+            raise
+
+    def _parse(self) -> Incremental[bytes]:
         while True:
             is_complete = yield from self._children()
             if is_complete:

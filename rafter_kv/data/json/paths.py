@@ -48,10 +48,11 @@ def select(path: Path, text: bytes) -> Incremental[list[Node]]:
 class Evaluation:
     """Evaluates queries on one document, within one budget."""
 
-    __slots__ = ("_root", "_searches", "budget")
+    __slots__ = ("_absolute", "_root", "_searches", "budget")
 
     def __init__(self, text: bytes) -> None:
         self._root = root_of(text)
+        self._absolute: dict[Query, list[Node]] = {}
         self._searches: dict[bytes, Search] = {}
         self.budget = Budget(len(text))
 
@@ -92,7 +93,7 @@ class Evaluation:
         child: Node | None = None
         if isinstance(selector, Name):
             if node.is_object:
-                child = yield from member_of(node, selector.label)
+                child = yield from member_of(node, selector.label, self.budget)
         elif isinstance(selector, Index):
             if node.is_array:
                 child = yield from element_of(node, selector.index)
@@ -140,7 +141,7 @@ class Evaluation:
                 return condition.operator == b"!="
             return (yield from self._compare(left, condition.operator, right))
         if isinstance(condition, Exists):
-            found = yield from self.matches(condition.query, node)
+            found = yield from self._first_two(condition.query, node)
             return len(found) > 0
         if isinstance(condition, Not):
             return not (yield from self._holds(condition.condition, node))
@@ -153,8 +154,18 @@ class Evaluation:
     def _operand(self, operand: Query | Node, node: Node) -> Incremental[Node | None]:
         if isinstance(operand, Node):
             return operand
-        found = yield from self.matches(operand, node)
+        found = yield from self._first_two(operand, node)
         return found[0] if len(found) == 1 else None
+
+    def _first_two(self, query: Query, node: Node) -> Incremental[list[Node]]:
+        """Return the first matches of a query in a filter. One from the root is evaluated once."""
+        found = self._absolute.get(query)
+        if found is None:
+            found = yield from self.matches(query, node)
+            del found[2:]
+            if not query.is_relative:
+                self._absolute[query] = found
+        return found
 
     def _compare(self, left: Node, operator: bytes, right: Node) -> Incremental[bool]:
         are_strings = left.kind == STRING and right.kind == STRING

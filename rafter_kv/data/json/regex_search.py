@@ -61,6 +61,7 @@ class Search:
         self._program = program
         self._budget = budget
         self._transitions: dict[tuple[_State, int], _State] = {}
+        self._states: dict[_State, _State] = {}  # one object each, so that no sets are compared
         self._remembered = 0
         self._cost = 0
 
@@ -82,13 +83,16 @@ class Search:
         return state[1] == _MATCHED
 
     def _following(self, state: _State, code: int) -> _State:
-        self._cost += 2 + len(state[0]) // 16  # equal sets may have to be compared
+        self._cost += 2
         following = self._transitions.get((state, code))
         if following is None:
             if self._remembered > _REMEMBERED_MAX:
                 self._transitions.clear()
+                self._states.clear()
+                self._states[state] = state
                 self._remembered = 0
-            following = self._transitions[state, code] = self._computed(state, code)
+            computed = self._computed(state, code)
+            following = self._transitions[state, code] = self._states.setdefault(computed, computed)
             self._remembered += 8 + len(following[0])
         return following
 

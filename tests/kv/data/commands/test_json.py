@@ -26,6 +26,7 @@ READS: dict[str, Any] = {
     "GET k n .a[0]": b'{"n":1,".a[0]":1}', 'GET k n $["x"]': b'{"n":[1],"$[\\"x\\"]":[]}',
     "GET k INDENT > NEWLINE / NOESCAPE SPACE _ $.o":
         b'[/>{/>>"a":_[],/>>"n":_2.5,/>>"b":_true/>}/]',
+    "GET k n n": b'{"n":1}', "GET k $.n $.n": b'{"$.n":[1]}',
     "GET k INDENT": "-ERR syntax error", "GET no $": None,
     "MGET k no string k $.n": [b"[1]", None, None, b"[1]"], "MGET k .x": [None],
     "TYPE k": [EITHER, b"object", [b"object"]], "TYPE no": [EITHER, None, [None]],
@@ -184,6 +185,33 @@ def test_work_on_a_long_document_yields(line: str) -> None:
     result = documents.begin(f"JSON.{line}")
     assert isinstance(result, LongCommand)
     assert max(result.executed()) < 2048
+
+
+def test_the_paths_of_one_read_are_limited_together() -> None:
+    documents, paths = Documents("1"), [f"$.{number:08000}" for number in range(17)]
+    assert len(json.loads(documents.run("JSON.GET k", *paths[:16]))) == 16
+    assert documents.run("JSON.GET k", *paths).endswith("ask for fewer at a time")
+
+
+def test_a_filter_compares_many_elements_with_a_value_elsewhere() -> None:
+    items = [{"price": price, "note": "x" * 180} for price in range(1000)]
+    documents = Documents(json.dumps({"items": items, "limit": 2, "two": [0, 1]}))
+    assert documents.run("JSON.GET k $.items[?(@.price<$.limit&&$.two[*])].price") == b"[0,1]"
+    assert documents.run("JSON.GET k $.items[?(@.price==$.two[*]||$.none)].price") == b"[]"
+
+
+def test_passing_members_that_contain_the_wanted_name_counts_as_work() -> None:
+    documents = Documents(json.dumps({number: {"x": 1} for number in range(1000)}))
+    assert documents.run("JSON.GET k $.x") == b"[]"
+    assert "steps" in documents.run("JSON.GET k", "$[{}]".format(",".join(["'x'"] * 100)))
+
+
+def test_the_names_of_a_refused_object_are_freed_in_slices() -> None:
+    text = b"{%b," % b",".join([b'"%d":1' % number for number in range(40_000)])
+    result = Documents().begin("JSON.SET k $", text)
+    assert isinstance(result, LongCommand)
+    blocks = [sys.getallocatedblocks() for _ in result.executed()]
+    assert max(blocks) - blocks[-1] > 30_000
 
 
 def patched(target: Any, patch: Any) -> Any:

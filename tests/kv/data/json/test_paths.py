@@ -36,7 +36,7 @@ ERRORS = {
     r"$['\ud800']": "2: expected a string without unpaired surrogates",
     "$[?" + "(" * 12: "15: expected at most 12 nested filters and parentheses",
 }
-STEPS = {"$.b.a": 3, "$..a": 18, "$.a[1:3]": 6, "$.a[?@>1]": 11, "$.a[?@=~'[0-9]+x']": 36}
+STEPS = {"$.b.a": 5, "$..a": 18, "$.a[1:3]": 6, "$.a[?@>1]": 11, "$.a[?@=~'[0-9]+x']": 36}
 
 
 @pytest.mark.parametrize("path", SAMPLES)
@@ -60,7 +60,7 @@ def test_the_steps_of_paths_and_their_limit_are_pinned(path: str) -> None:
         evaluation.budget.spend(1)
 
 
-@pytest.mark.parametrize("path", ["$..*..*..*..*..*", "$..[?$..[?$..[?$..x]]]"])
+@pytest.mark.parametrize("path", ["$..*..*..*..*..*", "$..[?@..[?@..[?@..x]]]"])
 def test_an_expensive_path_is_refused(path: str) -> None:
     with pytest.raises(CommandError, match="use fewer wildcards"):
         selected(path, b"[" * 100 + b'"%b"' % (b"x" * 2000) + b"]" * 100)

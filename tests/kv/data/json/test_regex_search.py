@@ -4,7 +4,11 @@ import re
 
 import pytest
 
-from rafter_kv.results import CommandError
+from rafter_kv.data.json.budget import Budget
+from rafter_kv.data.json.nodes import root_of
+from rafter_kv.data.json.regex_search import Search
+from rafter_kv.data.json.regex_syntax import compile_regex
+from rafter_kv.results import CommandError, finish
 from tests.kv.data.json.kit import selected, text_of
 from tests.support.scale import scaled
 
@@ -62,6 +66,13 @@ def test_cases_are_those_of_latin_greek_and_cyrillic() -> None:
 
 def test_a_pattern_that_would_backtrack_forever_takes_linear_time() -> None:
     assert matching("^(a+)+$", ["a" * 20_000 + "b", "aa"]) == ["aa"]
+
+
+def test_a_known_transition_compares_no_sets_of_instructions() -> None:
+    search = Search(compile_regex(b"a{20}b"), Budget(0))
+    assert not finish(search.is_in(root_of(text_of("a" * 100))))
+    states = [*search._transitions.values()]
+    assert len({id(state) for state in states}) == len(set(states)) < len(states)
 
 
 def test_a_pattern_with_too_many_states_is_refused() -> None:
