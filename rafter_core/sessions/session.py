@@ -294,5 +294,18 @@ def item_bytes(value: object) -> int:
     if type(value) is bytes:
         return ITEM_BYTES + len(value)
     if type(value) is list:
-        return ITEM_BYTES + kept_bytes(value)
+        return _list_bytes(value)
     return ITEM_BYTES + value.size_bytes() if isinstance(value, StreamedResult) else ITEM_BYTES
+
+
+def _list_bytes(values: list[Any]) -> int:
+    """Return `item_bytes` of a list without recursion, since it may be deeply nested."""
+    size_bytes, lists = 0, [values]
+    while lists:
+        size_bytes += ITEM_BYTES
+        for value in lists.pop():
+            if type(value) is list:
+                lists.append(value)
+            else:
+                size_bytes += item_bytes(value)
+    return size_bytes

@@ -170,6 +170,8 @@ class Encoder(LongResult):
             self._list(parts, value)
         elif isinstance(value, bytes):
             self._string(parts, value)
+        elif isinstance(value, PagedArray) and value.mark == EITHER:
+            self._list(parts, [EITHER, *[each for page in value.pages() for each in page]])
         elif isinstance(value, PagedArray) and value.is_stored:
             self._pages(parts, value, 0, self._header(parts, value.mark, value.count, 0))
         elif isinstance(value, LongResult):

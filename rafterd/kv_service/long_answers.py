@@ -1,5 +1,6 @@
 """Long reads and results: the leader sends them page by page, and the router joins the pages."""
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
@@ -148,7 +149,11 @@ def take_long_results(machine: KeyValueMachine) -> bool:
 
 def is_page(reply: Reply) -> bool:
     """Return whether a partial reply is a page of one result."""
-    page = reply.results[0] if len(reply.results) == 1 else None
+    return _has_page(reply.results)
+
+
+def _has_page(values: Sequence[Any]) -> bool:
+    page = values[0] if len(values) == 1 else None
     return type(page) is list and len(page) > 0 and page[0] == PAGE
 
 
@@ -160,7 +165,7 @@ def take_page(outbound: OutboundBatch, reply: Reply) -> bool:
         return False
     _, mark, position, values = reply.results[0]
     results = outbound.results
-    if not position:
+    if not position and not _has_page(values):  # the pages of a nested array begin no reply
         if not reply.start:
             results.clear()
         if reply.start == len(results):

@@ -25,4 +25,10 @@ def test_replies_keep_their_shape_alone_in_transactions_and_in_scripts(cluster: 
             assert reply == b"*3000\r\n" + b",1.5\r\n" * 3000
             assert client.command(b"JSON.RESP", key) == b"*3001\r\n+[\r\n" + b",1.5\r\n" * 3000
             assert client.command(b"JSON.ARRLEN", key, b"$.*") == b"*3000\r\n" + b"_\r\n" * 3000
+            floats = b"*1\r\n*3001\r\n+[\r\n" + b",1.5\r\n" * 3000
+            assert client.command(b"JSON.RESP", key, b"$") == floats
+            kinds = b"*1\r\n*3000\r\n" + b"$6\r\nnumber\r\n" * 3000
+            assert client.command(b"JSON.TYPE", key, b"$.*") == kinds
+            reply = execute(client, b"JSON.RESP %b $" % key, b"JSON.NUMMULTBY %b $.* 2" % key)
+            assert reply == b"*2\r\n%b*3000\r\n%b" % (floats, b",3\r\n" * 3000)
         client.command(b"DEL", *KEYS)

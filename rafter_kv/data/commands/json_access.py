@@ -28,14 +28,13 @@ from rafter_kv.results import (
     PagedArray,
     Result,
     draining,
-    needs_pages,
-    paginate,
     wrong_arity,
 )
 
 NO_KEY: Final = "-ERR could not perform this operation on a key that doesn't exist"
 PER_DOCUMENT: Final = "O(N) where N is the size of the document."
 _VISIT_COST: Final = 8
+_VALUES_PER_YIELD: Final = 32
 
 json_commands: Final = data_commands(group="json", level=JSON_LEVEL).with_defaults
 """Returns the decorator for a module of JSON commands."""
@@ -159,7 +158,7 @@ class Matches:
             del self.nodes[1:]
             yield from self.last_of(kind)
         results = yield from self.visiting(kind, visit)
-        return (yield from _in_pages(results[0] if self.path.is_legacy else results))
+        return results[0] if self.path.is_legacy else (yield from in_pages(results))
 
     def change(
         self, keyspace: KeySpace, arguments: Arguments, kind: str, visit: "Visit"
@@ -168,13 +167,17 @@ class Matches:
         last = (yield from self.last_of(kind)) if self.path.is_legacy else -1
         results = yield from self.visiting(kind, visit)
         yield from self.saving(keyspace, arguments[1], arguments[0].lower())
-        return (yield from _in_pages(results[last] if last >= 0 else results))
+        return results[last] if last >= 0 else (yield from in_pages(results))
 
 
-def _in_pages(reply: Result) -> Incremental[Result]:
-    if isinstance(reply, list) and needs_pages(len(reply), 0):
-        return (yield from PagedArray("", paginate(draining(reply))).stored())
-    return reply
+def in_pages(values: list[Result]) -> Incremental[Result]:
+    """Return an array, which is paged if it is large or holds a paged one. Consumes the list."""
+    array = PagedArray()
+    for value in draining(values):
+        array.append(value)
+        if isinstance(value, list) or array.count % _VALUES_PER_YIELD == 0:
+            yield _VALUES_PER_YIELD
+    return array.result()
 
 
 Visit: TypeAlias = Callable[[Node, Matches], Incremental[Result]]

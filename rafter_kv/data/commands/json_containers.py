@@ -13,6 +13,7 @@ from rafter_kv.data.commands.json_access import (
     check_count,
     depth_of_deepest,
     has_wildcards,
+    in_pages,
     json_commands,
     last_path,
     no_match,
@@ -96,7 +97,7 @@ def _names(parent: Node, matches: Matches) -> Incremental[Result]:
             name = yield from content_of(member.name())
             names.append(name)
         yield 2 * page_cost(page)
-    return names
+    return (yield from in_pages(names))
 
 
 @command(b"JSON.ARRINDEX", -4, READ, "8.0.0",

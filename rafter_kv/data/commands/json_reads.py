@@ -12,6 +12,7 @@ from rafter_kv.data.commands.json_access import (
     Matches,
     document_of,
     has_wildcards,
+    in_pages,
     json_commands,
     last_path,
     matches_in,
@@ -37,7 +38,15 @@ from rafter_kv.data.json.printing import indent
 from rafter_kv.data.json.scalars import Number, escaped
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.document import Document
-from rafter_kv.results import EITHER, SYNTAX_ERROR, Arguments, Result, draining
+from rafter_kv.results import (
+    EITHER,
+    SYNTAX_ERROR,
+    Arguments,
+    PagedArray,
+    Result,
+    array_of,
+    draining,
+)
 
 _AT_ONCE_BYTES_MAX: Final = 256 << 10
 _LAYOUT_OPTIONS: Final = (b"INDENT", b"NEWLINE", b"SPACE")
@@ -149,7 +158,7 @@ def json_mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
                 return REPLY_TOO_LONG
         replies.append(known.get(key))
         yield 4
-    return replies
+    return (yield from in_pages(replies))
 
 
 def _one_of_several(document: Document, path: Path) -> Incremental[bytes | None]:
@@ -175,8 +184,8 @@ def json_type(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
     if text is not None:
         matches = yield from matches_in(text, path)
         kinds = yield from matches.visiting("", _kind)
-        reply = next(iter(kinds), None) if path.is_legacy else kinds
-    return [EITHER, reply, [reply]]
+        reply = next(iter(kinds), None) if path.is_legacy else (yield from in_pages(kinds))
+    return array_of(EITHER, [reply, array_of("", [reply])])
 
 
 def _kind(node: Node, _matches: Matches) -> Incremental[Result]:
@@ -203,8 +212,8 @@ def number_result(number: Number) -> Result:
 
 
 def _as_arrays(root: Node, matches: Matches) -> Incremental[Result]:
-    whole: list[Result] = []
-    stack: list[tuple[Iterator[Node | None], list[Result]]] = [(iter([root]), whole)]
+    whole = PagedArray()
+    stack: list[tuple[Iterator[Node | None], PagedArray]] = [(iter([root]), whole)]
     while stack:
         children, reply = stack.pop()
         for node in children:
@@ -218,13 +227,19 @@ def _as_arrays(root: Node, matches: Matches) -> Incremental[Result]:
             kind = node.kind
             matches.budget.reply(node.size if kind == STRING else 1)
             if kind in (ARRAY, OBJECT):
-                nested: list[Result] = ["+[" if kind == ARRAY else "+{"]
-                reply.append(nested)
+                nested = PagedArray()
+                nested.append("+[" if kind == ARRAY else "+{")
                 stack += ((children, reply), (_children(node), nested))
                 break
             value = (yield from content_of(node)) if kind == STRING else _scalar(node, kind)
             reply.append(value)
-    return whole[0]
+        else:
+            if stack:
+                closed = reply.result()
+                stack[-1][1].append(closed)
+                yield reply.size_bytes() // 8 if isinstance(closed, list) else 1
+    only: Result = whole.take_page(0)[0]
+    return only
 
 
 def _children(parent: Node) -> Iterator[Node | None]:

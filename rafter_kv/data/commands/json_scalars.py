@@ -12,6 +12,7 @@ from rafter_kv.data.commands.json_access import (
     Matches,
     check_count,
     has_wildcards,
+    in_pages,
     json_commands,
     last_path,
     read_matches,
@@ -35,7 +36,7 @@ from rafter_kv.data.json.scalars import INTEGER_MAX, INTEGER_MIN, Number, number
 from rafter_kv.data.json.scanning import ALL
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
-from rafter_kv.results import EITHER, Arguments, CommandError, Result, draining
+from rafter_kv.results import EITHER, Arguments, CommandError, Result, array_of, draining
 
 _OVERFLOW: Final = "-ERR result is not a number: it overflows a 64-bit integer or a double"
 _EXACT: Final = "An integer result outside of 64 bits is an error."
@@ -75,7 +76,8 @@ def json_calculate(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Inc
     output.add(b"]")
     yield from matches.saving(keyspace, arguments[1], arguments[0].lower())
     text = last if matches.path.is_legacy else (yield from output.cut(0))
-    return [EITHER, text, numbers]
+    paged = yield from in_pages(numbers)
+    return array_of(EITHER, [text, paged])
 
 
 def _calculated(one: Number, other: Number, is_sum: bool) -> Number:

@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
+from rafter_core.sessions.session import kept_bytes
 from rafter_kv.data.json.parser import TOO_DEEP, TOO_LARGE
 from rafter_kv.resp.reply_encoding import encode
-from rafter_kv.results import EITHER, OK, WRONG_TYPE, LongCommand
+from rafter_kv.results import EITHER, OK, WRONG_TYPE, LongCommand, PagedArray, finish
 from tests.kv.data.json.kit import Documents, random_value, text_of
 from tests.kv.server.transactions.kit import connected, script
 from tests.support.scale import scaled
@@ -212,6 +213,26 @@ def test_the_names_of_a_refused_object_are_freed_in_slices() -> None:
     assert isinstance(result, LongCommand)
     blocks = [sys.getallocatedblocks() for _ in result.executed()]
     assert max(blocks) - blocks[-1] > 30_000
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "RESP k", "RESP k $", "RESP k $.long.*", "OBJKEYS k $.wide", "TYPE k $.wide.*",
+        "NUMINCRBY k $.wide.* 1", "ARRPOP k $.long.*",
+        "MGET k" + " k" * 30 + " $.long[0]",
+    ],
+)  # fmt: skip
+def test_a_large_reply_travels_in_small_pages(line: str) -> None:
+    text = json.dumps({"long": [["x" * 50_000]] * 30, "wide": dict.fromkeys(range(3000), 1)})
+    result = Documents(text).begin(f"JSON.{line}")
+    result = finish(result.executed()) if isinstance(result, LongCommand) else result
+    assert isinstance(result, PagedArray)
+    received = PagedArray(result.mark)
+    for position, values in result.wire_pages():
+        assert kept_bytes(values) < 400_000
+        received.receive(position, values)
+    assert encode(received, 3) == encode(result.whole(), 3)
 
 
 def patched(target: Any, patch: Any) -> Any:
