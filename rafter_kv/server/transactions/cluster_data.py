@@ -51,7 +51,7 @@ class ClusterData(ScriptData):
         self.participants = participants
         self._tick = participants.fiber.tick
         self._random = SeededRandom(seed)
-        self.dispatcher = Dispatcher(participants, self._random, prediction is not Prediction.NONE)
+        self.dispatcher = Dispatcher(participants, prediction is not Prediction.NONE)
         self._found: Mapping[bytes, bytes | None] | None = found
         self._cached: dict[bytes, Program] = {}
         self._forwarded: set[tuple[int, bytes]] = set()

@@ -20,7 +20,6 @@ from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.steps import ONLY_KEY
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.data.state.event_sink import EventSink
-from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.results import (
     BY_KEY,
     NO_ARRAY,
@@ -61,11 +60,10 @@ class Dispatcher:
     If it `predicts`, it may assume that a command succeeds, and raise Restart otherwise.
     """
 
-    def __init__(self, participants: Participants, random: SeededRandom, predicts: bool) -> None:
+    def __init__(self, participants: Participants, predicts: bool) -> None:
         self._predicts = predicts
         self._participants = participants
         self._fiber = participants.fiber
-        self._random = random
         self._table = participants.table
         self._groups = self._table.groups
         self._group_by_slot = self._table.group_by_slot
