@@ -38,7 +38,7 @@ _KINDS: Final = {
 }  # fmt: skip
 _SHORT_BYTES: Final = 512
 _CHILD_COST: Final = 8
-_FALSE_HIT_STEPS: Final = 2
+_FALSE_HIT_STEPS: Final = 8
 """For each member that has the wanted name inside. Part of the state machine."""
 _PAGE_NODES: Final = 64
 _SEARCHED_BYTES: Final = 256 << 10

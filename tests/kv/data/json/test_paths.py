@@ -36,7 +36,7 @@ ERRORS = {
     r"$['\ud800']": "2: expected a string without unpaired surrogates",
     "$[?" + "(" * 12: "15: expected at most 12 nested filters and parentheses",
 }
-STEPS = {"$.b.a": 5, "$..a": 18, "$.a[1:3]": 6, "$.a[?@>1]": 11, "$.a[?@=~'[0-9]+x']": 36}
+STEPS = {"$.b.a": 11, "$..a": 18, "$.a[1:3]": 6, "$.a[?@>1]": 11, "$.a[?@=~'[0-9]+x']": 36}
 
 
 @pytest.mark.parametrize("path", SAMPLES)
