@@ -68,3 +68,4 @@ DRILLS_LEVEL: Final = 5  # the cluster's settings have the result of the last re
 SETTINGS_PATCH_LEVEL: Final = 5  # group 0 logs only the changed end of the settings
 UNKNOWN_ARCHIVES_LEVEL: Final = 5  # a recovered cluster disowns even archives that it does not know
 JSON_LEVEL: Final = 5
+SEARCH_LEVEL: Final = 5

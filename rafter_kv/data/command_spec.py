@@ -61,6 +61,8 @@ class Routing(Enum):
     """Only SCAN: to the group that the cursor names."""
     WALK = auto()
     """Only KEYS: like OWN_GROUPS in a transaction, and otherwise a complete SCAN."""
+    SEARCH = auto()
+    """To every group, in rounds that see one state: see `rafter_kv.data.search.coordination`."""
     LOCAL = auto()
     """Answered by the connection itself."""
 

@@ -37,8 +37,8 @@ from rafterd.multiraft.placement import GROWN_GROUPS_MAX, shard_of_group
 from rafterd.multiraft.shared_status import SharedStatus
 from rafterd.multiraft.shared_text import SharedText
 
-COUNTER_WORDS: Final = 128
-GROUP_WORDS: Final = 50
+COUNTER_WORDS: Final = 144
+GROUP_WORDS: Final = 51
 PEER_WORDS: Final = 8
 SHARDING_WORDS: Final = 8
 LOAD_WORDS: Final = 3

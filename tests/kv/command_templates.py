@@ -71,6 +71,9 @@ TEMPLATES = {
         JSON.STRAPPEND k $.s "x"; JSON.ARRAPPEND k $.a members; JSON.ARRINSERT k .a 0 m;
         JSON.ARRINDEX k $.a m; JSON.ARRLEN k .a; JSON.ARRPOP k $.a n; JSON.ARRTRIM k $.a 1 -1;
         JSON.OBJKEYS k; JSON.OBJLEN k $.o; JSON.DEBUG MEMORY k""",
+    "search": """FT.CREATE m PREFIX 1 j SCHEMA m TAG; FT.ALTER i SCHEMA ADD at TEXT; FT.DROPINDEX i;
+        FT.DROPINDEX i DD; FT.ALIASADD m i; FT.ALIASUPDATE alias i; FT.ALIASDEL alias;
+        RAFTER.UNDEFINE FLUSHDB; RAFTER.UNDEFINE FLUSHALL; HSET k pairs; HDEL k members""",
     "script": """EVAL source 1 k; EVALSHA sha 1 k; EVAL_RO source 1 k; EVALSHA_RO sha 1 k;
         FCALL pop 1 k; FCALL_RO pick 1 k; SCRIPT LOAD source; SCRIPT EXISTS sha; SCRIPT FLUSH;
         RAFTER.SCRIPT sha; FUNCTION LOAD REPLACE library; FUNCTION DELETE sets; FUNCTION FLUSH;
@@ -127,6 +130,7 @@ def filling(kind: str, size: int) -> list[str]:
             'JSON.SET k $ {"n":1,"s":"","o":{"x":1,"b":true},"a":[]}',
             f"JSON.ARRAPPEND k $.a {members}",
         ],
+        "search": [f"HSET k {pairs}", "FT.CREATE i SCHEMA 1 NUMERIC", "FT.ALIASADD alias i"],
         "script": [f"SADD k {members}", "SCRIPT LOAD source", "FUNCTION LOAD REPLACE library"],
     }[kind]
 

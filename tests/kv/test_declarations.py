@@ -52,7 +52,9 @@ def test_every_declaration_is_unique_and_reaches_the_tables() -> None:
     served = {part.name for spec in COMMANDS.values() for part in (spec, *spec.subcommands)}
     internal = DATA_COMMANDS.keys() - served
     expected = b"EVENTS EVICT WRITER FEEDCREATE FEEDDROP FEEDLIST FEEDRENEW FEEDDELIVER FEEDCONFIRM"
-    assert internal == {b"RAFTER." + name for name in [*expected.split(), b"FEEDTRIM"]}
+    assert internal == {
+        b"RAFTER." + name for name in [*expected.split(), b"FEEDTRIM", b"SEARCH", b"UNDEFINE"]
+    }
     names = [name for name in served | internal if not name.endswith(b"|HELP")]
     assert sorted(name for name, _ in DECLARED) == sorted(names)
 

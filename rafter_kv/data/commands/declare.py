@@ -135,6 +135,8 @@ def _keyless_problem(spec: CommandSpec, is_write: bool) -> str:
     if not spec.is_keyless:
         is_mixed = routing in _KEYLESS or spec.combine is not None or spec.in_overlay is not None
         return "has keys, so it takes no keyless routing, combine or in_overlay" if is_mixed else ""
+    if routing is Routing.SEARCH:  # groups get other requests in its place
+        return ""
     needs_overlay = not (is_script or (is_write and Trait.NO_DATA in spec.traits))
     problems = {
         "has no keys, so its routing must be ALL_GROUPS, OWN_GROUPS or ANY_GROUP": (

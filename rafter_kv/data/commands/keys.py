@@ -164,9 +164,7 @@ def randomkey(keyspace: KeySpace, _arguments: Arguments, now_ms: int) -> Result:
          categories=DANGEROUS_TO_KEYS, group="server", traits=Trait.FLUSHES)  # fmt: skip
 def flush(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """FLUSHALL [ASYNC | SYNC], and FLUSHDB for one database."""
-    if len(arguments) > 2 or (
-        len(arguments) == 2 and arguments[1].upper() not in (b"ASYNC", b"SYNC")
-    ):
+    if not is_valid_flush(arguments):
         return SYNTAX_ERROR
     if arguments[0] == b"FLUSHALL":
         keyspace.databases.clear()
@@ -175,3 +173,10 @@ def flush(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
         keyspace.clear()
         keyspace.databases.feeds.record_database(keyspace.number, b"flush")
     return OK
+
+
+def is_valid_flush(arguments: Arguments) -> bool:
+    """Return whether FLUSHALL or FLUSHDB accepts these arguments."""
+    if len(arguments) == 2:
+        return arguments[1].upper() in (b"ASYNC", b"SYNC")
+    return len(arguments) == 1

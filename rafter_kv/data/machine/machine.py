@@ -59,6 +59,7 @@ from rafter_kv.data.machine.steps import (
     step_of,
 )
 from rafter_kv.data.script_requests import RUN
+from rafter_kv.data.search.index_set import IndexSet
 from rafter_kv.data.slot_transfer.commands import (
     COPY,
     EXPIRE,
@@ -245,13 +246,32 @@ class KeyValueMachine(MachineState):
             else:
                 results = yield from self._run_batch(session, sequence, batch, blob, is_large)
                 outcomes.append(new_tuple(BatchOutcome, (status, results)))
+        self._resume_feeds(outcomes)
+        while not self._append_to_feeds():
+            yield STEPS_PER_SLICE
+        if self._has_built_indexes():
+            yield from self._settling_indexes(is_large)
+        self._end_entry(batches)
+        return outcomes
+
+    def _resume_feeds(self, outcomes: list[BatchOutcome]) -> None:
         writer = self._feed_writer
         if writer is not None and all(each.status is BatchStatus.RUN for each in outcomes):
             writer.resume()
-        while not self._append_to_feeds():
-            yield STEPS_PER_SLICE
-        self._end_entry(batches)
-        return outcomes
+
+    def _has_built_indexes(self) -> bool:
+        for keyspace in self._databases.used():  # noqa: SIM110 - a generator is slower
+            if keyspace.indexes is not None:
+                return True
+        return False
+
+    def _settling_indexes(self, is_large: bool) -> Incremental[None]:
+        for keyspace in self._databases.used():
+            indexes = keyspace.indexes
+            if isinstance(indexes, IndexSet):
+                for cost in indexes.settling(keyspace, self._timestamp_ms):
+                    if is_large or self.is_late():
+                        yield cost
 
     def _begin_entry(self, index: int, payload: Payload, batches: list[Batch] | None) -> list[Any]:
         """Advance the clock to an entry's timestamp, and return the fields of its batches."""

@@ -26,6 +26,7 @@ from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.keyed_machine import KeyedMachine
 from rafter_kv.data.machine.steps import TOGETHER, VERSION, WATCH
 from rafter_kv.data.script_requests import RUN
+from rafter_kv.data.search.builder import Builder
 from rafter_kv.data.state.awaited_keys import await_key, forget_key, take_touched
 from rafter_kv.data.state.databases import Databases, split_database
 from rafter_kv.data.state.image_frames import body_of, checksum
@@ -81,6 +82,7 @@ class MachineState(KeyedMachine):
         """Evaluates a RUN that is a read, given its database and the time; set by the server."""
         self.has_long_results = False
         """Whether long results were made since this was reset. No entry is applied meanwhile."""
+        self.index_builder = Builder()
         self._is_mid_entry = False
         self._sessions = Sessions()
         self._transactions = Transactions()
@@ -162,10 +164,11 @@ class MachineState(KeyedMachine):
 
     @property
     def used_bytes(self) -> int:
-        """The memory that keys, values, deadlines, usage records and outboxes take, nearly."""
+        """An estimate of the memory of keys, values, usage records, outboxes and indexes."""
         used = self._databases.used()
         records = sum([keyspace.usage.count for keyspace in used if keyspace.usage is not None])
         others = RECORD_BYTES * records + self._databases.feeds.used_bytes
+        others += self.index_builder.figures.used_bytes
         return sum([keyspace.used_bytes for keyspace in used]) + others
 
     @property
@@ -195,7 +198,7 @@ class MachineState(KeyedMachine):
         return self._sessions.forgets(session, now_ms)
 
     def rest(self, live_bytes_max: int) -> bool:
-        """Pack some idle collections to save memory; return whether more may be left.
+        """Pack some idle collections, and update indexes; return whether more may be left.
 
         Call it about ten times a second. Unpacked small collections may use `live_bytes_max`, or a
         share of all data if that is more. The replicated state does not change.
@@ -205,7 +208,7 @@ class MachineState(KeyedMachine):
             keyspace.live_bytes_max = live_bytes_max // len(used)
             keyspace.may_pack_densely = self.feature_level() >= DENSE_ARRAYS_LEVEL
         left = [keyspace.rest() for keyspace in used]
-        return any(left)
+        return self.index_builder.rest(self, self.slices) or any(left)
 
     def free_with(self, lazy_free: Callable[[list[Sized]], None]) -> None:
         """Set the function that frees large values incrementally."""

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sized
 from typing import Final
 
 from rafter_kv.data.state.deadlines import Deadlines
+from rafter_kv.data.state.index_cache import IndexCache
 from rafter_kv.data.state.key_changes import COLLECTION, FLUSHED, REPLACED
 from rafter_kv.data.state.key_usage import KeyUsage
 from rafter_kv.data.state.observed_keys import ObservedKeys
@@ -45,6 +46,7 @@ class StoredKeys(ObservedKeys):
         "_unpacked",
         "definitions",
         "field_deadlines",
+        "indexes",
         "lazy_free",
         "live_bytes_max",
         "may_pack_densely",
@@ -60,6 +62,8 @@ class StoredKeys(ObservedKeys):
         """By purpose. Another thread may close a view at any time."""
         self.definitions: dict[str, Mapping[bytes, tuple[bytes, ...]]] = {}
         """By kind of group state: see `rafter_kv.data.state.kinds.definitions`."""
+        self.indexes: IndexCache | None = None
+        """What is built from the definitions of search indexes. Not replicated."""
         self.field_deadlines: Deadlines | None = None
         """For each hash, the earliest deadline of its fields; None until a field has one."""
         self.usage: KeyUsage | None = None
@@ -308,4 +312,12 @@ class StoredKeys(ObservedKeys):
             parts += self.field_deadlines.parts()
         if self.usage is not None:
             parts.append(self.usage.clear())
-        return parts
+        return parts + self.drop_indexes()
+
+    def drop_indexes(self) -> list[Sized]:
+        """Discard the built indexes, but not their definitions; return their parts to free."""
+        indexes, self.indexes = self.indexes, None
+        if indexes is None:
+            return []
+        self.ignore(indexes)
+        return indexes.release()

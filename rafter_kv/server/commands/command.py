@@ -110,8 +110,8 @@ def _name(spec: CommandSpec) -> bytes:
 
 
 def all_categories() -> list[str]:
-    """Return the ACL categories of Redis, and then those of further data types."""
-    return [*dict.fromkeys([*_CATEGORIES, *(each.category for each in TYPES.values())])]
+    """Return the ACL categories of Redis, and then those of further data types and of search."""
+    return [*dict.fromkeys([*_CATEGORIES, *(each.category for each in TYPES.values()), "search"])]
 
 
 def categories_of(spec: CommandSpec) -> list[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from rafter_core.features import JSON_LEVEL
+from rafter_core.features import JSON_LEVEL, SEARCH_LEVEL
 from rafter_kv.data.commands.declare import VARIES_IN_ORDER
 from rafter_kv.server.commands.local_command import server_commands
 
@@ -24,7 +24,10 @@ class Module(NamedTuple):
     """The feature level of its commands. Below it, the module is not reported."""
 
 
-MODULES: Final = (Module("ReJSON", 20800, b"JSON.", JSON_LEVEL),)
+MODULES: Final = (
+    Module("ReJSON", 20800, b"JSON.", JSON_LEVEL),
+    Module("search", 21000, b"FT.", SEARCH_LEVEL),
+)
 
 local: Final = server_commands(group="server")
 

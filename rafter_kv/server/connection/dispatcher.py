@@ -10,9 +10,10 @@ from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
 from rafter_core.sessions.completion import deliver
-from rafter_kv.data.command_spec import CommandSpec
+from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.machine.effects import MESSAGES
+from rafter_kv.data.search.protocol import deletes_documents
 from rafter_kv.results import Result, wrong_arity
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.connection.command_order import (
@@ -34,6 +35,7 @@ from rafter_kv.server.connection.refusals import (
 from rafter_kv.server.connection.reply_queue import ReplyQueue
 from rafter_kv.server.connection.routes import ROUTES, Route, counted_name, find_route
 from rafter_kv.server.connection.sampled_commands import note_keys, sample_command
+from rafter_kv.server.connection.searches import submit_search
 from rafter_kv.server.connection.shown_commands import shows_scripts
 from rafter_kv.server.connection.slot_rules import is_barrier, needs_own_slot, refuse_writes
 from rafter_kv.server.connection.tracked_commands import (
@@ -384,6 +386,12 @@ def _scatter(
     slot.note(position, spec.name)
     if order is not None:
         order.add(command, -1, slot, position)
+        return 0
+    if spec.routing is Routing.SEARCH:
+        submit_search(connection, command, slot, position)
+        return 0
+    if connection.user.is_restricted and deletes_documents(command):
+        connection.execute_alone(slot, position, command)
         return 0
     is_only_group = spec.name in RUNNING_SCRIPTS and len(groups.groups) == 1
     if is_only_group and groups.feature_level >= EFFECTS_LEVEL:

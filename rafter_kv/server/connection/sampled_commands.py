@@ -8,12 +8,14 @@ from itertools import islice
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.data.command_spec import Routing
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.results import Arguments
 from rafter_kv.server.connection.routes import ROUTES, find_route
 from rafter_kv.server.front_end.monitoring.key_sampler import (
     KEYS_MAX,
+    SEARCH_COMMANDS,
     SLOTS_MAX,
     KeySampler,
     Sample,
@@ -79,12 +81,15 @@ def sample_transaction(
 
 
 def _sample(commands: Sequence[Arguments], watched: Iterable[tuple[int, bytes]]) -> Sample:
-    sample = Sample()
+    sample, searches = Sample(), 0
     keys = [key for _, key in islice(watched, KEYS_MAX // 2)]
     sample.add(keys, range(len(keys)), False)
     for command in commands[:: 1 + len(commands) // KEYS_MAX]:
         spec = DATA_COMMANDS.get(command[0])
-        if spec is not None:
+        if spec is not None and spec.routing is Routing.SEARCH:
+            sample.add_search()
+            searches += 1
+        elif spec is not None:
             sample.add(command, spec.key_positions(command), spec.is_write)
-    sample.commands = max(1, len(commands))
+    sample.commands = max(1, len(commands)) + (SEARCH_COMMANDS - 1) * searches
     return sample

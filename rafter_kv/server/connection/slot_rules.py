@@ -5,7 +5,7 @@ that follows the earlier ones on their route never waits. Any other command star
 ones are answered (`CommandDispatcher.when_answered`), and holds the connection for as long as later
 ones could overtake it. That applies to:
 
-- blocking commands, and transactions that are not routed like a single command. They begin a slot
+- blocking commands, searches, and transactions not routed like a single command. They begin a slot
   (`needs_own_slot`), and wait once they are planned;
 - every command that cannot join a run or a deferred message, while there may be any (`is_barrier`).
 """
@@ -59,7 +59,8 @@ def needs_own_slot(
     """
     if spec.blocking is not None or spec.name in _FIRST_IN_SLOT:
         return True
-    return unanswered > 0 and (spec.name == b"EXEC" or is_across(groups, spec, command))
+    may_wait = spec.name == b"EXEC" or spec.group == "search"
+    return unanswered > 0 and (may_wait or is_across(groups, spec, command))
 
 
 def is_barrier(connection: ClientConnection, command: list[bytes]) -> bool:

@@ -14,10 +14,13 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from rafter_core.features import SEARCH_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.combining import all_ok, combined
+from rafter_kv.data.commands.keys import is_valid_flush
 from rafter_kv.data.commands.scan_walks import ALL_SLOTS
+from rafter_kv.data.search.protocol import UNDEFINE
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.server.dispatch.scanning import KeysWalk, expected_slots, scan
 from rafter_kv.server.front_end.connection_state import HoldReason
@@ -183,8 +186,22 @@ def _gather(
     groups: Sequence[int],
 ) -> None:
     combine = partial(combined, spec, command)
-    gather = RepeatedGather(slot, position, len(groups), combine, spec.is_write)
+    others = _unflushed(front_end, spec, command, groups)
+    gather = RepeatedGather(slot, position, len(groups) + len(others), combine, spec.is_write)
     gather.ask = partial(_ask_again, front_end, spec, command, slot, position)
     for part, group in enumerate(groups):
         place = [b"%d" % group, front_end.table.pack()] if Trait.GETS_TABLE in spec.traits else []
         front_end.submit(group, command + place, spec.is_write, gather, part)
+    for part, group in enumerate(others, len(groups)):
+        front_end.submit(group, [UNDEFINE, spec.name], True, gather, part)
+
+
+def _unflushed(
+    front_end: Groups, spec: CommandSpec, command: list[bytes], groups: Sequence[int]
+) -> list[int]:
+    """Return the groups that a flush on a shard's port leaves out. All must drop their indexes."""
+    is_flush = Trait.FLUSHES in spec.traits and is_valid_flush(command)
+    if not is_flush or front_end.feature_level < SEARCH_LEVEL:
+        return []
+    flushed = set(groups)
+    return [group for group in front_end.groups if group not in flushed]

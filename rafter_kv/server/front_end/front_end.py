@@ -297,6 +297,7 @@ class ClientRegistry:
         "protocol_errors_total",
         "rejected_total",
         "request_bytes_total",
+        "searches_locked_total",
         "sentinel",
         "statistics",
         "subscribers_cut_total",
@@ -313,6 +314,7 @@ class ClientRegistry:
         self.commands_total = 0
         self.request_bytes_total = 0
         self.protocol_errors_total = 0
+        self.searches_locked_total = 0
         self.subscribers_cut_total = 0
         self.statistics = ClientStatistics()
         self.memory = ClientMemory()

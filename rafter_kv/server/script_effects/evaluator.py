@@ -37,6 +37,7 @@ from rafter_kv.data.machine.steps import NOT_STARTED, ONLY_KEY, TOGETHER
 from rafter_kv.data.machine.wall_times import in_group_time, with_wall_times
 from rafter_kv.data.rdb.inflation import Inflation
 from rafter_kv.data.script_requests import CROSS_GROUP, PEEK, PEEKED_BYTES_MAX, RUN
+from rafter_kv.data.search.protocol import REQUEST
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.data.state.scripts import ScriptStore
 from rafter_kv.data.values.packed_collection import pack
@@ -60,6 +61,7 @@ from rafter_kv.server.script_effects.script_run import (
     ScriptRun,
     stopped,
 )
+from rafter_kv.server.script_effects.searches import LockedGroups
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of, slot_of_pattern, slot_ranges
 
@@ -359,6 +361,10 @@ class Evaluator(ScriptData):
         elif ahead_ms:
             (result,) = with_wall_times([command], [result], ahead_ms)
         return result if spec.combine is None else combined(spec, command, [result])
+
+    def locked_groups(self, database: int) -> LockedGroups:
+        spec = DATA_COMMANDS[REQUEST]
+        return LockedGroups(1, lambda requests: [self.call(database, spec, requests[0])])
 
     def _scan(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         """Scan the only group, with cursors that stay valid when slots move."""

@@ -460,6 +460,7 @@ class Overlay:
             layer = self._layers[database] = _Layer(databases.open(database), database)
             if isinstance(self.base, AppliedState):  # it may adopt what the layer has packed
                 layer.keyspace.may_pack_densely = self.base._databases.first.may_pack_densely
+                layer.keyspace.definitions = {**self.base._databases.find(database).definitions}
         return layer
 
     def _run(self, layer: _Layer, keys: list[bytes], command: Arguments) -> Result:

@@ -7,7 +7,6 @@ The same code serves a leader and the coordinator of a cross-group script. They 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -29,6 +28,7 @@ from rafter_kv.data.lua_runtime.runtime import (
 )
 from rafter_kv.data.machine.effects import MESSAGES
 from rafter_kv.data.script_requests import FUNCTION_KIND, REPORTS_CALLS, REPORTS_READS, SCRIPT_KIND
+from rafter_kv.data.search.protocol import deletes_documents
 from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
 from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT, limit_at
 from rafter_kv.results import (
@@ -48,12 +48,12 @@ from rafter_kv.server.commands.local_command import find_subcommand
 from rafter_kv.server.commands.permissions import why_forbidden
 from rafter_kv.server.commands.replication import wait_for_replicas
 from rafter_kv.server.commands.table import COMMANDS
-from rafter_kv.server.commands.user_rules import parse_user
 from rafter_kv.server.front_end.acl.user import User
 from rafter_kv.server.front_end.caching.tracked_keys import READ_KEYS_MAX
 from rafter_kv.server.front_end.monitoring.key_sampler import Sample
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.overlay import COMMAND_COST, size_of
+from rafter_kv.server.script_effects.searches import LockedGroups, unpack_user
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import FrontEnd
@@ -192,6 +192,25 @@ class ScriptData:
         """Execute a data command that was checked, and return its whole result."""
         raise NotImplementedError
 
+    def locked_groups(self, database: int) -> LockedGroups:
+        """Return all groups, for a search."""
+        raise NotImplementedError
+
+    def call_search(
+        self,
+        fiber: Fiber,
+        database: int,
+        spec: CommandSpec,
+        command: list[bytes],
+        user: User | None,
+    ) -> Result:
+        """Do as `call` for an FT command, within the user's permissions for keys."""
+        groups = self.locked_groups(database)
+        if spec.routing is Routing.SEARCH:
+            return groups.search(fiber, command, user)
+        refusal = groups.refusal(fiber, command, user) if deletes_documents(command) else None
+        return refusal or self.call(database, spec, command)
+
     def publish(self, command: list[bytes]) -> None:
         """Have PUBLISH or SPUBLISH executed after the commit."""
         raise NotImplementedError
@@ -239,7 +258,7 @@ class ScriptRun(ScriptCalls):
         self._read_bytes = 0
         if self._reports_reads:
             self._read_keys, user = {}, user[1:]
-        self._user = _unpack_user(user) if user else None
+        self._user = unpack_user(user) if user else None
         self._is_below_level = environment.front_end.feature_level < FEATURE_LEVEL
         self._database = 0
         self._kind = SCRIPT_KIND
@@ -357,13 +376,20 @@ class ScriptRun(ScriptCalls):
                 self._admit_write(spec, command, keys)
             if spec.blocking is not None:
                 spec.blocking.timeout_seconds(command)
-            result = self._data.call(self._database, spec, command)
+            result = self._call_data(spec, command)
         except CommandError as error:
             return error.line
         if spec.blocking is not None and isinstance(result, list) and result[:1] == [NO_ARRAY]:
             result = None
         self._progress.note(self._database, spec, command, keys, result)
         return result
+
+    def _call_data(self, spec: CommandSpec, command: list[bytes]) -> Result:
+        if spec.routing is Routing.SEARCH and self._sample is not None:
+            self._sample.add_search()
+        if spec.group == "search":
+            return self._data.call_search(self._fiber, self._database, spec, command, self._user)
+        return self._data.call(self._database, spec, command)
 
     def _needs_newer_level(self, spec: CommandSpec, command: list[bytes]) -> bool:
         level = spec.needed_level(command)
@@ -543,12 +569,6 @@ def _keys_end(command: Arguments, not_a_number: str) -> int:
     if 3 + count > len(command):
         raise CommandError("-ERR Number of keys can't be greater than number of args")
     return 3 + count
-
-
-@lru_cache(maxsize=256)
-def _unpack_user(packed: bytes) -> User:
-    name, *rules = packed.split(b" ")
-    return parse_user(name, rules, COMMANDS)
 
 
 class Progress:

@@ -17,6 +17,7 @@ from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.results import CommandError, Result
 from rafter_kv.server.script_effects.overlay import size_of
 from rafter_kv.server.script_effects.script_run import WRITTEN_BYTES_ASSURED, ScriptData, stopped
+from rafter_kv.server.script_effects.searches import LockedGroups
 from rafter_kv.server.transactions.cross_group import Dispatcher, Take
 from rafter_kv.server.transactions.participants import Participants
 from rafter_kv.server.transactions.small_values import SmallValues
@@ -112,6 +113,14 @@ class ClusterData(ScriptData):
                 self.participants, self.dispatcher, database, guesses, self.seed()
             )
         return self._values.execute(database, spec, command)
+
+    def locked_groups(self, database: int) -> LockedGroups:
+        groups = self.participants.table.groups
+
+        def ask(requests: list[list[bytes]]) -> list[Result]:
+            return self.dispatcher.ask(database, [(groups[at], r) for at, r in enumerate(requests)])
+
+        return LockedGroups(len(groups), ask)
 
     def publish(self, command: list[bytes]) -> None:
         if self.messages is None:

@@ -16,6 +16,7 @@ from rafter_kv.data.script_requests import LOCKED_KEYS_MAX, RUN
 from rafter_kv.results import OK, OUT_OF_MEMORY, Result
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment, ScriptRun, killed
+from rafter_kv.server.script_effects.searches import unpack_user
 from rafter_kv.server.transactions.cluster_data import ClusterData
 from rafter_kv.server.transactions.contention import Member
 from rafter_kv.server.transactions.cross_group import groups_of
@@ -97,6 +98,9 @@ class StepRunner:
             take(self._stopped[step])
         elif _lack_memory(data, [step]):
             take(OUT_OF_MEMORY)
+        elif spec.group == "search":
+            user = unpack_user(transaction.user) if transaction.user else None
+            take(data.call_search(data.participants.fiber, step.database, spec, command, user))
         elif spec.group != "scripting":
             data.submit(step.database, spec, command, take)
         elif spec.name not in RUNNING_SCRIPTS:

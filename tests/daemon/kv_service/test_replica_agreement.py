@@ -227,6 +227,8 @@ def test_every_data_command_has_a_valid_template() -> None:
             is_refused = name in (b"OBJECT|FREQ", b"OBJECT|IDLETIME")
             assert is_error(result) == is_refused, (template, result)
             names.add(name)
+    # These are never logged, nor evaluated by two replicas: see tests/sim/searchers.py.
+    names |= {name for name, s in DATA_COMMANDS.items() if s.group == "search" and not s.is_write}
     assert names == set(DATA_COMMANDS), "add templates to tests/kv/command_templates.py"
 
 

@@ -4,6 +4,7 @@ from typing import Final
 
 from rafter_core.features import FEATURE_LEVEL, FEEDS_LEVEL
 from rafter_kv.data.state.kinds.basic import FEEDS, LIBRARIES, SCRIPTS
+from rafter_kv.data.state.kinds.indexes import ALIASES, INDEXES
 from rafter_kv.data.state.kinds.state_kind import StateKind
 
 STATE_KINDS: Final[dict[str, StateKind]] = {}
@@ -36,3 +37,5 @@ def _fault(kind: StateKind) -> str:
 register(FEEDS)
 register(SCRIPTS)
 register(LIBRARIES)
+register(INDEXES.kind)
+register(ALIASES.kind)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import i64
 
-from rafter_kv.slots import slot_of
+from rafter_kv.slots import SLOT_COUNT, slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.results import Arguments
@@ -19,6 +19,8 @@ SLOTS_MAX: Final = 16
 KEYS_MAX: Final = 64
 """Keys that are examined for one sample."""
 _KEY_BYTES_MAX: Final = 64 << 10
+SEARCH_COMMANDS: Final = 8
+"""The simple commands that cost a group as much as its part in a search does at least."""
 
 
 class Sample:
@@ -44,6 +46,11 @@ class Sample:
                 slot = slot_of(command[position])
                 if slot not in self.slots:
                     self.slots.append(slot)
+
+    def add_search(self) -> None:
+        """Add a search. It uses all slots, so dividing them only adds to its work."""
+        self.commands += SEARCH_COMMANDS
+        self.slots = [*range(SLOT_COUNT // SLOTS_MAX // 2, SLOT_COUNT, SLOT_COUNT // SLOTS_MAX)]
 
 
 class KeySampler:

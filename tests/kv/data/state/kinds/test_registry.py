@@ -64,6 +64,8 @@ class Sample:
     """The logged command that adds something with a given name to group 1."""
     restored: tuple[int, bytes]
     """The database, and the start of the command, with which a restore brings back `one`."""
+    also_missing: tuple[str, ...] = ()
+    """What a comparison reports about the other kinds that `write` needs."""
 
     @property
     def kind(self) -> StateKind:
@@ -88,10 +90,21 @@ def feed(name: bytes) -> list[bytes]:
     return [b"RAFTER.FEEDCREATE", definition, b"%d" % sum(name), b"0", b"1", table]
 
 
+def index(name: bytes) -> list[bytes]:
+    return [b"@3", b"FT.CREATE", name, b"SCHEMA", b"t", b"TAG"]
+
+
+def alias(name: bytes) -> list[bytes]:
+    commands = [index(b"i"), [b"@3", b"FT.ALIASADD", name, b"i"]]
+    return pack_effects(1, None, 1, [pack_commands(commands)])
+
+
 SAMPLES = [
     Sample("feeds", feed, (3, b"RAFTER.FEED CREATE one MATCH *")),
     Sample("scripts", lambda n: effect(KEEP_SCRIPT, script_name(n), n), (0, b"SCRIPT LOAD one")),
     Sample("libraries", lambda n: effect(SET_LIBRARY, n, n), (0, b"FUNCTION LOAD REPLACE one")),
+    Sample("indexes", index, (3, b"FT.CREATE one SCHEMA t TAG")),
+    Sample("aliases", alias, (3, b"FT.ALIASUPDATE one i"), ("1 indexes are missing",)),
     Sample("rules", lambda n: [b"@3", b"RULE", n, b"a", b"b"], (3, b"RULE one a b")),
 ]
 UNDIGESTED = ("feeds", "scripts")
@@ -249,7 +262,7 @@ def test_a_backup_is_counted_compared_and_restored(sample: Sample, target: Targe
         Fingerprint(BackupReader(backup_of(each)).groups(), 0, ()) for each in (group, Group())
     )
     assert [*whole.differences(whole)] == []
-    assert [*whole.differences(empty)] == [f"2 {sample.name} are missing"]
+    assert [*whole.differences(empty)] == [*sample.also_missing, f"2 {sample.name} are missing"]
     target.restore(BackupReader(backup_of(group)))
     assert target.count(*sample.restored) == 1
 

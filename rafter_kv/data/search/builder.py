@@ -1,0 +1,87 @@
+"""Builds the indexes of a replica, and catches up with its writes, in the background."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple, Protocol
+
+from rafter_core.slices import STEPS_PER_SLICE, Slices, Work
+from rafter_kv.data.search.index_set import followers_of, index_set_of
+from rafter_kv.data.search.libraries import LIBRARIES
+from rafter_kv.data.state.databases import Databases
+from rafter_kv.data.state.kinds.indexes import INDEXES
+
+
+class Machine(Protocol):
+    """The state machine of the replica."""
+
+    @property
+    def databases(self) -> Databases: ...
+
+    @property
+    def is_mid_entry(self) -> bool: ...
+
+
+class Figures(NamedTuple):
+    """The indexes of one replica. They have yet to read about `backlog` keys."""
+
+    documents: int
+    used_bytes: int
+    backlog: int
+    percent: int
+    """1 to 99 while any is being built; otherwise 0."""
+
+
+NO_FIGURES: Final = Figures(0, 0, 0, 0)
+
+
+class Builder:
+    """Runs at most one job at a time."""
+
+    def __init__(self) -> None:
+        self.figures = NO_FIGURES
+        """As of the last `rest`."""
+        self._is_running = False
+
+    def rest(self, machine: Machine, slices: Slices | None) -> bool:
+        """Start a job if there is work; return whether this has to be called again soon."""
+        indexed = []
+        for keyspace in machine.databases.used():
+            if INDEXES.of(keyspace):
+                indexed.append(keyspace)
+            elif keyspace.indexes is not None:
+                keyspace.lazy_free(keyspace.drop_indexes())
+        if not (indexed and LIBRARIES.is_loaded):
+            self.figures = NO_FIGURES
+            if indexed:
+                LIBRARIES.start()
+            return bool(indexed) and not LIBRARIES.failure
+        pairs = [(each, space) for space in indexed for each in followers_of(space)]
+        unscanned = sum([each.unscanned(keyspace) for each, keyspace in pairs])
+        share = unscanned / max(1, unscanned, sum([keyspace.key_count for _, keyspace in pairs]))
+        self.figures = Figures(
+            documents=sum([len(each.index.live) for each, _ in pairs]),
+            used_bytes=sum([each.index.used_bytes for each, _ in pairs]),
+            backlog=unscanned + sum([len(each.stale) for each, _ in pairs]),
+            percent=max(1, min(99, round(100 * (1 - share)))) if unscanned else 0,
+        )
+        is_behind = any(each.is_behind for each, _ in pairs)
+        if is_behind and slices is not None and not self._is_running:
+            self._is_running = True
+            slices.begin_soon(self._working(machine))
+        return is_behind
+
+    def _working(self, machine: Machine) -> Work:
+        """Catch up between entries. A snapshot or a flush releases the followers, which stop."""
+        for keyspace in machine.databases.used():
+            is_indexed = keyspace.indexes is not None
+            for follower in index_set_of(keyspace).followers.values() if is_indexed else ():
+                work, cost = follower.catching_up(keyspace), 0
+                while True:
+                    if machine.is_mid_entry or cost >= STEPS_PER_SLICE:
+                        yield cost or STEPS_PER_SLICE // 8
+                        cost = 0
+                    elif (spent := next(work, None)) is None:
+                        break
+                    else:
+                        cost += spent
+        self._is_running = False

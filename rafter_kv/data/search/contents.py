@@ -1,0 +1,105 @@
+"""Reads the values of a hash or a JSON document, for indexing and for replies."""
+
+from __future__ import annotations
+
+from typing import Final, TypeAlias
+
+from rafter_kv.costs import Incremental, pages_of
+from rafter_kv.data.json.nodes import BOOLEAN, NULL, STRING, Node, content_of
+from rafter_kv.data.json.path_syntax import parse_path
+from rafter_kv.data.json.paths import select
+from rafter_kv.data.search.language.arguments import number_of
+from rafter_kv.data.search.language.schema import Kind, Schema
+from rafter_kv.data.search.language.values import number_text
+from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.document import Document
+from rafter_kv.data.values.hash_value import HashValue
+from rafter_kv.data.values.packed_array import decode
+from rafter_kv.data.values.packed_collection import EMPTY_HASH, PackedCollection, type_of
+
+ROOT: Final = b"$"
+_TYPE_NAMES: Final = ("hash", "ReJSON-RL")
+
+Content: TypeAlias = dict[bytes, bytes] | HashValue | Document
+"""A dict is a copy of a small hash without deadlines of fields."""
+Loaded: TypeAlias = dict[bytes, bytes | float]
+"""Values by name. Only the NUMERIC fields and the distances of an aggregation are floats."""
+
+
+def is_document(keyspace: KeySpace, key: bytes, schema: Schema) -> bool:
+    """Return whether a key has the prefix and the type of an index, even if it has expired."""
+    return key.startswith(schema.prefixes) and keyspace.is_of(key, _TYPE_NAMES[schema.is_json])
+
+
+def content_at(keyspace: KeySpace, key: bytes, schema: Schema, now_ms: int) -> Content | None:
+    """Return the value of a key if it has the type of an index. This is not a use of the key."""
+    table = keyspace.table
+    value = table.get(key)
+    if value is None or 0 < table.found_ms <= now_ms:
+        return None
+    if isinstance(value, PackedCollection):
+        if value.number == EMPTY_HASH.number and not schema.is_json:
+            items = decode(value.data)
+            return dict(zip(items[1::2], items[2::2], strict=True))
+        if type_of(value).name == _TYPE_NAMES[schema.is_json]:
+            value = value.unpack()
+    if schema.is_json:
+        return value if isinstance(value, Document) else None
+    if not isinstance(value, HashValue):
+        return None
+    return None if 0 < value.first_deadline_ms() <= now_ms and value.is_expired(now_ms) else value
+
+
+def loading_all(content: Content, now_ms: int) -> Incremental[Loaded]:
+    """Return all fields of a hash, or a JSON document under the name `$`."""
+    if isinstance(content, Document):
+        return {ROOT: (yield from content.text())}
+    if isinstance(content, dict):
+        return {**content}
+    loaded: Loaded = {}
+    has_expired = 0 < content.first_deadline_ms() <= now_ms
+    content.readers += 1
+    try:
+        for page in pages_of(content.table.items()):
+            if has_expired:
+                loaded.update(pair for pair in page if content.get_at(pair[0], now_ms) is not None)
+            else:
+                loaded.update(page)
+            yield len(page)
+    finally:
+        content.readers -= 1
+    return loaded
+
+
+def loading(
+    content: Content, schema: Schema, source: bytes, now_ms: int, is_typed: bool = False
+) -> Incremental[bytes | float | None]:
+    """Return a field of the schema or of a hash, or the first match of a path.
+
+    With `is_typed`, a number is a float. Raises CommandError for an invalid path.
+    """
+    field = schema.fields.get(source)
+    if not isinstance(content, Document):
+        name = source if field is None else field.source
+        text = content.get(name) if isinstance(content, dict) else content.get_at(name, now_ms)
+        is_number = is_typed and field is not None and field.kind is Kind.NUMERIC
+        return number_of(text) if is_number and text is not None else text
+    if field is None and not source.startswith(ROOT):
+        return None
+    path = parse_path(source if field is None else field.source)
+    nodes = yield from select(path, (yield from content.text()))
+    return (yield from _value_of(nodes[0], is_typed)) if nodes else None
+
+
+def _value_of(node: Node, is_typed: bool) -> Incremental[bytes | float | None]:
+    if node.is_number:
+        number = node.number()
+        if is_typed:
+            return float(number)
+        return number_text(number) if number == int(number) and abs(number) < 1e15 else node.text()
+    kind = node.kind
+    if kind == STRING:
+        return (yield from content_of(node))
+    if kind == BOOLEAN:
+        return b"1" if node.text() == b"true" else b"0"
+    return None if kind == NULL else node.text()

@@ -1,0 +1,105 @@
+"""Asks all groups for their parts of a search, and merges them. It does no I/O itself."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import Enum, auto
+from typing import Any, Final
+
+from rafter_kv.costs import Incremental
+from rafter_kv.data.search.language.request import Request
+from rafter_kv.data.search.parts import Summary, decode, encode, summed, unpack_parts
+from rafter_kv.data.search.protocol import (
+    ALONE,
+    ANSWER,
+    CHECK,
+    INFO,
+    LIST,
+    MEASURE,
+    OPEN,
+    OUTDATED,
+    REQUEST,
+    TAGVALS,
+)
+from rafter_kv.data.search.results.information import information, tag_values
+from rafter_kv.data.search.results.replies import BOTH, replying, whole
+from rafter_kv.results import SET, Arguments, CommandError, Result
+
+_DIFFERENT: Final = (
+    "-ERR the groups have different definitions of the index, as after a recovery from quorum "
+    "loss; drop it and create it again"
+)
+
+
+class Isolation(Enum):
+    """How a search gets to see one state."""
+
+    ONE_GROUP = auto()
+    LOCKS = auto()
+    TICKETS = auto()
+
+
+class Groups:
+    """The groups that a search asks. Each context of a search implements it."""
+
+    def __init__(self, count: int, has_locks: bool) -> None:
+        self.count = count
+        many = Isolation.LOCKS if has_locks else Isolation.TICKETS
+        self.isolation = Isolation.ONE_GROUP if count == 1 else many
+
+    def asking(self, requests: list[list[bytes]]) -> Incremental[list[Result]]:
+        """Send a request to each group in order, and return the results."""
+        raise NotImplementedError
+
+
+def searching(
+    groups: Groups, command: Arguments, grants: bytes, protocol: int
+) -> Incremental[Result]:
+    """Execute a command that reads an index.
+
+    Raises CommandError. Under TICKETS that may be OUTDATED, and the caller has to try again.
+    """
+    name = command[0]
+    request = None if name in (INFO, LIST, TAGVALS) else Request(command)
+    step, contexts = ALONE, [b""] * groups.count
+    if groups.isolation is not Isolation.ONE_GROUP and name not in (INFO, LIST):
+        step = ANSWER
+        opened: list[tuple[object, list[int]]] = [(None, [])] * groups.count
+        has_tickets = groups.isolation is Isolation.TICKETS
+        if has_tickets or (request is not None and request.uses_scores):
+            first = OPEN if has_tickets else MEASURE
+            answers = yield from _asking(groups, first, grants, contexts, command)
+            opened = [decode(words[0]) for words in answers]
+        statistics = summed([each for _, each in opened])
+        contexts = [encode((ticket, statistics)) for ticket, _ in opened]
+    answers = yield from _asking(groups, step, grants, contexts, command)
+    if request is not None:
+        parts = [part for words in answers for part in unpack_parts(words)]
+        return (yield from replying(request, parts, protocol))
+    if name == INFO:
+        return information([Summary(*decode(words[0])) for words in answers])
+    if name == LIST:
+        return [SET, *sorted({each for words in answers for each in decode(words[0])})]
+    tags = yield from tag_values([page for words in answers for page in words])
+    return (yield from whole(tags)) if protocol == BOTH else tags
+
+
+def checking(groups: Groups, command: Arguments, grants: bytes) -> Incremental[None]:
+    """Raise CommandError unless the grants cover the index that a command names."""
+    yield from _asking(groups, CHECK, grants, [b""] * groups.count, command)
+
+
+def _asking(
+    groups: Groups, step: bytes, grants: bytes, contexts: Sequence[bytes], command: Arguments
+) -> Incremental[list[list[bytes]]]:
+    """Return the strings of each group's result, if all have used the same definition."""
+    results = yield from groups.asking([[REQUEST, step, grants, c, *command] for c in contexts])
+    errors = [result for result in results if isinstance(result, str)]
+    if errors:
+        raise CommandError(next((line for line in errors if line != OUTDATED), OUTDATED))
+    answers: list[Any] = []
+    for result in results:
+        answers.append((yield from whole(result)))  # noqa: PERF401
+    if len({words[0] for words in answers}) > 1:
+        raise CommandError(OUTDATED if groups.isolation is Isolation.TICKETS else _DIFFERENT)
+    return [words[1:] for words in answers]

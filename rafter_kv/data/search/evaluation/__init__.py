@@ -1,0 +1,1 @@
+"""Evaluates a query on the indexes of one group. Needs the search libraries."""

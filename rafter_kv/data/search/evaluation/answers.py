@@ -1,0 +1,219 @@
+"""Answers a search for the documents of one group."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+from pyroaring import BitMap
+
+from rafter_kv.costs import BYTES_PER_STEP, Incremental
+from rafter_kv.data.search.contents import Loaded
+from rafter_kv.data.search.evaluation.loading import Loader
+from rafter_kv.data.search.evaluation.matching import Matcher, bounded
+from rafter_kv.data.search.evaluation.ranking import Ranked, Values, ranking, spread, values_of
+from rafter_kv.data.search.evaluation.scoring import measuring, scored_terms, scoring
+from rafter_kv.data.search.evaluation.views import View
+from rafter_kv.data.search.indexing.arrays import Array, as_array, as_bitmap
+from rafter_kv.data.search.indexing.history import Change
+from rafter_kv.data.search.indexing.index import Index
+from rafter_kv.data.search.language.arguments import error, shown
+from rafter_kv.data.search.language.query import Query, Target
+from rafter_kv.data.search.language.request import Request
+from rafter_kv.data.search.language.schema import Kind, Schema
+from rafter_kv.data.search.parts import (
+    PAGE_BYTES,
+    PAGE_ROWS,
+    Hit,
+    Part,
+    Rank,
+    Statistics,
+    check_size,
+    encode,
+    summed,
+)
+
+_HIT_COST: Final = 8
+_FIELDS_MAX: Final = 100_000
+
+
+class Search:
+    """One request on the views of one group. Every method may raise CommandError."""
+
+    def __init__(
+        self, request: Request, query: Query, schema: Schema, views: Sequence[View], now_ms: int
+    ) -> None:
+        self._request, self._query, self._schema, self._now_ms = request, query, schema, now_ms
+        self._views = views
+        self._matchers = [Matcher(view.index, view.visible, request.language) for view in views]
+        self._loader = Loader(request, query, schema)
+        self._targets = {target.name: target for target in query.targets}
+        is_scored = request.has_scores or (request.uses_scores and query.nearest is None)
+        self._terms = scored_terms(query) if is_scored else []
+        self._loaded_bytes = 0
+        self._horizon = math.inf
+        """The distance beyond which no vector is among the nearest."""
+        name = request.sorted_by
+        if name is not None and name not in self._targets:
+            if name not in schema.fields:
+                raise error(f"Property `{shown(name)}` not loaded nor in schema")
+            if schema.fields[name].kind is Kind.VECTOR:
+                raise error(f"cannot sort by the vector `{shown(name)}`; sort by a distance")
+
+    def measuring(self) -> Incremental[Statistics]:
+        """Return the statistics of this group; none if the search needs no scores."""
+        found: list[Statistics] = []
+        for matcher in self._matchers if self._terms else ():
+            found.append((yield from bounded(measuring(matcher, self._terms))))  # noqa: PERF401
+        return summed(found)
+
+    def answering(self, statistics: Statistics | None) -> Incremental[list[Part]]:
+        """Return the parts, given the statistics of all groups; None if there is no other group."""
+        is_alone = statistics is None and len(self._views) == 1
+        if statistics is None:
+            statistics = yield from self.measuring()
+        parts: list[Part] = []
+        for view, matcher in zip(self._views, self._matchers, strict=True):
+            parts.append((yield from self._part(view, matcher, statistics, is_alone)))
+        return parts
+
+    def is_affected_by(self, changes: Sequence[Change], is_answered: bool) -> Incremental[bool]:
+        """Return whether any version of changed documents may alter the answer.
+
+        Call it before and after `answering`: only then is it known how near a neighbor must be.
+        """
+        if is_answered != (self._query.nearest is not None):
+            return False
+        index = Index(self._schema)
+        for change in changes:
+            if self._terms and change.alters_statistics:
+                return True
+            for version in filter(None, change):
+                if version.has_field_deadline and version.deadline_ms <= self._now_ms:
+                    return True  # it had further versions, as its fields expired
+                yield from index.putting(b"%d" % len(index.keys), version)
+        yield from index.posting()
+        matcher = Matcher(index, index.live, self._request.language)
+        found = yield from bounded(matcher.matching(self._query.root, index.live))
+        if self._query.nearest is None:
+            return bool(found)
+        column, vector = matcher.vectors(self._query.nearest)
+        return bool((yield from column.within(found, vector, self._horizon)))
+
+    def _part(
+        self, view: View, matcher: Matcher, statistics: Statistics, is_alone: bool
+    ) -> Incremental[Part]:
+        request, query = self._request, self._query
+        found = yield from bounded(matcher.matching(query.root, view.visible))
+        known: dict[bytes, Array] = {}
+        if query.nearest is not None:
+            numbers, known[query.nearest.name] = yield from self._nearest(matcher, found)
+            total, nearest = len(numbers), query.count
+        else:
+            total, nearest = len(found), None
+        is_reordered = query.nearest is not None and request.sorted_by is not None
+        if query.nearest is not None and request.sorted_by == query.nearest.name:
+            is_reordered = request.is_descending
+        end = total
+        if request.pipeline is None:
+            check_size(results=min(request.count, total - request.offset))
+            if not (is_reordered and request.count):
+                end = min(total, request.offset + request.count) if request.count else 0
+        skipped = min(request.offset, end) if is_alone and not is_reordered else 0
+        check_size(rows=end)
+        if skipped == end:
+            return Part(total, skipped, nearest, [])
+        if query.nearest is None:
+            numbers = as_array(found)
+        scores = np.zeros(len(numbers))
+        if self._terms:
+            scores = yield from bounded(scoring(matcher, self._terms, statistics, numbers))
+        keys = view.index.keys
+        values: Values = -scores
+        if request.sorted_by is not None:
+            values = yield from self._sort_values(view, matcher, request.sorted_by, numbers, known)
+        seconds: dict[int, Rank] = {}
+        if is_reordered:
+            again = yield from ranking(keys, numbers, values, total, request.is_descending)
+            seconds = {at: (flag, value) for flag, value, _, at in again}
+        if query.nearest is not None:
+            ranked = yield from ranking(keys, numbers, known[query.nearest.name], end, False)
+        else:
+            ranked = yield from ranking(keys, numbers, values, end, request.is_descending)
+        pages = yield from self._pages(view, matcher, ranked[skipped:], numbers, scores, seconds)
+        return Part(total, skipped, nearest, pages)
+
+    def _nearest(self, matcher: Matcher, found: BitMap) -> Incremental[tuple[Array, Array]]:
+        """Return the ascending numbers of the nearest documents, and their distances."""
+        assert self._query.nearest is not None
+        column, vector = matcher.vectors(self._query.nearest)
+        count = self._query.count
+        numbers, distances = yield from column.nearest(found, vector, count)
+        if len(numbers) > count:
+            ranked = yield from ranking(matcher.index.keys, numbers, distances, count, False)
+            positions = np.sort([at for _, _, _, at in ranked])
+            numbers, distances = numbers[positions], distances[positions]
+        if len(numbers) == count:
+            self._horizon = min(self._horizon, float(distances.max(initial=-math.inf)))
+        return numbers, distances
+
+    def _sort_values(
+        self, view: View, matcher: Matcher, name: bytes, numbers: Array, known: dict[bytes, Array]
+    ) -> Incremental[Values]:
+        if name in known:
+            return known[name]
+        if name in self._targets:
+            return (yield from _distances(matcher, self._targets[name], numbers))
+        return values_of(view, self._schema.fields[name], numbers, self._now_ms)
+
+    def _pages(
+        self,
+        view: View,
+        matcher: Matcher,
+        ranked: list[Ranked],
+        numbers: Array,
+        scores: Array,
+        seconds: dict[int, Rank],
+    ) -> Incremental[list[bytes]]:
+        pages: list[bytes] = []
+        for begin in range(0, len(ranked), PAGE_ROWS):
+            items = ranked[begin : begin + PAGE_ROWS]
+            positions = [item[3] for item in items]
+            columns: dict[bytes, list[float]] = {}
+            for target in self._loader.targets:
+                wanted = numbers[positions]
+                ascending = np.sort(wanted)
+                found = yield from _distances(matcher, target, ascending)
+                columns[target.name] = found[ascending.searchsorted(wanted)].tolist()
+            hits: list[Hit] = []
+            size_bytes = 0
+            for row, score in enumerate(scores[positions].tolist()):
+                flag, value, key, at = items[row]
+                distances = {name: each[row] for name, each in columns.items()} if columns else {}
+                loaded = yield from self._loader.loading(
+                    view.keyspace, key, distances, self._now_ms
+                )
+                hits.append(((flag, value), key, score, loaded, seconds.get(at)))
+                size_bytes += len(key) + _size_of(loaded)
+                if size_bytes > PAGE_BYTES or row == len(items) - 1:
+                    self._loaded_bytes += size_bytes
+                    check_size(size_bytes=self._loaded_bytes)
+                    pages.append(encode(hits))
+                    yield _HIT_COST * len(hits) + size_bytes // BYTES_PER_STEP
+                    hits, size_bytes = [], 0
+        return pages
+
+
+def _distances(matcher: Matcher, target: Target, numbers: Array) -> Incremental[Array]:
+    """Return the distance of each document, whose numbers ascend; NaN if it has no vector."""
+    column, vector = matcher.vectors(target)
+    some = as_array(as_bitmap(numbers) & column.present)
+    return spread(numbers, some, (yield from column.distances(some, vector)))
+
+
+def _size_of(loaded: Loaded) -> int:
+    if len(loaded) > _FIELDS_MAX:
+        raise error(f"a hash has more than {_FIELDS_MAX} fields; name some in RETURN or LOAD")
+    return sum([len(k) + (len(v) if isinstance(v, bytes) else 8) for k, v in loaded.items()])

@@ -1,0 +1,139 @@
+"""Finds the documents of one index that a query matches."""
+
+from __future__ import annotations
+
+from typing import Final, TypeVar
+
+from pyroaring import BitMap
+
+from rafter_kv.costs import Incremental
+from rafter_kv.data.search.indexing.arrays import Array, cost_of
+from rafter_kv.data.search.indexing.index import Index
+from rafter_kv.data.search.indexing.row_columns import GeoColumn, NumericColumn
+from rafter_kv.data.search.indexing.vectors import VectorColumn, vector_of_blob
+from rafter_kv.data.search.indexing.word_columns import TextColumn, WordColumn
+from rafter_kv.data.search.language.arguments import error
+from rafter_kv.data.search.language.query import (
+    AllOf,
+    AnyOf,
+    Ball,
+    Circle,
+    Missing,
+    Node,
+    Not,
+    Optional,
+    Phrase,
+    Range,
+    Target,
+    Term,
+    Weighted,
+)
+from rafter_kv.data.search.language.schema import Field
+
+Value = TypeVar("Value")
+
+COST_MAX: Final = 1 << 23
+"""The work of matching or scoring one query in one index: some seconds."""
+
+_EXPENSE: Final[dict[type, int]] = {Term: 0, Missing: 0, Range: 2, Phrase: 3, Circle: 3, Ball: 4}
+"""An intersection starts with what is cheap, so that the rest examines few documents."""
+
+
+def bounded(work: Incremental[Value]) -> Incremental[Value]:
+    """Do work, but raise CommandError once it has cost too much."""
+    total = 0
+    while True:
+        try:
+            cost = next(work)
+        except StopIteration as end:
+            value: Value = end.value
+            return value
+        total += cost
+        if total > COST_MAX:
+            raise error("the query needs too much work; use fewer terms, patterns or phrases")
+        yield cost
+
+
+class Matcher:
+    """Evaluates the nodes of a query on the `visible` documents of an index."""
+
+    def __init__(self, index: Index, visible: BitMap, language: str) -> None:
+        self.index = index
+        self.visible = visible
+        self._language = language or index.schema.language
+        self._expanded: dict[tuple[object, ...], list[int]] = {}
+
+    def matching(self, node: Node, documents: BitMap) -> Incremental[BitMap]:
+        """Return those of some documents that a node matches; perhaps the very same bitmap."""
+        yield cost_of(len(documents) // 64)
+        if isinstance(node, AllOf):
+            for child in sorted(node.children, key=lambda each: _EXPENSE.get(type(each), 1)):
+                if documents:
+                    documents = yield from self.matching(child, documents)
+            return documents
+        if isinstance(node, AnyOf):
+            found = BitMap()
+            for child in node.children:
+                found |= yield from self.matching(child, documents)
+            return found
+        if isinstance(node, Not):
+            return documents - (yield from self.matching(node.child, documents))
+        if isinstance(node, Weighted):
+            return (yield from self.matching(node.child, documents))
+        if isinstance(node, Optional):
+            return documents
+        if isinstance(node, (Term, Phrase)):
+            return (yield from self._having(node, documents))
+        return (yield from self._in_range(node, documents))
+
+    def _having(self, node: Term | Phrase, documents: BitMap) -> Incremental[BitMap]:
+        found = BitMap()
+        for field in node.fields:
+            column = self.index.columns[field.position]
+            if b"NOINDEX" in field.flags:
+                continue
+            if isinstance(node, Phrase):
+                assert isinstance(column, TextColumn)
+                found |= yield from column.having_phrase(node.words, documents)
+            else:
+                assert isinstance(column, WordColumn)
+                found |= yield from column.having((yield from self.ids(node, field)), documents)
+            yield 1
+        return found
+
+    def _in_range(
+        self, node: Range | Circle | Ball | Missing, documents: BitMap
+    ) -> Incremental[BitMap]:
+        if isinstance(node, Ball):
+            vectors, query = self.vectors(node.target)
+            return (yield from vectors.within(documents, query, node.radius))
+        column = self.index.columns[node.field.position]
+        if isinstance(node, Missing):
+            return documents - column.present
+        if b"NOINDEX" in node.field.flags:
+            return BitMap()
+        if isinstance(node, Range):
+            assert isinstance(column, NumericColumn)
+            return (yield from column.between(documents, node.low, node.high))
+        assert isinstance(column, GeoColumn)
+        return (yield from column.around(documents, node.longitude, node.latitude, node.meters))
+
+    def ids(self, term: Term, field: Field) -> Incremental[list[int]]:
+        """Return the words of a field that a term stands for."""
+        name = field.position, term.text, term.form, term.edits
+        ids = self._expanded.get(name)
+        if ids is None:
+            column = self.index.columns[field.position]
+            assert isinstance(column, WordColumn)
+            ids = yield from column.vocabulary.expanding(term, self._language, self.visible)
+            self._expanded[name] = ids
+        return ids
+
+    def vectors(self, target: Target) -> tuple[VectorColumn, Array]:
+        """Return the column and the vector of a target. Raises CommandError."""
+        column = self.index.columns[target.field.position]
+        assert isinstance(column, VectorColumn)
+        query = vector_of_blob(target.blob, column.form)
+        if query is None:
+            raise error("the query vector has an element that is infinite or not a number")
+        return column, query

@@ -1,0 +1,61 @@
+"""The documents that one group has at a time, as views of indexes that share no key."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from pyroaring import BitMap
+
+from rafter_kv.costs import Incremental, pages_of
+from rafter_kv.data.search.indexing.follower import Follower, indexing
+from rafter_kv.data.search.indexing.index import Index
+from rafter_kv.data.state.keyspace import KeySpace
+
+
+@dataclass(slots=True)
+class View:
+    """Some documents of an index, and the keyspace with their values. Do not change the bitmaps."""
+
+    index: Index
+    visible: BitMap
+    failed: BitMap
+    keyspace: KeySpace
+
+
+def hidden_in(index: Index, keyspace: KeySpace) -> BitMap:
+    """Return the documents in slots that the group does not own."""
+    moving = keyspace.moving
+    return index.in_slots(moving.mask) if moving is not None and moving.is_hidden else BitMap()
+
+
+def views_of(
+    follower: Follower, keyspace: KeySpace, now_ms: int, shadowed: Collection[bytes] = ()
+) -> Incremental[list[View]]:
+    """Return the views of a keyspace without some keys. The caller is one of the `readers`.
+
+    Stale keys, and hashes with expired fields, are masked in the index and read again.
+    """
+    index = follower.index
+    hidden = hidden_in(index, keyspace)
+    masked, apart = hidden.copy(), {**follower.stale}
+    if 0 < (keyspace.next_deadline_ms() or 0) <= now_ms:
+        due = index.due(0, now_ms)
+        masked |= due
+        for numbers in pages_of((due & index.with_field_deadline) - hidden):
+            apart.update(dict.fromkeys([index.keys[number] for number in numbers]))
+            yield len(numbers)
+    for keys in pages_of([*shadowed, *apart], 2):
+        masked.update([number for key in keys if (number := index.number_of(key)) is not None])
+        yield 2 * len(keys)
+    if not masked and not apart:
+        return [View(index, index.live, index.failed, keyspace)]
+    views = [View(index, index.live - masked, index.failed - masked, keyspace)]
+    own: list[bytes] = []
+    for keys in pages_of(apart):
+        own += [key for key in keys if key not in shadowed and not keyspace.hides(key)]
+        yield len(keys)
+    if own:
+        other = yield from indexing(keyspace, own, follower.schema, now_ms)
+        views.append(View(other, other.live, other.failed, keyspace))
+    return views

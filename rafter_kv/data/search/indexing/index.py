@@ -1,0 +1,175 @@
+"""Documents by number, and a column for each field. It knows nothing of keyspaces."""
+
+from __future__ import annotations
+
+from typing import Final, TypeAlias
+
+import numpy as np
+from pyroaring import BitMap
+
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
+from rafter_kv.costs import Incremental
+from rafter_kv.data.search.indexing.arrays import as_array, as_bitmap, grown
+from rafter_kv.data.search.indexing.extraction import Extract
+from rafter_kv.data.search.indexing.row_columns import GeoColumn, NumericColumn, RowColumn
+from rafter_kv.data.search.indexing.vectors import VectorColumn
+from rafter_kv.data.search.indexing.word_columns import TagColumn, TextColumn
+from rafter_kv.data.search.language.schema import Field, Kind, Schema
+from rafter_kv.slots import slot_of
+
+Column: TypeAlias = TagColumn | TextColumn | RowColumn
+
+_TABLES: Final = 64
+"""The numbers are in so many dicts, since resizing one with a million keys takes long."""
+_DOCUMENT_BYTES: Final = 140
+_DOCUMENT_COST: Final = 16
+
+
+def _column(field: Field, schema: Schema) -> Column:
+    if field.vector is not None:
+        return VectorColumn(field.vector)
+    if field.kind is Kind.TEXT:
+        return TextColumn("" if b"NOSTEM" in field.flags else schema.language)
+    if field.kind is Kind.TAG:
+        return TagColumn()
+    return NumericColumn() if field.kind is Kind.NUMERIC else GeoColumn()
+
+
+class Index:
+    """While `putting` or `posting` is suspended, nothing else may use it. Numbers are reused."""
+
+    def __init__(self, schema: Schema) -> None:
+        self.schema = schema
+        self.columns = [_column(field, schema) for field in schema.fields.values()]
+        self._texts = [column for column in self.columns if isinstance(column, TextColumn)]
+        self.keys: list[bytes] = []
+        self.live = BitMap()
+        """The documents that can be found."""
+        self.failed = BitMap()
+        """Those with a value that does not suit its field."""
+        self.with_field_deadline = BitMap()
+        self.lengths = np.zeros(0, np.int64)
+        """The words in all TEXT fields of each document."""
+        self.total_length = 0
+        self.deadlines = np.zeros(0, np.int64)
+        self._slots = np.zeros(0, np.uint16)
+        self._numbers: list[dict[bytes, int]] = [{} for _ in range(_TABLES)]
+        self._free: list[int] = []
+        self._key_bytes = 0
+        self._mask = b""
+        self._masked = BitMap()
+
+    @property
+    def used_bytes(self) -> int:
+        """An estimate of its memory."""
+        columns = sum([column.used_bytes for column in self.columns])
+        return columns + self._key_bytes + _DOCUMENT_BYTES * len(self.keys)
+
+    def allocations(self) -> list[object]:
+        """Return the parts to free one by one."""
+        return [self.keys, self._free, *self._numbers, *self.columns]
+
+    def number_of(self, key: bytes) -> int | None:
+        """Return the number of a document, be it live or failed."""
+        return self._numbers[slot_of(key) % _TABLES].get(key)
+
+    def putting(self, key: bytes, extract: Extract | None) -> Incremental[None]:
+        """Replace a document, or with None remove it."""
+        slot = slot_of(key)
+        numbers = self._numbers[slot % _TABLES]
+        number = numbers.pop(key, None)
+        if number is not None:
+            yield from self._removing(number)
+        if extract is None:
+            yield _DOCUMENT_COST // 4
+            return
+        number = numbers[key] = self._new_number(key, slot)
+        if extract.deadline_ms:
+            self.deadlines[number] = min(extract.deadline_ms, (1 << 63) - 1)
+        if extract.has_field_deadline:
+            self.with_field_deadline.add(number)
+        if extract.entries is None:
+            self.failed.add(number)
+            yield _DOCUMENT_COST
+            return
+        length = values = 0
+        for column, entry in zip(self.columns, extract.entries, strict=True):
+            if entry is None:
+                continue
+            if isinstance(column, TextColumn):
+                length += yield from column.adding(number, entry)
+                continue
+            column.add(number, entry)
+            values += len(entry)
+            if values > STEPS_PER_SLICE:
+                yield values
+                values = 0
+        self.lengths[number] = length
+        self.total_length += length
+        self.live.add(number)
+        yield _DOCUMENT_COST + 4 * (len(self.columns) + values) + min(length, STEPS_PER_TURN)
+
+    @property
+    def is_posted(self) -> bool:
+        """Whether it can be searched."""
+        return all(column.is_posted for column in self._texts)
+
+    def posting(self) -> Incremental[None]:
+        """Complete the work of `putting`, before a search."""
+        for column in self._texts:
+            yield from column.posting()
+
+    def _new_number(self, key: bytes, slot: int) -> int:
+        if self._free:
+            number = self._free.pop()
+            self.keys[number] = key
+        else:
+            number = len(self.keys)
+            self.keys.append(key)
+        if number == len(self._slots):
+            self._slots = grown(self._slots, 2 * number + 8)
+            self.lengths = grown(self.lengths, 2 * number + 8)
+            self.deadlines = grown(self.deadlines, 2 * number + 8)
+        self._slots[number] = slot
+        self._key_bytes += len(key)
+        if self._mask and self._mask[slot]:
+            self._masked.add(number)
+        return number
+
+    def _removing(self, number: int) -> Incremental[None]:
+        for documents in (self.live, self.failed, self.with_field_deadline, self._masked):
+            documents.discard(number)
+        for column in self.columns:
+            if isinstance(column, RowColumn):
+                column.remove(number)
+            elif number in column.present:
+                yield from column.removing(number)
+        self.total_length -= int(self.lengths[number])
+        self.lengths[number] = self.deadlines[number] = 0
+        self._key_bytes -= len(self.keys[number])
+        self.keys[number] = b""
+        self._free.append(number)
+        yield _DOCUMENT_COST + len(self.columns)
+
+    def extract_of(self, number: int) -> Extract:
+        """Return an equivalent of what was put, in one step."""
+        entries = [column.entry(number) for column in self.columns] if number in self.live else None
+        return Extract(entries, int(self.deadlines[number]), number in self.with_field_deadline)
+
+    def in_slots(self, mask: bytes) -> BitMap:
+        """Return the documents in the slots that have a 1 in a mask. The last one is cached."""
+        if mask != self._mask:
+            is_masked = np.frombuffer(mask, np.uint8)[self._slots[: len(self.keys)]]
+            self._mask = mask
+            self._masked = as_bitmap(np.flatnonzero(is_masked)) & (self.live | self.failed)
+        return self._masked
+
+    def due(self, after_ms: int, now_ms: int) -> BitMap:
+        """Return the documents whose first deadline is after one time, and not after another."""
+        return as_bitmap(np.flatnonzero((self.deadlines > after_ms) & (self.deadlines <= now_ms)))
+
+    def length_of(self, documents: BitMap) -> int:
+        """Return the words in some of the live documents; fast if that is nearly all."""
+        if len(documents) == len(self.live):
+            return self.total_length
+        return self.total_length - int(self.lengths[as_array(self.live - documents)].sum())

@@ -1,0 +1,155 @@
+"""The columns of NUMERIC, GEO and VECTOR fields: a row of numbers for each document."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from itertools import pairwise
+from typing import Any, Final
+
+import numpy as np
+from pyroaring import BitMap
+
+from rafter_kv.costs import Incremental
+from rafter_kv.data.search.indexing.arrays import (
+    SPAN,
+    Array,
+    as_array,
+    as_bitmap,
+    cost_of,
+    grown,
+)
+from rafter_kv.data.search.language.points import EARTH_METERS
+
+BLOCK_BYTES: Final = 16 << 20
+_FIRST_ROWS: Final = 8
+_FURTHER_BYTES: Final = 200
+
+
+class RowColumn:
+    """Rows by document number, in blocks, so that growing copies little and scanning can yield.
+
+    A document with several values has its first in a block, and the others in `further`.
+    """
+
+    def __init__(self, width: int, dtype: type[np.floating[Any]]) -> None:
+        self.present = BitMap()
+        self.several = BitMap()
+        self.further: dict[int, Array] = {}
+        self.used_bytes = 0
+        self._empty = np.zeros((0, width), dtype)
+        rows = min(SPAN, BLOCK_BYTES // (width * self._empty.itemsize))
+        self._bits = rows.bit_length() - 1
+        self._mask = (1 << self._bits) - 1
+        self._blocks: list[Array] = []
+
+    def add(self, number: int, values: list[Any]) -> None:
+        """Store the values of a document that has none."""
+        place, at = number >> self._bits, number & self._mask
+        if place >= len(self._blocks) or at >= len(self._blocks[place]):
+            self._grow(place, at)
+        self._blocks[place][at] = values[0]
+        self.present.add(number)
+        if len(values) > 1:
+            rows = np.array(values[1:], self._empty.dtype).reshape(len(values) - 1, -1)
+            self.further[number] = rows
+            self.several.add(number)
+            self.used_bytes += _FURTHER_BYTES + rows.nbytes
+
+    def _grow(self, place: int, at: int) -> None:
+        self._blocks += [self._empty] * (place + 1 - len(self._blocks))
+        old = self._blocks[place]
+        length = self._mask + 1 if place else min(self._mask + 1, max(_FIRST_ROWS, 2 * at))
+        self._blocks[place] = grown(old, length)
+        self.used_bytes += self._blocks[place].nbytes - old.nbytes
+
+    def remove(self, number: int) -> None:
+        """Forget the values of a document, if it has any."""
+        if number not in self.present:
+            return
+        self.present.remove(number)
+        place = number >> self._bits
+        if not self.present.range_cardinality(place << self._bits, place + 1 << self._bits):
+            self.used_bytes -= self._blocks[place].nbytes
+            self._blocks[place] = self._empty
+        rows = self.further.pop(number, None)
+        if rows is not None:
+            self.several.discard(number)
+            self.used_bytes -= _FURTHER_BYTES + rows.nbytes
+
+    def entry(self, number: int) -> list[Any] | None:
+        """Return a copy of what was added for a document."""
+        if number not in self.present:
+            return None
+        first = self._blocks[number >> self._bits][number & self._mask].copy()
+        return [first, *self.further.get(number, ())]
+
+    def allocations(self) -> list[object]:
+        """Return the parts to free one by one."""
+        return [self.further, *self._blocks]
+
+    def blocks_of(self, numbers: Array) -> Iterator[tuple[Array, Array, Array]]:
+        """Divide ascending numbers by block: yield the numbers, the block, and their rows in it."""
+        if not len(numbers):
+            return
+        first, last = int(numbers[0]) >> self._bits, int(numbers[-1]) >> self._bits
+        if first == last:
+            yield numbers, self._blocks[first], numbers & self._mask
+            return
+        borders = numbers.searchsorted(np.arange(first, last + 2) << self._bits).tolist()
+        for place, (begin, end) in enumerate(pairwise(borders), first):
+            if begin < end:
+                part = numbers[begin:end]
+                yield part, self._blocks[place], part & self._mask
+
+    def selecting(self, documents: BitMap, test: Callable[[Array], Array]) -> Incremental[BitMap]:
+        """Return the documents of which any row passes a test."""
+        found = BitMap()
+        for numbers, block, rows in self.blocks_of(as_array(documents & self.present)):
+            found |= as_bitmap(numbers[test(block.take(rows, 0))])
+            yield cost_of(16 * len(rows) * block.shape[1])
+        for number in (documents & self.several) - found:
+            if test(self.further[number]).any():
+                found.add(number)
+            yield 4 * cost_of(self.further[number].size)
+        return found
+
+
+class NumericColumn(RowColumn):
+    """The numbers of one field."""
+
+    def __init__(self) -> None:
+        super().__init__(1, np.float64)
+
+    def between(self, documents: BitMap, low: float, high: float) -> Incremental[BitMap]:
+        """Return the documents with a number within inclusive bounds."""
+        return self.selecting(documents, lambda rows: (rows[:, 0] >= low) & (rows[:, 0] <= high))
+
+    def firsts(self, numbers: Array) -> Array:
+        """Return the first number of each of these documents, which all have one."""
+        parts = [block[rows, 0] for _, block, rows in self.blocks_of(numbers)]
+        return parts[0] if len(parts) == 1 else np.concatenate([np.zeros(0), *parts])
+
+
+class GeoColumn(RowColumn):
+    """The longitudes and latitudes of one field."""
+
+    def __init__(self) -> None:
+        super().__init__(2, np.float64)
+
+    def around(
+        self, documents: BitMap, longitude: float, latitude: float, meters: float
+    ) -> Incremental[BitMap]:
+        """Return the documents with a point within a radius."""
+        chord_max = (
+            math.sin(meters / EARTH_METERS / 2) ** 2 if meters < math.pi * EARTH_METERS else 2
+        )
+        scale = math.cos(math.radians(latitude))
+
+        def is_near(rows: Array) -> Array:
+            along = np.sin(np.radians(rows[:, 1] - latitude) / 2) ** 2
+            across = np.sin(np.radians(rows[:, 0] - longitude) / 2) ** 2
+            is_inside: Array = along + scale * np.cos(np.radians(rows[:, 1])) * across <= chord_max
+            return is_inside
+
+        return self.selecting(documents, is_near)

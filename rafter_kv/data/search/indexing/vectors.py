@@ -1,0 +1,191 @@
+"""The column of a VECTOR field, and its exact search.
+
+A matrix product is fast, but its last bits depend on where a row lies in the matrix. So it only
+rules out vectors, with a margin for its rounding errors. The others are measured again in double
+precision and row by row, which gives the same distance in every group.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import numpy as np
+from pyroaring import BitMap
+
+from rafter_kv.costs import Incremental
+from rafter_kv.data.search.indexing.arrays import (
+    Array,
+    as_array,
+    as_bitmap,
+    cost_of,
+    grown,
+    spans_of,
+)
+from rafter_kv.data.search.indexing.row_columns import RowColumn
+from rafter_kv.data.search.language.schema import VectorFormat
+
+_BLOB_TYPES: Final = {b"FLOAT16": "<f2", b"FLOAT32": "<f4", b"FLOAT64": "<f8"}
+_DENSE_SHARE: Final = 4
+"""If more than one in so many rows of a block is wanted, all are multiplied: copying costs more."""
+_MEASURED_ELEMENTS: Final = 1 << 17
+_NORMS: Final = (1e-12, 1e12)
+"""Beyond these lengths a product might overflow or underflow, and rules nothing out."""
+
+
+def vector_of_blob(blob: bytes, form: VectorFormat) -> Array | None:
+    """Decode a vector; return None if it has another length, or an element that is not finite."""
+    if len(blob) != form.size_bytes:
+        return None
+    vector: Array
+    if form.element == b"BFLOAT16":
+        vector = (np.frombuffer(blob, "<u2").astype(np.uint32) << 16).view(np.float32)
+    else:
+        vector = np.frombuffer(blob, _BLOB_TYPES[form.element])
+    if b"\0" in np.isfinite(vector).tobytes():
+        return None
+    return vector.astype(np.float32) if form.element == b"FLOAT16" else vector
+
+
+def vector_of_numbers(numbers: Array, form: VectorFormat) -> Array | None:
+    """Round doubles to the type of a field, and do as `vector_of_blob`."""
+    with np.errstate(all="ignore"):
+        if form.element != b"BFLOAT16":
+            return vector_of_blob(numbers.astype(_BLOB_TYPES[form.element]).tobytes(), form)
+        bits = numbers.astype(np.float32).view(np.uint32)
+    rounded = (bits + 0x7FFF + (bits >> 16 & 1)) >> 16
+    return vector_of_blob(rounded.astype("<u2").tobytes(), form)
+
+
+class VectorColumn(RowColumn):
+    """The vectors of one field. Those of 16 bits are stored in 32, which numpy multiplies fast."""
+
+    def __init__(self, form: VectorFormat) -> None:
+        self._dtype = np.float64 if form.element == b"FLOAT64" else np.float32
+        super().__init__(form.dimensions, self._dtype)
+        self.form = form
+        self._margin = 2 * (form.dimensions + 8) * float(np.finfo(self._dtype).eps)
+        self._norms = np.zeros(0)
+        """The length of each first vector; NaN if it is extreme, or the document has several."""
+        self._unmeasured = BitMap()
+        """The documents whose norms are computed by the next search, many at once."""
+
+    def add(self, number: int, values: list[Any]) -> None:
+        super().add(number, values)
+        self._unmeasured.add(number)
+
+    def nearest(
+        self, documents: BitMap, query: Array, count: int
+    ) -> Incremental[tuple[Array, Array]]:
+        """Return ascending numbers, with their distances: the closest `count`, and any that tie."""
+        numbers = as_array(documents & self.present if count else BitMap())
+        if len(numbers) > count:
+            numbers = yield from self._candidates(documents, numbers, query, count)
+        distances = yield from self.distances(numbers, query)
+        if len(numbers) <= count:
+            return numbers, distances
+        is_kept = distances <= np.partition(distances, count - 1)[count - 1]
+        return numbers[is_kept], distances[is_kept]
+
+    def _candidates(
+        self, documents: BitMap, numbers: Array, query: Array, count: int
+    ) -> Incremental[Array]:
+        yield from self._measure_norms(documents)
+        kept: list[tuple[Array, Array]] = []
+        best, bound = np.zeros(0), np.inf
+        for span in spans_of(numbers):
+            low, high = yield from self._estimates(span, query)
+            best = np.concatenate([best, high[high < bound]])
+            if len(best) >= count:
+                best = np.partition(best, count - 1)[:count]
+                bound = best[-1]
+            is_kept = ~(low > bound)
+            kept.append((span[is_kept], low[is_kept]))
+            yield cost_of(4 * len(span))
+        return np.concatenate([span[~(low > bound)] for span, low in kept])
+
+    def within(self, documents: BitMap, query: Array, radius: float) -> Incremental[BitMap]:
+        """Return the documents with a vector at no more than a distance."""
+        yield from self._measure_norms(documents)
+        found = BitMap()
+        for span in spans_of(as_array(documents & self.present)):
+            low, high = yield from self._estimates(span, query)
+            is_inside = high <= radius
+            doubtful = span[~(is_inside | (low > radius))]
+            distances = yield from self.distances(doubtful, query)
+            found |= as_bitmap(span[is_inside]) | as_bitmap(doubtful[distances <= radius])
+        return found
+
+    def _measure_norms(self, documents: BitMap) -> Incremental[None]:
+        wanted = self._unmeasured & documents & self.present
+        if not wanted:
+            return
+        if wanted.max() >= len(self._norms):
+            self.used_bytes += 8 * (2 * wanted.max() + 2 - len(self._norms))
+            self._norms = grown(self._norms, 2 * wanted.max() + 2)
+        for numbers, block, rows in self.blocks_of(as_array(wanted)):
+            vectors = block.take(rows, 0)
+            with np.errstate(all="ignore"):
+                norms = np.sqrt(np.einsum("ij,ij->i", vectors, vectors), dtype=np.float64)
+            self._norms[numbers] = np.where(
+                (norms > _NORMS[0]) & (norms < _NORMS[1]), norms, np.nan
+            )
+            yield cost_of(vectors.size // 4)
+        self._norms[as_array(wanted & self.several)] = np.nan
+        self._unmeasured -= wanted
+
+    def _estimates(self, numbers: Array, query: Array) -> Incremental[tuple[Array, Array]]:
+        """Return a lower and an upper bound of each distance; both are NaN where unknown."""
+        parts: list[Array] = []
+        for _, block, rows in self.blocks_of(numbers):
+            begin, end = int(rows[0]), int(rows[-1]) + 1
+            with np.errstate(all="ignore"):
+                if end - begin == len(rows):
+                    parts.append(block[begin:end] @ query)
+                elif end - begin < _DENSE_SHARE * len(rows):
+                    parts.append((block[begin:end] @ query)[rows - begin])
+                else:
+                    parts.append(block.take(rows, 0) @ query)
+            yield cost_of(len(rows) * len(query) // 8)
+        products, norms = np.concatenate(parts), self._norms[numbers]
+        with np.errstate(all="ignore"):
+            norm = float(np.linalg.norm(query.astype(np.float64)))
+            norm = norm if _NORMS[0] < norm < _NORMS[1] else np.nan
+            margin: Array | float
+            if self.form.metric == b"COSINE":
+                middle, margin = 1 - products / (norms * norm), self._margin
+            elif self.form.metric == b"IP":
+                middle = 1 - products.astype(np.float64)
+                margin = norms * (norm * self._margin) + 1e-15
+            else:
+                squares = norms * norms + norm * norm
+                middle, margin = squares - 2 * products, squares * self._margin
+            return middle - margin, middle + margin
+
+    def distances(self, numbers: Array, query: Array) -> Incremental[Array]:
+        """Return the distance of each of these ascending documents: that of its closest vector."""
+        distances, exact = np.zeros(len(numbers)), query.astype(np.float64)
+        size = max(1, _MEASURED_ELEMENTS // len(query))
+        for begin in range(0, len(numbers), size):
+            blocks = self.blocks_of(numbers[begin : begin + size])
+            vectors = np.concatenate([block.take(rows, 0) for _, block, rows in blocks])
+            distances[begin : begin + size] = self._measured(vectors, exact)
+            yield 8 * cost_of(vectors.size // 4)
+        for number in self.several & as_bitmap(numbers) if self.several else ():
+            at, vectors = numbers.searchsorted(number), self.further[number]
+            distances[at] = min(distances[at], self._measured(vectors, exact).min())
+            yield 8 * cost_of(vectors.size // 4)
+        return distances
+
+    def _measured(self, vectors: Array, query: Array) -> Array:
+        """Return distances as Redis defines them. That of L2 is squared."""
+        rows = vectors.astype(np.float64)
+        with np.errstate(all="ignore"):
+            if self.form.metric == b"L2":
+                distances = np.square(rows - query).sum(axis=1)
+            elif self.form.metric == b"IP":
+                distances = 1 - (rows * query).sum(axis=1)
+            else:
+                scale = np.sqrt(np.square(rows).sum(axis=1) * np.square(query).sum())
+                cosines = np.where(scale > 0, (rows * query).sum(axis=1) / scale, 0)
+                distances = 1 - cosines.clip(-1, 1)
+        return np.where(np.isnan(distances), np.inf, distances)

@@ -1,0 +1,180 @@
+"""The words or tags of one field, each with the documents that have it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import cache
+from typing import Any, Final
+
+import Stemmer
+from pyroaring import BitMap
+
+from rafter_kv.costs import Incremental, pages_of
+from rafter_kv.data.algorithms.patterns import parse_pattern
+from rafter_kv.data.search.language.arguments import error, shown
+from rafter_kv.data.search.language.query import Form, Term
+
+EXPANSIONS_MAX: Final = 10_000
+"""The words of one field and group that a pattern may stand for."""
+GAP: Final = 0
+"""The ID between two values of a field. No word has it."""
+
+_HEAD_BYTES: Final = 2
+_STEMMED_BYTES: Final = range(4, 128)
+_WORD_BYTES: Final = 330
+"""The overhead of a word: its bitmap, and its places in the tables."""
+_FUZZY_COST: Final = 8
+
+
+@cache
+def _stemmer(language: str) -> Callable[[str], str]:
+    stem: Callable[[str], str] = Stemmer.Stemmer(language, 0).stemWord
+    return stem
+
+
+def stem_of(word: bytes, language: str) -> bytes:
+    """Return the stem of a word. As in Redis, a short word is its own stem."""
+    if len(word) not in _STEMMED_BYTES:
+        return word
+    try:
+        return _stemmer(language)(word.decode()).encode()
+    except UnicodeError:
+        return word
+
+
+class Vocabulary:
+    """Gives each word an ID while a document has it. Without a `language` nothing is stemmed."""
+
+    def __init__(self, language: str) -> None:
+        self.ids: dict[bytes, int] = {}
+        self.words: list[bytes] = [b""]
+        self.postings: list[BitMap] = [BitMap()]
+        self.used_bytes = 0
+        self._language = language
+        self._free: list[int] = []
+        self._by_head: dict[bytes, BitMap] = {}
+        self._by_stem: dict[bytes, tuple[int, ...]] = {}
+        """The words that differ from their stem."""
+
+    def ids_of(self, words: list[bytes]) -> list[int]:
+        """Return the IDs of words, of which the new ones are added. Each must get a document."""
+        ids: list[Any] = [*map(self.ids.get, words)]
+        if None in ids:
+            for at, word in enumerate(words):
+                ids[at] = ids[at] or self.ids.get(word) or self._add(word)
+        return ids
+
+    def _add(self, word: bytes) -> int:
+        if self._free:
+            word_id = self._free.pop()
+            self.words[word_id] = word
+        else:
+            word_id = len(self.words)
+            self.words.append(word)
+            self.postings.append(BitMap())
+        self.ids[word] = word_id
+        head = word[:_HEAD_BYTES]
+        if head not in self._by_head:
+            self._by_head[head] = BitMap()
+        self._by_head[head].add(word_id)
+        if self._language and (stem := stem_of(word, self._language)) != word:
+            self._by_stem[stem] = (*self._by_stem.get(stem, ()), word_id)
+        self.used_bytes += _WORD_BYTES + len(word)
+        return word_id
+
+    def discard(self, ids: Iterable[int], number: int) -> list[int]:
+        """Remove a document from distinct words; return those that no other has."""
+        unused = []
+        for word_id in ids:
+            documents = self.postings[word_id]
+            documents.discard(number)
+            if not documents:
+                unused.append(word_id)
+        return unused
+
+    def forget_unused(self, ids: Iterable[int]) -> None:
+        """Forget those of some distinct words that no document has."""
+        for word_id in ids:
+            if word_id != GAP and not self.postings[word_id]:
+                self._forget(word_id)
+
+    def _forget(self, word_id: int) -> None:
+        word, self.words[word_id] = self.words[word_id], b""
+        del self.ids[word]
+        self._free.append(word_id)
+        self._by_head[word[:_HEAD_BYTES]].discard(word_id)
+        if self._language and (stem := stem_of(word, self._language)) != word:
+            others = tuple(each for each in self._by_stem.pop(stem) if each != word_id)
+            if others:
+                self._by_stem[stem] = others
+        self.used_bytes -= _WORD_BYTES + len(word)
+
+    def allocations(self) -> list[object]:
+        """Return the parts to free one by one."""
+        return [self.ids, self.words, self.postings, self._free, self._by_head, self._by_stem]
+
+    def expanding(self, term: Term, language: str, visible: BitMap) -> Incremental[list[int]]:
+        """Return the IDs of the words that a term stands for. Raises CommandError for too many."""
+        if term.form is Form.EXACT or (term.form is Form.STEMMED and not self._language):
+            return [self.ids[term.text]] if term.text in self.ids else []
+        if term.form is Form.STEMMED:
+            stem = stem_of(term.text, language)
+            ids = {self.ids.get(term.text, GAP), self.ids.get(stem, GAP)}
+            return sorted(ids.union(self._by_stem.get(stem, ())) - {GAP})
+        candidates: Iterable[int] = range(1, len(self.words))
+        if term.form is Form.PREFIX and len(term.text) >= _HEAD_BYTES:
+            candidates = self._by_head.get(term.text[:_HEAD_BYTES], ())
+        select = yield from _selector(term)
+        found: list[int] = []
+        for page in pages_of(candidates):
+            words = yield from select([word for each in page if (word := self.words[each])])
+            found += [i for word in words if self.postings[i := self.ids[word]].intersect(visible)]
+            if len(found) > EXPANSIONS_MAX:
+                raise error(
+                    f"the pattern `{shown(term.text)}` matches more than {EXPANSIONS_MAX} words "
+                    "or tags; make it longer"
+                )
+        return found
+
+
+def _selector(term: Term) -> Incremental[Callable[[list[bytes]], Incremental[list[bytes]]]]:
+    text, form = term.text, term.form
+    if form is Form.WILDCARD:
+        return (yield from parse_pattern(text)).select
+
+    def select(words: list[bytes]) -> Incremental[list[bytes]]:
+        yield 1 + len(words) // 4
+        if form is Form.PREFIX:
+            return [word for word in words if word.startswith(text)]
+        if form is Form.SUFFIX:
+            return [word for word in words if word.endswith(text)]
+        if form is Form.INFIX:
+            return [word for word in words if text in word]
+        return (yield from _similar(words, text.decode("utf-8", "surrogateescape"), term.edits))
+
+    return select
+
+
+def _similar(words: list[bytes], wanted: str, edits: int) -> Incremental[list[bytes]]:
+    letters, found = set(wanted), []
+    for word in words:
+        text = word[: 4 * (len(wanted) + edits + 1)].decode("utf-8", "surrogateescape")
+        if abs(len(text) - len(wanted)) <= edits and len(letters.difference(text)) <= edits:
+            if _is_within(text, wanted, edits):
+                found.append(word)
+            yield _FUZZY_COST * edits
+    yield len(words)
+    return found
+
+
+def _is_within(one: str, other: str, edits: int) -> bool:
+    """Return whether the Levenshtein distance of two words is at most `edits`."""
+    if abs(len(one) - len(other)) > edits:
+        return False
+    if not edits:
+        return one == other
+    for at, (letter, counterpart) in enumerate(zip(one, other, strict=False)):
+        if letter != counterpart:
+            rests = (at + 1, at + 1), (at + 1, at), (at, at + 1)
+            return any(_is_within(one[a:], other[b:], edits - 1) for a, b in rests)
+    return True

@@ -1,0 +1,1 @@
+"""Parses definitions, queries and their options. Nothing here needs the search libraries."""

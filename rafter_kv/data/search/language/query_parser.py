@@ -1,0 +1,432 @@
+"""Parses the query language of Redis, in dialects 1 and 2.
+
+In dialect 2, `a b | c d` is `(a b) | (c d)`, and `-` or `@field:` applies to one word. In dialect
+1, adjacent plain words are a unit, to which these apply, and `|` binds tighter than a space.
+
+A parameter is always one value. It is looked up after its place is parsed, and never parsed itself.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Final, TypeAlias
+
+from rafter_kv.costs import COMPARED_PER_STEP, Incremental
+from rafter_kv.data.search.language.arguments import (
+    Reader,
+    count_of,
+    error,
+    number_of,
+    shown,
+    unsupported,
+)
+from rafter_kv.data.search.language.query import (
+    AllOf,
+    AnyOf,
+    Ball,
+    Circle,
+    Form,
+    Missing,
+    Node,
+    Not,
+    Optional,
+    Phrase,
+    Query,
+    Range,
+    Target,
+    Term,
+    Weighted,
+)
+from rafter_kv.data.search.language.request import Request
+from rafter_kv.data.search.language.scanner import Found, Scanner, token
+from rafter_kv.data.search.language.schema import Field, Kind, Schema
+from rafter_kv.data.search.language.tokens import WORD, folded, unescaped, words_of
+
+QUERY_BYTES_MAX: Final = 1 << 20
+DEPTH_MAX: Final = 128
+TERMS_MAX: Final = 16384
+PATTERNS_MAX: Final = 256
+"""Prefixes, wildcards, fuzzy words and vector ranges: each may examine a whole field."""
+TERM_BYTES_MAX: Final = 64 << 10
+PATTERN_BYTES_MAX: Final = 1024
+FUZZY_BYTES_MAX: Final = 64
+
+_TERM_COST: Final = 16
+_METERS: Final = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
+_VECTOR_TUNING: Final = (b"EF_RUNTIME", b"EPSILON", b"HYBRID_POLICY", b"BATCH_SIZE")
+"""These cannot change the result of an exact search."""
+_NO_EMPTY: Final = (
+    "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
+)
+
+_STRING: Final = rb"""(?:"((?:[^"\\]++|\\.)*+)"|'((?:[^'\\]++|\\.)*+)')"""
+_END: Final = token(rb"\Z")
+_NOISE: Final = token(rb"(?:[\s,./;!?&+^#`<>]|=(?!>))*+")
+_BOUNDARY: Final = token(rb"\)|=>|\Z")
+_BAR: Final = token(rb"\|")
+_OPEN: Final = token(rb"\(")
+_CLOSE: Final = token(rb"\)")
+_SIGN: Final = token(rb"([-~])")
+_STAR: Final = token(rb"\*")
+_FIELDS: Final = token(rb"@(%b(?:\|%b)*+)\s*+(:|[=!<>]=|[<>])" % (WORD, WORD))
+_FIELD_NAMES: Final = re.compile(WORD, re.DOTALL)
+_IS_MISSING: Final = token(rb"(?i:ismissing)\(\s*+@(%b)\s*+\)" % WORD)
+_WILDCARD: Final = token(rb"w%b" % _STRING)
+_QUOTED: Final = token(_STRING)
+_FUZZY: Final = token(rb"(%%{1,3}+)(\$?%b)\1" % WORD)
+_WORD: Final = token(rb"(\*?)(\$?%b)(\*?)(?:'(?=\w))?" % WORD)
+_PLAIN_WORD: Final = token(rb"(?!(?i:ismissing)\()\$?%b" % WORD)
+_TAGS: Final = token(rb"\{")
+_TAG: Final = token(rb"(\*?)((?:[^|{}*\\]++|\\.)++)(\*?)")
+_AFTER_TAG: Final = token(rb"([|}])")
+_QUOTED_TAG: Final = token(rb"(w?)%b(?=\s*+[|}])" % _STRING)
+_BRACKETS: Final = token(rb"\[([^\]]{0,1024}+)\]")
+_OPERAND: Final = token(rb"([-+]?\$?[\w.]++(?:(?<=[eE])[-+]\d++)?)")
+_KNN: Final = token(rb"=>\s*+\[([^\]]{0,1024}+)\]")
+_ATTRIBUTES: Final = token(rb"=>\s*+\{([^}]{0,1024}+)\}")
+_ATTRIBUTE: Final = re.compile(rb"\s*+\$(\w++)\s*+:\s*+(\S++)\s*+")
+_BRACKET_WORDS: Final = re.compile(rb"(?:\(\s*+)?[^\s,]++")
+_WILDCARD_PARTS: Final = re.compile(rb"\\.|\[", re.DOTALL)
+
+_Scope: TypeAlias = tuple[Field, ...] | None
+"""The TEXT fields that words are looked for in; None for all."""
+
+
+def parse_query(request: Request, schema: Schema) -> Incremental[Query]:
+    """Parse the query of a request. Raises CommandError."""
+    if len(request.query) > QUERY_BYTES_MAX:
+        raise error(f"the query is longer than {QUERY_BYTES_MAX} bytes")
+    return _Parser(request, schema).query()
+
+
+class _Parser(Scanner):
+    """Methods return None for a part that consists of stop words, and so asks for nothing."""
+
+    def __init__(self, request: Request, schema: Schema) -> None:
+        super().__init__(request.query)
+        self._schema = schema
+        self._parameters: Mapping[bytes, bytes] = request.parameters
+        self._is_legacy = request.dialect == 1
+        self._word_form = Form.EXACT if request.is_verbatim else Form.STEMMED
+        self._stop_words = frozenset() if request.keeps_stop_words else schema.stop_words
+        self._terms = self._patterns = 0
+        self._targets: dict[bytes, Target] = {}
+        self._has_words = False
+        self._all_texts: tuple[Field, ...] | None = None
+
+    def query(self) -> Incremental[Query]:
+        root = None if self.sees(_END) else (yield from self._expression(None, 0))
+        found = self.accept(_KNN)
+        nearest, count = (None, 0) if found is None else self._nearest(found[1])
+        self.expect(_END, "the end of the query")
+        targets = tuple(self._targets.values())
+        return Query(root or AnyOf(()), nearest, count, targets, self._has_words)
+
+    # Operators --------------------------------------------------------------------------------
+
+    def _expression(self, scope: _Scope, depth: int) -> Incremental[Node | None]:
+        """Parse operands with spaces and bars between them; the looser of these ends a run."""
+        runs: list[list[Node | None]] = [[]]
+        while True:
+            runs[-1].append((yield from self._operand(scope, depth)))
+            self.accept(_NOISE)
+            if self.sees(_BOUNDARY):
+                break
+            if (self.accept(_BAR) is None) == self._is_legacy:
+                runs.append([])
+        inner, outer = (AnyOf, AllOf) if self._is_legacy else (AllOf, AnyOf)
+        return _joined(outer, [_joined(inner, run) for run in runs])
+
+    def _operand(self, scope: _Scope, depth: int) -> Incremental[Node | None]:
+        if depth > DEPTH_MAX:
+            raise error(f"the query is nested more than {DEPTH_MAX} levels deep")
+        self.accept(_NOISE)
+        node: Node | None
+        if found := self.accept(_SIGN):
+            node = yield from self._operand(scope, depth + 1)
+            return None if node is None else Not(node) if found[1] == b"-" else Optional(node)
+        if self.accept(_OPEN):
+            node = yield from self._expression(scope, depth + 1)
+            self.expect(_CLOSE, "`)`")
+        elif found := self.accept(_FIELDS):
+            node = yield from self._in_fields(found, depth)
+        else:
+            node = yield from self._words(scope)
+        return self._with_attributes(node)
+
+    def _with_attributes(self, node: Node | None) -> Node | None:
+        attributes = self._attributes()
+        weight = attributes.pop(b"WEIGHT", None)
+        if isinstance(node, Ball):
+            name = attributes.pop(b"YIELD_DISTANCE_AS", None)
+            if name is not None:
+                node = Ball(self._named(node.target, name), node.radius)
+            attributes = {k: v for k, v in attributes.items() if k not in _VECTOR_TUNING}
+        if attributes:
+            raise unsupported(b"the attribute $%b here" % min(attributes).lower())
+        if weight is None or node is None:
+            return node
+        factor = number_of(weight)
+        if factor is None or not 0 <= factor < math.inf:
+            raise self.error(f"`{shown(weight)}` is not a valid weight")
+        return Weighted(node, factor)
+
+    def _attributes(self) -> dict[bytes, bytes]:
+        found = self.accept(_ATTRIBUTES)
+        attributes: dict[bytes, bytes] = {}
+        for text in () if found is None else found[1].split(b";"):
+            if pair := _ATTRIBUTE.fullmatch(text):
+                attributes[pair[1].upper()] = self._value(pair[2])
+            elif text.strip():
+                raise self.error("expected an attribute such as `$weight: 2`")
+        return attributes
+
+    # Fields and values ------------------------------------------------------------------------
+
+    def _field(self, name: bytes, kind: Kind | None) -> Field:
+        field = self._schema.fields.get(unescaped(name))
+        if field is None:
+            raise error(f"Unknown field at offset {self.at} near {shown(name)}")
+        if kind is not None and field.kind is not kind:
+            raise self.error(f"`{shown(name)}` is a {field.kind.name} field, not {kind.name}")
+        return field
+
+    def _value(self, word: bytes) -> bytes:
+        if not word.startswith(b"$"):
+            return unescaped(word)
+        value = self._parameters.get(word[1:])
+        if value is None:
+            raise error(f"No such parameter `{shown(word[1:])}`")
+        return value
+
+    def _number(self, word: bytes) -> float:
+        if word.startswith((b"-$", b"+$")):
+            return self._number(word[1:]) * (-1 if word.startswith(b"-") else 1)
+        text = self._value(word)
+        number = number_of(text)
+        if number is None:
+            raise self.error(f"`{shown(text)}` is not a number")
+        return number
+
+    def _count(self, terms: int, patterns: int = 0) -> None:
+        self._terms += terms
+        self._patterns += patterns
+        if self._terms > TERMS_MAX:
+            raise error(f"the query has more than {TERMS_MAX} terms")
+        if self._patterns > PATTERNS_MAX:
+            raise error(f"the query has more than {PATTERNS_MAX} patterns and vector ranges")
+
+    def _in_fields(self, found: Found, depth: int) -> Incremental[Node | None]:
+        self._count(found[1].count(b"|"))
+        names = _FIELD_NAMES.findall(found[1])
+        if len(names) == 1 and self.accept(_TAGS):
+            return (yield from self._tags(self._field(names[0], Kind.TAG)))
+        if len(names) == 1 and (found[2] != b":" or self.sees(_BRACKETS)):
+            self._count(1)
+            yield _TERM_COST
+            if found[2] != b":":
+                return self._comparison(self._field(names[0], Kind.NUMERIC), found[2])
+            return self._brackets(names[0], self.expect(_BRACKETS, "`[`")[1])
+        if found[2] != b":":
+            raise self.error("expected `:`")
+        scope = tuple(self._field(name, Kind.TEXT) for name in dict.fromkeys(names))
+        return (yield from self._operand(scope, depth + 1))
+
+    # Text and tags ----------------------------------------------------------------------------
+
+    def _words(self, scope: _Scope) -> Incremental[Node | None]:
+        if found := self.accept(_IS_MISSING):
+            field = self._field(found[1], None)
+            if b"INDEXMISSING" not in field.flags:
+                raise error(f"`ismissing` requires INDEXMISSING on the field `{shown(field.name)}`")
+            self._count(1)
+            yield _TERM_COST
+            return Missing(field)
+        is_run = self._is_legacy and self.sees(_PLAIN_WORD)
+        nodes: list[Node | None] = []
+        while not nodes or (is_run and self.sees(_PLAIN_WORD)):
+            begin = self.at
+            nodes.append(self._word(scope))
+            self.accept(_NOISE)
+            yield _TERM_COST + (self.at - begin) // COMPARED_PER_STEP
+        return _joined(AllOf, nodes)
+
+    def _text_fields(self, scope: _Scope) -> tuple[Field, ...]:
+        self._has_words = True
+        if scope is not None:
+            return scope
+        if self._all_texts is None:
+            self._all_texts = tuple(f for f in self._schema.fields.values() if f.kind is Kind.TEXT)
+        return self._all_texts
+
+    def _word(self, scope: _Scope) -> Node | None:
+        if found := self.accept(_WILDCARD):
+            return self._wildcard(self._text_fields(scope), _quoted(found))
+        if found := self.accept(_QUOTED):
+            return self._phrase(self._text_fields(scope), _quoted(found))
+        if found := self.accept(_FUZZY):
+            text = self._value(found[2])
+            if len(text) > FUZZY_BYTES_MAX:
+                raise error(f"a fuzzy word has at most {FUZZY_BYTES_MAX} bytes")
+            term = self._term(self._text_fields(scope), text, Form.FUZZY)
+            return replace(term, edits=len(found[1]))
+        if found := self.accept(_WORD):
+            form = _form_of(found) or self._word_form
+            term = self._term(self._text_fields(scope), self._value(found[2]), form)
+            return None if form is self._word_form and term.text in self._stop_words else term
+        self.expect(_STAR, "a word, a phrase, a field or `(`")
+        self._count(1)
+        return AllOf(())
+
+    def _term(self, fields: tuple[Field, ...], text: bytes, form: Form) -> Term:
+        is_pattern = form is not Form.EXACT and form is not Form.STEMMED
+        self._count(1, is_pattern)
+        bytes_max = PATTERN_BYTES_MAX if is_pattern else TERM_BYTES_MAX
+        if len(text) > bytes_max:
+            raise error(f"a {'pattern' if is_pattern else 'term'} has at most {bytes_max} bytes")
+        if not text and not is_pattern and not any(b"INDEXEMPTY" in f.flags for f in fields):
+            raise error(_NO_EMPTY)
+        is_exact = bool(fields) and b"CASESENSITIVE" in fields[0].flags
+        return Term(fields, text if is_exact else folded(text), form)
+
+    def _wildcard(self, fields: tuple[Field, ...], text: bytes) -> Term:
+        """Return a term whose text is a glob pattern in which only `*` and `?` are special."""
+        term = self._term(fields, self._value(text) if text[:1] == b"$" else text, Form.WILDCARD)
+        escaped = _WILDCARD_PARTS.sub(lambda part: b"\\" + part[0][-1:], term.text)
+        return replace(term, text=escaped)
+
+    def _phrase(self, fields: tuple[Field, ...], text: bytes) -> Node | None:
+        if not text or (text.startswith(b"$") and text[1:] in self._parameters):
+            return self._term(fields, self._value(text), Form.EXACT)
+        if len(text) > TERM_BYTES_MAX:
+            raise error(f"a phrase has at most {TERM_BYTES_MAX} bytes")
+        words = words_of(text, self._stop_words)
+        self._count(len(words) or 1)
+        if len(words) > 1:
+            return Phrase(fields, tuple(words))
+        return Term(fields, words[0]) if words else None
+
+    def _tags(self, field: Field) -> Incremental[Node | None]:
+        terms: list[Node | None] = []
+        while not terms or self.expect(_AFTER_TAG, "`|` or `}`")[1] == b"|":
+            found = self.accept(_QUOTED_TAG)
+            if found is None:
+                found = self.expect(_TAG, "a tag")
+                text = found[2] if found[3] else _without_end_spaces(found[2])
+                terms.append(self._term((field,), self._value(text), _form_of(found) or Form.EXACT))
+            elif found[1]:
+                terms.append(self._wildcard((field,), _quoted(found)))
+            else:
+                terms.append(self._term((field,), unescaped(_quoted(found)), Form.EXACT))
+            yield _TERM_COST + len(found[0]) // COMPARED_PER_STEP
+        return _joined(AnyOf, terms)
+
+    # Numbers, points and vectors --------------------------------------------------------------
+
+    def _comparison(self, field: Field, operator: bytes) -> Node:
+        number = self._number(self.expect(_OPERAND, "a number")[1])
+        if operator in (b"==", b"!="):
+            equal = Range(field, number, number)
+            return equal if operator == b"==" else Not(equal)
+        if operator.startswith(b">"):
+            return Range(field, number if operator == b">=" else _beyond(number, 1), math.inf)
+        return Range(field, -math.inf, number if operator == b"<=" else _beyond(number, -1))
+
+    def _brackets(self, name: bytes, text: bytes) -> Node:
+        words = _BRACKET_WORDS.findall(text)
+        if len(words) == 3 and words[0].upper() == b"VECTOR_RANGE":
+            self._count(0, 1)
+            radius = self._number(words[1])
+            if radius < 0:
+                raise self.error("the radius of a vector range must not be negative")
+            return Ball(self._target(name, words[2]), radius)
+        if len(words) == 4:
+            return self._circle(self._field(name, Kind.GEO), words)
+        field = self._field(name, Kind.NUMERIC)
+        if len(words) not in (1, 2):
+            raise self.error("expected a range such as `[1 (10]`")
+        return Range(field, self._bound(words[0], 1), self._bound(words[-1], -1))
+
+    def _bound(self, word: bytes, inward: int) -> float:
+        if word.startswith(b"("):
+            return _beyond(self._number(word[1:].lstrip()), inward)
+        return self._number(word)
+
+    def _circle(self, field: Field, words: Sequence[bytes]) -> Circle:
+        longitude, latitude, radius = map(self._number, words[:3])
+        unit = _METERS.get(self._value(words[3])[:3].lower())
+        if unit is None:
+            raise self.error("the unit of a radius is m, km, mi or ft")
+        if abs(longitude) > 180 or abs(latitude) > 90 or radius < 0:
+            raise self.error("the longitude, the latitude or the radius is out of range")
+        return Circle(field, longitude, latitude, radius * unit)
+
+    def _target(self, name: bytes, parameter: bytes) -> Target:
+        field = self._field(name, Kind.VECTOR)
+        assert field.vector is not None
+        if not parameter.startswith(b"$"):
+            raise self.error("a vector must be a parameter")
+        blob, size_bytes = self._value(parameter), field.vector.size_bytes
+        if len(blob) != size_bytes:
+            raise error(
+                f"Error parsing vector similarity query: query vector blob size ({len(blob)}) "
+                f"does not match index's expected size ({size_bytes})."
+            )
+        return Target(field, blob, b"")
+
+    def _named(self, target: Target, name: bytes) -> Target:
+        if name in self._targets or name in self._schema.fields:
+            raise error(f"Property `{shown(name)}` already exists; give the distance another name")
+        named = self._targets[name] = replace(target, name=name)
+        return named
+
+    def _nearest(self, text: bytes) -> tuple[Target, int]:
+        reader = Reader(text.split())
+        if not reader.accept(b"KNN"):
+            raise self.error("expected `[KNN count @field $vector]`")
+        count = count_of(self._value(reader.word("KNN")), "KNN")
+        target = self._target(reader.word("KNN").removeprefix(b"@"), reader.word("KNN"))
+        options: dict[bytes, bytes] = {}
+        while reader:
+            option = reader.keyword("KNN")
+            options[option] = self._value(reader.word(shown(option)))
+        name = b"__%b_score" % target.field.name
+        for option, value in (options | self._attributes()).items():
+            if option in (b"AS", b"YIELD_DISTANCE_AS"):
+                name = value
+            elif option not in _VECTOR_TUNING:
+                raise unsupported(b"%b in KNN" % option)
+        return self._named(target, name), count
+
+
+def _joined(kind: type[AllOf | AnyOf], nodes: list[Node | None]) -> Node | None:
+    children = [node for node in nodes if node is not None]
+    return kind(tuple(children)) if len(children) > 1 else children[0] if children else None
+
+
+def _quoted(found: Found) -> bytes:
+    """Return the content of the string that a token ends with."""
+    return found[found.lastindex or 0]
+
+
+def _form_of(found: Found) -> Form | None:
+    """Return the form that the stars around a word give it."""
+    if found[1]:
+        return Form.INFIX if found[3] else Form.SUFFIX
+    return Form.PREFIX if found[3] else None
+
+
+def _without_end_spaces(text: bytes) -> bytes:
+    """Remove the spaces at the end of a tag that are not escaped."""
+    stripped = text.rstrip()
+    backslashes = len(stripped) - len(stripped.rstrip(b"\\"))
+    return text[: len(stripped) + backslashes % 2]
+
+
+def _beyond(number: float, direction: int) -> float:
+    """Return the next double in a direction; NaN, which matches nothing, if there is none."""
+    toward = math.inf * direction
+    return math.nan if number == toward else math.nextafter(number, toward)

@@ -1,0 +1,233 @@
+"""The reducers of GROUPBY. Each takes the rows of one group, in their order, one at a time."""
+
+from __future__ import annotations
+
+import math
+from array import array
+from typing import Any, Final
+
+from xxhash import xxh3_64_intdigest
+
+from rafter_kv.costs import Incremental
+from rafter_kv.data.search.language.arguments import error
+from rafter_kv.data.search.language.steps import Order, Reducer
+from rafter_kv.data.search.language.values import Row, Value, maybe_number, rank_of
+from rafter_kv.data.search.parts import RESULTS_MAX
+from rafter_kv.data.values.long_sort import Selection
+
+_PAGE: Final = 512
+_SCALE_BITS: Final = 1074
+"""Every finite double is an integer after a shift by this much."""
+
+
+class _Reversed:
+    """Sorts in the opposite order."""
+
+    __slots__ = ("rank",)
+
+    def __init__(self, rank: tuple[int, Any]) -> None:
+        self.rank = rank
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Reversed) and self.rank == other.rank
+
+    def __hash__(self) -> int:
+        return hash(self.rank)
+
+    def __lt__(self, other: _Reversed) -> bool:
+        return other.rank < self.rank
+
+
+def sort_key(row: Row, order: Order) -> list[Any]:
+    """Return what sorts a row. A missing value comes last in both directions."""
+    key: list[Any] = []
+    for name, is_descending in order:
+        kind, value = rank_of(row.get(name))
+        if is_descending:
+            value = _Reversed(value) if kind else -value
+        key += kind, value
+    return key
+
+
+class Accumulator:
+    """The state of a reducer for one group. This base class is COUNT."""
+
+    __slots__ = ("_count", "reducer")
+
+    def __init__(self, reducer: Reducer) -> None:
+        self.reducer = reducer
+        self._count = 0
+
+    def add(self, _row: Row, /) -> None:
+        """Take a row."""
+        self._count += 1
+
+    def value(self) -> Value:
+        """Return the result."""
+        return float(self._count)
+
+    def finishing(self) -> Incremental[Value]:
+        """Return the result, however long that takes."""
+        yield 2
+        return self.value()
+
+
+class _Moments(Accumulator):
+    """SUM, AVG and STDDEV. Sums are exact, so the order of the rows does not matter."""
+
+    __slots__ = ("_beyond", "_squares", "_sum")
+
+    def __init__(self, reducer: Reducer) -> None:
+        super().__init__(reducer)
+        self._sum = self._squares = 0
+        self._beyond = 0.0
+
+    def add(self, row: Row, /) -> None:
+        number = maybe_number(row.get(self.reducer.source))
+        if number is None:
+            return
+        self._count += 1
+        if not math.isfinite(number):
+            self._beyond += number
+            return
+        numerator, denominator = number.as_integer_ratio()
+        shift = _SCALE_BITS + 1 - denominator.bit_length()
+        self._sum += numerator << shift
+        if self.reducer.function == b"STDDEV":
+            self._squares += numerator * numerator << 2 * shift
+
+    def value(self) -> Value:
+        count, function = self._count, self.reducer.function
+        if self._beyond:
+            return math.nan if function == b"STDDEV" else self._beyond
+        try:
+            if function != b"STDDEV":
+                return self._sum / ((count or 1 if function == b"AVG" else 1) << _SCALE_BITS)
+            spread = count * self._squares - self._sum * self._sum
+            return math.sqrt(spread / (count * (count - 1) << 2 * _SCALE_BITS)) if spread else 0.0
+        except OverflowError:
+            return -math.inf if self._sum < 0 and function != b"STDDEV" else math.inf
+
+
+class _Extreme(Accumulator):
+    """MIN and MAX."""
+
+    __slots__ = ("_best",)
+
+    def __init__(self, reducer: Reducer) -> None:
+        super().__init__(reducer)
+        self._best = math.inf if reducer.function == b"MIN" else -math.inf
+
+    def add(self, row: Row, /) -> None:
+        number = maybe_number(row.get(self.reducer.source))
+        if number is not None:
+            self._best = (min if self.reducer.function == b"MIN" else max)(self._best, number)
+
+    def value(self) -> Value:
+        return self._best
+
+
+class _Distinct(Accumulator):
+    """TOLIST, and the exact count of both COUNT_DISTINCT and COUNT_DISTINCTISH."""
+
+    __slots__ = ("_values",)
+
+    def __init__(self, reducer: Reducer) -> None:
+        super().__init__(reducer)
+        self._values: dict[Value, None] = {}
+
+    def add(self, row: Row, /) -> None:
+        value = row.get(self.reducer.source)
+        for each in value if isinstance(value, tuple) else (value,):
+            if each is not None:
+                self._values[each if each == each else math.nan] = None
+        if len(self._values) > RESULTS_MAX and self.reducer.function == b"TOLIST":
+            raise error(f"TOLIST would have more than {RESULTS_MAX} values")
+
+    def value(self) -> Value:
+        return (*self._values,) if self.reducer.function == b"TOLIST" else float(len(self._values))
+
+
+class _First(Accumulator):
+    """FIRST_VALUE."""
+
+    __slots__ = ("_key", "_value")
+
+    def __init__(self, reducer: Reducer) -> None:
+        super().__init__(reducer)
+        self._key: list[Any] | None = None
+        self._value: Value = None
+
+    def add(self, row: Row, /) -> None:
+        key = sort_key(row, self.reducer.order)
+        if self._key is None or key < self._key:
+            self._key, self._value = key, row.get(self.reducer.source)
+
+    def value(self) -> Value:
+        return self._value
+
+
+class _Sample(Accumulator):
+    """RANDOM_SAMPLE. The same rows give the same sample."""
+
+    __slots__ = ("_values",)
+
+    def __init__(self, reducer: Reducer) -> None:
+        super().__init__(reducer)
+        self._values: list[Value] = []
+
+    def add(self, row: Row, /) -> None:
+        value = row.get(self.reducer.source)
+        if value is None:
+            return
+        self._count += 1
+        if len(self._values) < self.reducer.number:
+            self._values.append(value)
+        elif (at := xxh3_64_intdigest(b"%d" % self._count) % self._count) < len(self._values):
+            self._values[at] = value
+
+    def value(self) -> Value:
+        return tuple(self._values)
+
+
+class _Quantile(Accumulator):
+    """QUANTILE, exactly and by nearest rank."""
+
+    __slots__ = ("_numbers",)
+
+    def __init__(self, reducer: Reducer) -> None:
+        super().__init__(reducer)
+        self._numbers = array("d")
+
+    def add(self, row: Row, /) -> None:
+        number = maybe_number(row.get(self.reducer.source))
+        if number is not None and not math.isnan(number):
+            self._numbers.append(number)
+
+    def finishing(self) -> Incremental[Value]:
+        rank = max(1, math.ceil(len(self._numbers) * self.reducer.number))
+        selection = Selection(rank, False)
+        for begin in range(0, len(self._numbers), _PAGE):
+            selection.add(self._numbers[begin : begin + _PAGE].tolist())
+            yield _PAGE // 4
+        for page in (yield from selection.ordered()):
+            if rank <= len(page):
+                return float(page[rank - 1])
+            rank -= len(page)
+        return math.nan
+
+
+ACCUMULATORS: Final[dict[bytes, type[Accumulator]]] = {
+    b"COUNT": Accumulator,
+    b"SUM": _Moments,
+    b"AVG": _Moments,
+    b"STDDEV": _Moments,
+    b"MIN": _Extreme,
+    b"MAX": _Extreme,
+    b"COUNT_DISTINCT": _Distinct,
+    b"COUNT_DISTINCTISH": _Distinct,
+    b"TOLIST": _Distinct,
+    b"FIRST_VALUE": _First,
+    b"RANDOM_SAMPLE": _Sample,
+    b"QUANTILE": _Quantile,
+}

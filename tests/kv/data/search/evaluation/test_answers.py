@@ -1,0 +1,60 @@
+import pytest
+
+from rafter_core.slices import STEPS_PER_TURN
+from rafter_kv.data.search import parts
+from rafter_kv.data.search.evaluation import matching
+from rafter_kv.data.search.indexing import vocabulary
+from tests.kv.data.search.kit import Store, indexed
+
+COUNT = 3000
+
+
+@pytest.fixture(scope="module")
+def store() -> Store:
+    store = indexed("t TEXT n NUMERIC")
+    lines = [
+        [b"HSET", b"k%d" % at, b"t", b"all w%d" % at, b"n", b"%d" % -at] for at in range(COUNT)
+    ]
+    store.groups[0].run(*lines)
+    store.build()
+    return store
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        f"FT.SEARCH i all LIMIT 0 {COUNT}",
+        f"FT.SEARCH i * SORTBY t NOCONTENT LIMIT 0 {COUNT}",
+        "FT.AGGREGATE i * GROUPBY 1 @t REDUCE SUM 1 @n AS s SORTBY 2 @s DESC",
+    ],
+)
+def test_a_large_result_is_computed_in_short_steps(store: Store, line: str) -> None:
+    reply = store.ask(line)
+    assert reply[0] == COUNT
+    assert len(reply) > COUNT
+    assert len(store.costs) > 50
+    assert max(store.costs) <= 2 * STEPS_PER_TURN
+
+
+def test_a_late_page_has_the_right_documents(store: Store) -> None:
+    assert store.keys("*", "SORTBY n LIMIT 2998 5") == ["k1", "k0"]
+    assert store.ask("FT.SEARCH i * LIMIT 5000 5") == [COUNT]
+
+
+@pytest.mark.parametrize(
+    ("module", "limit", "line", "error"),
+    [
+        (parts, "RESULTS_MAX", "FT.SEARCH i * LIMIT 0 999", "use LIMIT"),
+        (parts, "RESULTS_MAX", "FT.AGGREGATE i *", "use LIMIT"),
+        (parts, "ROWS_MAX", "FT.AGGREGATE i * GROUPBY 0 REDUCE COUNT 0", "narrow the query"),
+        (parts, "BYTES_MAX", "FT.SEARCH i * LIMIT 0 999", "RETURN or LOAD"),
+        (vocabulary, "EXPANSIONS_MAX", "FT.SEARCH i w1*", "make it longer"),
+        (matching, "COST_MAX", "FT.SEARCH i %w1%", "too much work"),
+    ],
+)
+def test_past_a_limit_there_is_an_error_and_no_partial_result(
+    store: Store, monkeypatch, module: object, limit: str, line: str, error: str
+) -> None:
+    monkeypatch.setattr(module, limit, 500)
+    assert error in store.ask(line)
+    assert store.keys("w7") == ["k7"]

@@ -1,0 +1,41 @@
+import subprocess
+import sys
+
+import pytest
+
+PROGRAM = """
+import os, sys
+import rafterd.shard.main
+from rafter_kv.data.search.libraries import LIBRARIES
+from rafter_kv.results import CommandError, finish
+from tests.kv.data.slot_transfer.kit import Group
+
+group = Group()
+vector = "VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
+assert group.run(f"FT.CREATE i SCHEMA t TEXT v {vector}") == "+OK"
+assert not {"numpy", "pyroaring", "Stemmer"} & {*sys.modules}
+if sys.argv[1] == "missing":
+    sys.modules["pyroaring"] = None
+try:
+    finish(LIBRARIES.loading())
+except CommandError as error:
+    print(error.line)
+LIBRARIES.start().join()
+print(os.environ["OPENBLAS_NUM_THREADS"], "numpy" in sys.modules, group.run("HSET a t b"))
+"""
+
+
+def output(case: str) -> str:
+    return subprocess.check_output([sys.executable, "-c", PROGRAM, case], text=True, timeout=100)
+
+
+@pytest.mark.slow
+def test_the_libraries_are_loaded_only_on_demand_and_without_a_thread_pool() -> None:
+    assert output("present") == "1 True 1\n"
+
+
+@pytest.mark.slow
+def test_a_node_without_the_libraries_applies_entries_and_says_what_to_install() -> None:
+    error, rest = output("missing").splitlines()
+    assert "Install rafter[server]" in error
+    assert rest.endswith(" 1")
