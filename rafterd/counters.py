@@ -111,6 +111,21 @@ class Counter(engine.Counter):
         "Pairs of a tracked key and a client.", info="Stats.tracking_total_items"
     )
 
+    # Search
+    SEARCH_DOCUMENTS = counter(
+        "Documents in the search indexes of all replicas.", info="Search.search_indexed_documents"
+    )
+    SEARCH_INDEX_BYTES = counter(
+        "Estimated memory of the search indexes.", info="Search.search_used_memory_indexes"
+    )
+    SEARCH_BACKLOG_KEYS = counter(
+        "Keys that the search indexes have yet to read.", info="Search.search_backlog_keys"
+    )
+    SEARCHES_LOCKED_TOTAL = counter(
+        "Searches that locked all groups, because writes kept changing their result.",
+        info="Search.search_locked_searches",
+    )
+
     # Memory
     MEMORY_BYTES = counter("Resident memory of the process.")
     MEMORY_BYTES_MAX = counter()
@@ -242,6 +257,8 @@ class GroupCounter(engine.GroupCounter):
     """1 from the start of the shard until the replica first does not lag."""
     MIGRATION_PERCENT = counter()
     """The progress of a slot migration, at the leader of its source; otherwise 0."""
+    INDEX_PERCENT = counter()
+    """1 to 99 while the replica builds search indexes; otherwise 0."""
 
 
 class ShardingCounter(CounterTable):

@@ -136,6 +136,7 @@ class ClientCounts(CountReader):
         counters[Counter.COMMANDS_TOTAL] = clients.commands_total
         counters[Counter.REJECTED_TOTAL] = clients.rejected_total
         counters[Counter.PROTOCOL_ERRORS_TOTAL] = clients.protocol_errors_total
+        counters[Counter.SEARCHES_LOCKED_TOTAL] = clients.searches_locked_total
         counters[Counter.CLIENT_BYTES_RECEIVED_TOTAL] = clients.request_bytes_total
         counters[Counter.CLIENT_BYTES_SENT_TOTAL] = statistics.reply_bytes
         counters[Counter.CLIENT_READS_TOTAL] = statistics.reads

@@ -63,6 +63,7 @@ def node_information(
             for name, row in rows
             if row[CALLS]
         },
+        "Search": {},
         "Raft": _raft(config, shared, shard),
         "Keyspace": _keyspace(shared, shared.local_groups() if groups is None else groups),
     }

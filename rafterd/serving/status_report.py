@@ -54,8 +54,9 @@ _ACTIVITY_FIELDS = ("commands", "snapshot_percent", "migration_percent")
 """Fields of a replica that nodes of earlier versions do not report."""
 _ROW_FIELDS = (
     *_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS, "applied_earlier", "voters", "more_voters",
-    "unheard",
+    "unheard", "index_percent",
 )  # fmt: skip
+_SHOWN_FIELDS = (*_ACTIVITY_FIELDS, "index_percent")
 _FULL_AT = len(_SHARD_FIELDS) + _NEWER_SHARD_FIELDS.index("disk_full")
 
 _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
@@ -122,7 +123,7 @@ def local_report(shared: SharedState) -> list[Any]:
         GroupCounter.KEYS, GroupCounter.STATE, GroupCounter.DATA_BYTES, GroupCounter.COMMANDS_TOTAL,
         GroupCounter.SNAPSHOT_PERCENT, GroupCounter.MIGRATION_PERCENT,
         GroupCounter.APPLIED_EARLIER, GroupCounter.VOTERS, GroupCounter.MORE_VOTERS,
-        GroupCounter.UNHEARD,
+        GroupCounter.UNHEARD, GroupCounter.INDEX_PERCENT,
     )  # fmt: skip
     groups = [
         [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last, keys, state, *more]
@@ -423,7 +424,7 @@ def _group_row(
                 b"last_index": fields["last_index"],
                 b"keys": fields["keys"],
                 b"state": _name(GroupState, fields["state"]),
-                **{name.encode(): fields[name] for name in _ACTIVITY_FIELDS if name in fields},
+                **{name.encode(): fields[name] for name in _SHOWN_FIELDS if name in fields},
             }
             for node, fields in sorted(replicas.items())
         ],

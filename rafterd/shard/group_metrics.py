@@ -1,11 +1,12 @@
-"""Publishes the counters of a shard's groups: keys, sessions, memory and pending proposals.
+"""Publishes the counters of a shard's groups: keys, sessions, indexes, memory and proposals.
 
-It also lets the groups pack their idle collections.
+It also lets the groups pack their idle collections, and update their search indexes.
 """
 
 from typing import Final
 
 from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.search.builder import NO_FIGURES, Figures
 from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.shard.memory import ShardMemory
@@ -37,10 +38,12 @@ class GroupMetrics:
         self._memory = memory
         self._sessions: dict[int, int] = {}
         self._sessions_total = 0
+        self._indexes: dict[int, Figures] = {}
 
     def remove(self, group: int) -> None:
         """Stop counting a group that this shard no longer serves."""
         self._count_sessions(group, 0)
+        self._count_indexes(group, NO_FIGURES)
         self._memory.count(group, 0)
 
     def publish(self, now_seconds: float) -> None:
@@ -59,12 +62,23 @@ class GroupMetrics:
             if machine.rest(live_bytes_max // len(self._engine.active)):
                 self.unfinished.add(group)
             self._count_sessions(group, machine.session_count)
+            figures = machine.index_builder.figures
+            self._count_indexes(group, figures)
+            replica.words[GroupCounter.INDEX_PERCENT] = figures.percent
             used_bytes = machine.used_bytes
             replica.words[GroupCounter.DATA_BYTES] = used_bytes
             self._memory.count(group, used_bytes)
         self.unfinished |= self.key_counts.outdated
         self._counters[Counter.PROPOSALS_PENDING] = pending
         self._counters[Counter.SESSIONS] = self._sessions_total
+
+    def _count_indexes(self, group: int, figures: Figures) -> None:
+        if figures != self._indexes.get(group, NO_FIGURES):
+            self._indexes[group] = figures
+            counters, groups = self._counters, self._indexes.values()
+            counters[Counter.SEARCH_DOCUMENTS] = sum([each.documents for each in groups])
+            counters[Counter.SEARCH_INDEX_BYTES] = sum([each.used_bytes for each in groups])
+            counters[Counter.SEARCH_BACKLOG_KEYS] = sum([each.backlog for each in groups])
 
     def _count_sessions(self, group: int, count: int) -> None:
         self._sessions_total += count - self._sessions.get(group, 0)

@@ -72,8 +72,8 @@ def test_a_node_reports_its_shared_memory_counters(config: Config, shared: Share
     assert isinstance(version, str)
     assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]]
     assert groups == [
-        [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, *[0] * 8],
-        [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, *[0] * 8],
+        [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, *[0] * 9],
+        [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, *[0] * 9],
     ]
 
 
@@ -87,9 +87,11 @@ def test_replicas_show_their_commands_and_progress(config: Config, shared: Share
     words = shared.group_words(1)
     words[GroupCounter.STATE], words[GroupCounter.COMMANDS_TOTAL] = GroupState.SERVING, 7
     words[GroupCounter.SNAPSHOT_PERCENT], words[GroupCounter.MIGRATION_PERCENT] = 8, 9
+    words[GroupCounter.INDEX_PERCENT] = 10
     reply = reply_of(config, {1: local_report(shared), 2: led_by(1, 4)})
     own, older = reply[b"groups"][0][b"replicas"]
     assert (own[b"commands"], own[b"snapshot_percent"], own[b"migration_percent"]) == (7, 8, 9)
+    assert own[b"index_percent"] == 10
     assert b"commands" not in older
 
 
