@@ -23,6 +23,7 @@ from tests.sim.plans import (
     with_moves,
     with_moving_connections,
     with_repairs,
+    with_searches,
     with_shape,
     with_transactions,
 )
@@ -41,6 +42,7 @@ from tests.sim.simulation import Simulation
 @click.option("--leases", is_flag=True, help="All of them with reads by leases.")
 @click.option("--moves", is_flag=True, help="All of them with nodes that come and go.")
 @click.option("--transactions", is_flag=True, help="All of them with transactions over groups.")
+@click.option("--searches", is_flag=True, help="All of them with clients that search.")
 @click.option("--migrations", is_flag=True, help="All of them with slots that move between groups.")
 @click.option("--repairs", is_flag=True, help="All of them with replicas that are damaged.")
 @click.option("--checks", is_flag=True, help="All of them with an integrity check each second.")
@@ -61,6 +63,7 @@ def main(
     leases: bool,
     moves: bool,
     transactions: bool,
+    searches: bool,
     migrations: bool,
     repairs: bool,
     checks: bool,
@@ -79,6 +82,7 @@ def main(
         (with_transactions, transactions),
         (with_moves, moves),
         (functools.partial(with_migrations, has_moves=moves), migrations),
+        (with_searches, searches),
         (quick, is_quick and not (moves or migrations)),  # which have few operations anyway
     )
     change = functools.partial(changed, changes=[each for each, is_wanted in wanted if is_wanted])

@@ -79,6 +79,8 @@ class Plan:
     """Whether further clients run transactions, on keys of any groups."""
     has_migrations: bool = False
     """Whether slots move between groups all the time. Clients then start once the cluster is up."""
+    has_searches: bool = False
+    """Whether further clients change documents and search them."""
     has_observers: bool = False
     """Whether transactions have one writer, and clients that keep reading its single keys."""
     moves_connections: bool = False
@@ -144,6 +146,7 @@ class Plan:
             f"{f', {self.databases} databases' if self.databases > 1 else ''}"
             f"{', moves' if self.has_moves else ''}"
             f"{', migrations' if self.has_migrations else ''}"
+            f"{', searches' if self.has_searches else ''}"
             f"{', transactions' if self.has_transactions else ''}; "
             f"faults: {', '.join(self.fault_kinds) or 'none'}"
         )
@@ -247,6 +250,11 @@ def with_migrations(plan: Plan, has_moves: bool = False) -> Plan:
 def small_with_migrations(plan: Plan) -> Plan:
     """Return the plan of `--small --migrations`."""
     return with_migrations(small(plan))
+
+
+def with_searches(plan: Plan) -> Plan:
+    """Return a plan with clients that search."""
+    return dataclasses.replace(plan, starts_old=False, has_searches=True)
 
 
 def host_of(node: int) -> str:

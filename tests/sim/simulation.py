@@ -39,6 +39,7 @@ from tests.sim.operator import Operator
 from tests.sim.pipelines import Pipelines
 from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan
 from tests.sim.scripts import cancel_fibers
+from tests.sim.searchers import Searchers
 from tests.sim.takers import Takers
 from tests.sim.transactors import Transactors
 from tests.sim.workload import KINDS as KEY_KINDS
@@ -142,6 +143,7 @@ class Cluster:
         self.clients: list[SimClient] = []
         self._pipelines: Pipelines | None = None
         self._census: Census | None = None
+        self._searchers: Searchers | None = None
         self._mover = self._make_mover() if plan.has_moves else None
         self._transactors = self._make_transactors() if plan.has_transactions else None
 
@@ -172,6 +174,7 @@ class Cluster:
         takers = self._make_takers()
         if self._transactors is not None:
             self._transactors.begin()
+        self._begin_searches()
         migrator = self._begin_migrations() if plan.has_migrations else None
         world.run_until(max(world.now, LEAD_SECONDS * world.draw.random()))
         self.faults.start()
@@ -222,6 +225,11 @@ class Cluster:
             )
 
         self.world.wait(DRAIN_SECONDS, lambda: is_up() and not self._groups_without_leader())
+
+    def _begin_searches(self) -> None:
+        if self.plan.has_searches:
+            loop = self._make_loop("of searches")
+            self._searchers = Searchers(self.world, loop, self.plan, self.nodes)
 
     def _begin_migrations(self) -> Migrator:
         migrator = Migrator(
@@ -462,6 +470,8 @@ class Cluster:
             self._pipelines.finish(2 * DRAIN_SECONDS)
         if self._census is not None:
             self._census.finish(DRAIN_SECONDS)
+        if self._searchers is not None:
+            self._searchers.finish(2 * DRAIN_SECONDS)
 
     def _await_transactions(self) -> None:
         """Check that no locks or outcomes remain, if all groups are available."""
