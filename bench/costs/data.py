@@ -42,6 +42,13 @@ def _document(size: int) -> Iterator[str]:
     yield f'JSON.SET {{k}} $ {{{fields},"on":true,"text":"a","list":[1,2,3]}}'
 
 
+def _indexed(size: int) -> Iterator[str]:
+    yield "FT.CREATE index PREFIX 1 doc: SCHEMA owner TAG color TAG price NUMERIC"
+    yield "FT.INFO index"  # waits for the search libraries
+    yield "SET {k} 1"
+    yield from (f"HSET doc:{n} owner {n} color {n % 4} price {n}" for n in range(size))
+
+
 KINDS: dict[str, Callable[[int], Iterator[str]]] = {
     "string": lambda size: iter([f"SET {{k}} {'abcdefghij' * size}"]),
     "word": lambda _: iter(["SET {k} 1000"]),
@@ -58,14 +65,15 @@ KINDS: dict[str, Callable[[int], Iterator[str]]] = {
     "moving stream": _stream,
     "capped stream": lambda size: _stream(size, has_group=False),
     "document": _document,
+    "search index": _indexed,
     "keys": lambda size: _members("MSET", "{m} {n}", size),
     "server": lambda _: iter([]),
 }
 """The commands that create the value `{k}` of a size: its members, or tens of bytes."""
 SIZELESS = ("word", "server")
 KEYLESS = ("keys", "server")
-ONLY_IN_RAFTER = ("document",)
-"""The Redis of `make servers` has no JSON module."""
+ONLY_IN_RAFTER = ("document", "search index")
+"""The Redis of `make servers` has no modules."""
 
 
 class Placeholders:
