@@ -187,12 +187,14 @@ programs:
 	@$(MAKE) --silent $(PROGRAMS)/.installed \
 	  || { echo "Cannot install the applications for tests/programs" >&2; [ "$$CI" != true ]; }
 
-# arq needs an older redis-py than the others.
+# arq and LangGraph need an older redis-py than the others.
 $(PROGRAMS)/.installed: tests/programs/requirements.txt
 	@echo "Installing the applications for tests/programs"
 	@'$(PYTHON)' -m venv --clear $(PROGRAMS)
 	@$(RETRY) $(PROGRAMS)/bin/python -m pip install --quiet --requirement $<
 	@$(RETRY) $(PROGRAMS)/bin/python -m pip install --quiet --target $(PROGRAMS)/arq 'arq>=0.26'
+	@$(RETRY) $(PROGRAMS)/bin/python -m pip install --quiet --target $(PROGRAMS)/langgraph \
+	  'langgraph>=1' 'langgraph-checkpoint-redis>=0.5'
 	@! command -v npm > /dev/null \
 	  || $(RETRY) npm install --loglevel error --no-audit --no-fund --no-save --prefix $(PROGRAMS) \
 	    bullmq@6 connect-redis@9 express@5 express-session@1 ioredis@5 redis@5 redlock@4

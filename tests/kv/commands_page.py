@@ -20,6 +20,7 @@ TITLES = {
 }  # fmt: skip
 """The groups of COMMAND DOCS, in the order of the page. Those of other data types follow."""
 TITLES |= {t.group: t.plural.capitalize() for t in TYPES.values() if t.group not in TITLES}
+TITLES["search"] = "Search"
 BEGIN = """\
 # Commands
 
@@ -35,7 +36,8 @@ LEFT_OUT = {
     "`CLUSTER MEET`, `ADDSLOTS`, `SETSLOT`, `RESET` and others that change a cluster":
         "Use `rafter-cli node` and `rafter-cli reshard`",
     "`SHUTDOWN`": "Send SIGTERM, or use `systemctl stop`",
-    "`MODULE LOAD`, `LOADEX`, `UNLOAD`": "Modules cannot be loaded. [JSON](json.md) is built in",
+    "`MODULE LOAD`, `LOADEX`, `UNLOAD`":
+        "Modules cannot be loaded. [JSON](json.md) and [search](search.md) are built in",
     "`SCRIPT DEBUG`, `PFDEBUG`, `PFSELFTEST`": "Debugging aids that depend on Redis internals",
 }  # fmt: skip
 """Unsupported Redis 7.4 commands, with the reason or an alternative."""
