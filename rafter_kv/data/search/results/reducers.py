@@ -168,7 +168,7 @@ class _First(Accumulator):
 
 
 class _Sample(Accumulator):
-    """RANDOM_SAMPLE. The same rows give the same sample."""
+    """RANDOM_SAMPLE. The same rows give the same sample. A list stands for its values."""
 
     __slots__ = ("_values",)
 
@@ -178,8 +178,11 @@ class _Sample(Accumulator):
 
     def add(self, row: Row, /) -> None:
         value = row.get(self.reducer.source)
-        if value is None:
-            return
+        for each in value if isinstance(value, tuple) else (value,):
+            if each is not None:
+                self._offer(each)
+
+    def _offer(self, value: Value) -> None:
         self._count += 1
         if len(self._values) < self.reducer.number:
             self._values.append(value)
