@@ -114,18 +114,28 @@ class _Grouping(_Passing):
         super().__init__(following)
         self._step = step
         self._groups: dict[tuple[Value, ...], list[Accumulator]] = {}
+        self._kept_bytes = 0
+        """Values count in each group that has them, since each may be printed."""
 
     def adding(self, rows: list[Row]) -> Incremental[None]:
         names, reducers = self._step.names, self._step.reducers
         for row in rows:
+            values = [row.get(reducer.source) for reducer in reducers]
+            items = sum([len(value) for value in values if isinstance(value, tuple)])
             for key in _keys_of([row.get(name) for name in names]):
                 group = self._groups.get(key)
                 if group is None:
                     group = self._groups[key] = [ACCUMULATORS[r.function](r) for r in reducers]
+                    self._kept_bytes += size_of(key)
                     if len(self._groups) * max(1, len(reducers)) > GROUPS_MAX:
                         raise error(f"GROUPBY would compute more than {GROUPS_MAX} values")
                 for accumulator in group:
+                    self._kept_bytes -= accumulator.kept_bytes
                     accumulator.add(row)
+                    self._kept_bytes += accumulator.kept_bytes
+                    if items:
+                        yield items // len(group)
+                check_size(size_bytes=self._kept_bytes)
                 yield 2 + len(names) + 2 * len(reducers)
 
     def ending(self) -> Incremental[None]:

@@ -11,11 +11,13 @@ from xxhash import xxh3_64_intdigest
 from rafter_kv.costs import Incremental
 from rafter_kv.data.search.language.arguments import error
 from rafter_kv.data.search.language.steps import Order, Reducer
-from rafter_kv.data.search.language.values import Row, Value, maybe_number, rank_of
+from rafter_kv.data.search.language.values import Row, Value, maybe_number, rank_of, size_of
 from rafter_kv.data.search.parts import RESULTS_MAX
 from rafter_kv.data.values.long_sort import Selection
 
 _PAGE: Final = 512
+_ITEM_BYTES: Final = 32
+"""The overhead of a value in a set."""
 _SCALE_BITS: Final = 1074
 """Every finite double is an integer after a shift by this much."""
 
@@ -52,10 +54,12 @@ def sort_key(row: Row, order: Order) -> list[Any]:
 class Accumulator:
     """The state of a reducer for one group. This base class is COUNT."""
 
-    __slots__ = ("_count", "reducer")
+    __slots__ = ("_count", "kept_bytes", "reducer")
 
     def __init__(self, reducer: Reducer) -> None:
         self.reducer = reducer
+        self.kept_bytes = 0
+        """The size of the values that it holds."""
         self._count = 0
 
     def add(self, _row: Row, /) -> None:
@@ -139,8 +143,10 @@ class _Distinct(Accumulator):
     def add(self, row: Row, /) -> None:
         value = row.get(self.reducer.source)
         for each in value if isinstance(value, tuple) else (value,):
-            if each is not None:
-                self._values[each if each == each else math.nan] = None
+            item = each if each == each else math.nan
+            if item is not None and item not in self._values:
+                self._values[item] = None
+                self.kept_bytes += _ITEM_BYTES + size_of(item)
         if len(self._values) > RESULTS_MAX and self.reducer.function == b"TOLIST":
             raise error(f"TOLIST would have more than {RESULTS_MAX} values")
 
@@ -162,6 +168,7 @@ class _First(Accumulator):
         key = sort_key(row, self.reducer.order)
         if self._key is None or key < self._key:
             self._key, self._value = key, row.get(self.reducer.source)
+            self.kept_bytes = size_of(self._value)
 
     def value(self) -> Value:
         return self._value
@@ -186,7 +193,9 @@ class _Sample(Accumulator):
         self._count += 1
         if len(self._values) < self.reducer.number:
             self._values.append(value)
+            self.kept_bytes += _ITEM_BYTES + size_of(value)
         elif (at := xxh3_64_intdigest(b"%d" % self._count) % self._count) < len(self._values):
+            self.kept_bytes += size_of(value) - size_of(self._values[at])
             self._values[at] = value
 
     def value(self) -> Value:
@@ -206,6 +215,7 @@ class _Quantile(Accumulator):
         number = maybe_number(row.get(self.reducer.source))
         if number is not None and not math.isnan(number):
             self._numbers.append(number)
+            self.kept_bytes += self._numbers.itemsize
 
     def finishing(self) -> Incremental[Value]:
         rank = max(1, math.ceil(len(self._numbers) * self.reducer.number))
