@@ -10,6 +10,7 @@ from rafter_kv.data.search.language.query import Query
 from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.schema import Schema
 from rafter_kv.data.search.language.steps import KEY, SCORE
+from rafter_kv.data.search.parts import check_size
 from rafter_kv.data.state.keyspace import KeySpace
 
 
@@ -54,6 +55,7 @@ class Loader:
         schema, loaded = self._schema, {}
         content = content_at(keyspace, key, schema, now_ms) if self._reads_content else None
         value: bytes | float | None
+        size_bytes = 0
         for name, source in self._wanted:
             if source in distances:
                 value = distances[source]
@@ -62,6 +64,9 @@ class Loader:
                 value = key
             elif content is not None:
                 value = yield from loading(content, schema, source, now_ms, self._is_typed)
+                if schema.is_json and isinstance(value, bytes):  # each is a copy
+                    size_bytes += len(value)
+                    check_size(size_bytes=size_bytes)
             else:
                 value = None
             if value is not None:
