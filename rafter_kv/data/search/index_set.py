@@ -9,7 +9,7 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data.search.language.schema import Definition, schema_of
 from rafter_kv.data.search.libraries import LIBRARIES
 from rafter_kv.data.state.index_cache import IndexCache
-from rafter_kv.data.state.key_changes import CHANGED, REPLACED, TOUCHED
+from rafter_kv.data.state.key_changes import CHANGED, REPLACED, SWAPPED, TOUCHED
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.kinds.indexes import INDEXES
 from rafter_kv.data.state.observed_keys import ObservedKeys
@@ -27,14 +27,17 @@ class IndexSet(IndexCache):
     __slots__ = ("_definitions", "_prefixes", "followers")
 
     def __init__(self) -> None:
-        super().__init__(CHANGED | REPLACED | TOUCHED)
+        super().__init__(CHANGED | REPLACED | TOUCHED | SWAPPED)
         self.followers: dict[Definition, Follower] = {}
         """Never changed in place."""
         self._definitions: Mapping[bytes, Definition] = {}
         self._prefixes: tuple[bytes, ...] = ()
 
-    def notice(self, _keyspace: ObservedKeys, _change: int, key: bytes, _event: bytes, /) -> None:
-        if key.startswith(self._prefixes):
+    def notice(self, _keyspace: ObservedKeys, change: int, key: bytes, _event: bytes, /) -> None:
+        if change == SWAPPED:  # it may be swapped back before a ticket is redeemed
+            for follower in self.followers.values():
+                follower.history.cancel()
+        elif key.startswith(self._prefixes):
             for follower in self.followers.values():
                 if key.startswith(follower.schema.prefixes):
                     follower.stale[key] = None
