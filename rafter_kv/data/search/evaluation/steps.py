@@ -105,7 +105,10 @@ class Steps:
         at = self._tag_field().position
         for change in changes:
             old, new = (each and each.entries and each.entries[at] for each in change)
-            if old != new or any(each and each.has_field_deadline for each in change):
+            if old != new or any(
+                each.has_field_deadline or 0 < each.deadline_ms <= self._now_ms
+                for each in filter(None, change)
+            ):
                 raise CommandError(OUTDATED)
         pages: list[bytes] = []
         count = size_bytes = 0
