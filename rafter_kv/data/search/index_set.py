@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sized
+from collections.abc import Iterable, Mapping, Sized
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.costs import Incremental
@@ -44,13 +44,17 @@ class IndexSet(IndexCache):
 
     def follower(self, definition: Definition) -> Follower:
         """Return the follower of one of the keyspace's definitions, which is added if necessary."""
-        follower = self.followers.get(definition)
-        if follower is None:
-            from rafter_kv.data.search.indexing.follower import Follower
+        return self.followers.get(definition) or self.followers_for([definition])[0]
 
-            follower = Follower(schema_of(definition))
-            self._set_followers({**self.followers, definition: follower})
-        return follower
+    def followers_for(self, definitions: Iterable[Definition]) -> list[Follower]:
+        """Do as `follower` for several definitions, and list the prefixes only once."""
+        from rafter_kv.data.search.indexing.follower import Follower
+
+        wanted = dict.fromkeys(definitions)
+        added = {each: Follower(schema_of(each)) for each in wanted if each not in self.followers}
+        if added:
+            self._set_followers(self.followers | added)
+        return [self.followers[each] for each in wanted]
 
     def forget_dropped(self, keyspace: KeySpace) -> None:
         """Free the followers whose definitions are gone."""
@@ -93,5 +97,4 @@ def index_set_of(keyspace: KeySpace) -> IndexSet:
 
 def followers_of(keyspace: KeySpace) -> list[Follower]:
     """Return the followers of all definitions of a keyspace."""
-    indexes = index_set_of(keyspace)
-    return [*dict.fromkeys(map(indexes.follower, INDEXES.of(keyspace).values()))]
+    return index_set_of(keyspace).followers_for(INDEXES.of(keyspace).values())
