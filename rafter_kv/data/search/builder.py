@@ -72,10 +72,11 @@ class Builder:
 
     def _working(self, machine: Machine) -> Work:
         """Catch up between entries. A snapshot or a flush releases the followers, which stop."""
+        cost = 0
         for keyspace in machine.databases.used():
             is_indexed = keyspace.indexes is not None
             for follower in index_set_of(keyspace).followers.values() if is_indexed else ():
-                work, cost = follower.catching_up(keyspace), 0
+                work = follower.catching_up(keyspace)
                 while True:
                     if machine.is_mid_entry or cost >= STEPS_PER_SLICE:
                         yield cost or STEPS_PER_SLICE // 8

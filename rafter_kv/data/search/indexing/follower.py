@@ -121,7 +121,9 @@ class Follower:
         for page in pages_of(table.keys_in(number)):
             listed += [key for key in page if key.startswith(self.schema.prefixes)]
             yield len(page) // 2
+        skipped = number - self.scanned
         self._listed, self.scanned = listed, number + 1
+        yield 1 + skipped // 8
 
     def _refreshing(self, keyspace: KeySpace, key: bytes) -> Incremental[None]:
         extract = yield from self._extractor.reading(keyspace, key, 0)
