@@ -129,8 +129,8 @@ class VectorColumn(RowColumn):
             self._norms[numbers] = np.where(
                 (norms > _NORMS[0]) & (norms < _NORMS[1]), norms, np.nan
             )
+            self._norms[as_array(as_bitmap(numbers) & self.several)] = np.nan
             yield cost_of(vectors.size // 4)
-        self._norms[as_array(wanted & self.several)] = np.nan
         self._unmeasured -= wanted
 
     def _estimates(self, numbers: Array, query: Array) -> Incremental[tuple[Array, Array]]:
