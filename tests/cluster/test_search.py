@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import redis
 
+from tests.cluster.backups import cli
 from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.searching import ask, create, found, information, wait_until_built
 from tests.cluster.status import cli_passes
@@ -232,3 +233,8 @@ def test_an_index_survives_a_crash_a_resharding_and_a_restore(tmp_path: Path) ->
             wait_until_built(client, "alias")
             assert found(client, "alias", "@t:{x} @n:[1]") == names
             assert information(client, "i")[b"num_docs"] == len(names)
+            assert cli_passes(second, "restore", "--replace", backup)
+            ask(client, "FT.DROPINDEX", "i")
+            create(client, "i", "$.other AS t TAG", "ON JSON")
+            done = cli(second, "restore", "--replace", backup)
+            assert (done.returncode, b"with another definition" in done.stderr) == (1, True)

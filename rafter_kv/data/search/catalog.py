@@ -11,7 +11,8 @@ from typing import Final
 from rafter_kv.data.search.language.arguments import Reader, error, shown, unsupported
 from rafter_kv.data.search.language.schema import Definition, schema_of
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.data.state.kinds.indexes import ALIASES, INDEXES
+from rafter_kv.data.state.kinds.indexes import ALIASES, EXISTS, INDEXES
+from rafter_kv.results import CommandError
 
 INDEXES_MAX: Final = 1024
 """The indexes of a database, and also its aliases."""
@@ -31,7 +32,7 @@ def resolve(keyspace: KeySpace, name: bytes) -> tuple[bytes, Definition]:
 def create(keyspace: KeySpace, name: bytes, words: Sequence[bytes]) -> None:
     """Apply FT.CREATE."""
     if name in INDEXES.of(keyspace):
-        raise error("Index already exists")
+        raise CommandError(f"-{EXISTS}")
     if name in ALIASES.of(keyspace):
         raise error("the name of the index is that of an alias")
     _check_new(name, len(INDEXES.of(keyspace)))

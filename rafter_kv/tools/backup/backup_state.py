@@ -69,7 +69,6 @@ def add_names(names: Names, state: Databases) -> None:
 
 def restore_state(connect: Callable[[int], Client], commands: Commands) -> None:
     """Execute some of the `state_commands`, in order within a database. Raises RafterError."""
-    harmless = tuple(text for kind in STATE_KINDS.values() for text in kind.exists_errors)
     by_database: dict[int, Commands] = {}
     for command in commands:
         if command[0] in DATABASE_PREFIXES:
@@ -79,6 +78,16 @@ def restore_state(connect: Callable[[int], Client], commands: Commands) -> None:
     for database, own in by_database.items():
         with connect(database) as client:
             for batch in batches(own):
-                for reply in client.call_many(batch):
-                    if isinstance(reply, RafterError) and not str(reply).startswith(harmless):
-                        raise reply
+                for command, reply in zip(batch, client.call_many(batch), strict=True):
+                    if isinstance(reply, RafterError):
+                        _accept_if_same(client, command, reply)
+
+
+def _accept_if_same(client: Client, command: tuple[bytes, ...], error: RafterError) -> None:
+    """Raise RafterError unless the error says that what the command creates exists already."""
+    for kind in STATE_KINDS.values():
+        if str(error).startswith(kind.exists_errors):
+            if reason := kind.conflict(client.call, command):
+                raise RafterError(reason)
+            return
+    raise error

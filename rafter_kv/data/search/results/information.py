@@ -10,6 +10,7 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data.search.language.schema import FLAGS, Field, Kind, schema_of
 from rafter_kv.data.search.language.values import number_text
 from rafter_kv.data.search.parts import Summary, check_size, decode
+from rafter_kv.data.state.kinds.indexes import DEFINITION_FIELD
 from rafter_kv.data.values.long_sort import sort_in_slices
 from rafter_kv.results import EITHER, MAP, SET, PagedArray, Result
 
@@ -58,6 +59,7 @@ def information(summaries: Sequence[Summary]) -> Result:
     }
     if schema.custom_stop_words is not None:
         figures[b"stopwords_list"] = [*sorted(schema.custom_stop_words)]
+    figures[DEFINITION_FIELD] = [*definition]
     return [MAP, *[each for pair in figures.items() for each in pair]]
 
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 from rafter_kv.costs import Incremental
 from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.values import Row, Value, number_text
-from rafter_kv.data.search.parts import Hit, Part
+from rafter_kv.data.search.parts import Hit, Part, check_size
 from rafter_kv.data.search.results.aggregation import aggregating
 from rafter_kv.data.search.results.merging import page_of, total_of
 from rafter_kv.results import EITHER, MAP, LongResult, PagedArray, Result, array_of, draining
@@ -55,6 +55,8 @@ def _shaping(
                 pairs if protocol == 2 else _result([b"extra_attributes", [MAP, *pairs]])
             )
             yield _RESULT_COST + len(pairs)
+        # The values were counted when they were loaded, but each result repeats the names.
+        check_size(size_bytes=results.size_bytes() // 2)
     reply = results.result()
     if protocol != 2:
         head = [b"attributes", [], b"format", b"STRING", b"results", reply]

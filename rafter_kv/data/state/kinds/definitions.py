@@ -32,6 +32,7 @@ class Definitions:
         code: int,
         commands: Callable[[bytes, Words], Iterable[Words]],
         exists_errors: tuple[str, ...],
+        conflict: Callable[[Callable[..., Any], Words], str | None] = lambda _call, _command: None,
     ) -> None:
         """`code` numbers both frames and records. `commands` create one definition again."""
         self._commands = commands
@@ -53,6 +54,7 @@ class Definitions:
             commands=self._restoring,
             names=lambda databases: [b"%d %b" % item[:2] for item in self._items(databases)],
             exists_errors=exists_errors,
+            conflict=conflict,
         )
 
     def of(self, keyspace: KeySpace) -> Mapping[bytes, Words]:

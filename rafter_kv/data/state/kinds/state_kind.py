@@ -68,6 +68,8 @@ class StateKind:
 
     exists_errors: tuple[str, ...] = ()
     """How errors of `commands` begin that mean it exists already, as in a resumed restore."""
+    conflict: Callable[[Callable[..., Any], tuple[bytes, ...]], str | None] = _ignore
+    """Given a client's `call` and a command with such an error: why what exists is not the same."""
     abandon: Callable[[Databases], None] = _ignore
     """Called when an attempt to migrate begins or ends."""
     follow_table: Callable[[Databases, int, SlotTable], None] = _ignore

@@ -100,3 +100,8 @@ def test_a_cursor_has_all_rows_at_once(hashes: Store) -> None:
 )
 def test_a_wrong_property_is_named(hashes: Store, line: str, error: str) -> None:
     assert error in hashes.ask(line)
+
+
+def test_long_names_count_toward_the_size_of_a_reply() -> None:
+    store = indexed("n NUMERIC", *(f"HSET k{number} n 1" for number in range(300)))
+    assert "more than" in str(store.ask(f"FT.AGGREGATE i * APPLY 1 AS {'x' * 900_000}"))[:200]
