@@ -59,7 +59,7 @@ from rafter_kv.data.machine.steps import (
     step_of,
 )
 from rafter_kv.data.script_requests import RUN
-from rafter_kv.data.search.index_set import IndexSet
+from rafter_kv.data.search.index_set import settling
 from rafter_kv.data.slot_transfer.commands import (
     COPY,
     EXPIRE,
@@ -249,7 +249,7 @@ class KeyValueMachine(MachineState):
         self._resume_feeds(outcomes)
         while not self._append_to_feeds():
             yield STEPS_PER_SLICE
-        if self._has_built_indexes():
+        if self._has_definitions():
             yield from self._settling_indexes(is_large)
         self._end_entry(batches)
         return outcomes
@@ -259,19 +259,17 @@ class KeyValueMachine(MachineState):
         if writer is not None and all(each.status is BatchStatus.RUN for each in outcomes):
             writer.resume()
 
-    def _has_built_indexes(self) -> bool:
+    def _has_definitions(self) -> bool:
         for keyspace in self._databases.used():  # noqa: SIM110 - a generator is slower
-            if keyspace.indexes is not None:
+            if keyspace.definitions:
                 return True
         return False
 
     def _settling_indexes(self, is_large: bool) -> Incremental[None]:
         for keyspace in self._databases.used():
-            indexes = keyspace.indexes
-            if isinstance(indexes, IndexSet):
-                for cost in indexes.settling(keyspace, self._timestamp_ms):
-                    if is_large or self.is_late():
-                        yield cost
+            for cost in settling(keyspace, self._timestamp_ms):
+                if is_large or self.is_late():
+                    yield cost
 
     def _begin_entry(self, index: int, payload: Payload, batches: list[Batch] | None) -> list[Any]:
         """Advance the clock to an entry's timestamp, and return the fields of its batches."""

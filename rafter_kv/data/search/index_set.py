@@ -19,17 +19,21 @@ if TYPE_CHECKING:
 
 STALE_MAX: Final = 1024
 """If an index has more stale keys after an entry, the next entry waits while it catches up."""
+BUILT_AT_ONCE_MAX: Final = 256
+"""With no more keys, a new index is built before the next entry, so a bulk load finds it ready."""
 
 
 class IndexSet(IndexCache):
     """A `Follower` for each definition. It ends with a flush, or with its keyspace."""
 
-    __slots__ = ("_definitions", "_prefixes", "followers")
+    __slots__ = ("_definitions", "_prefixes", "followers", "is_complete")
 
     def __init__(self) -> None:
         super().__init__(CHANGED | REPLACED | TOUCHED | SWAPPED)
         self.followers: dict[Definition, Follower] = {}
         """Never changed in place."""
+        self.is_complete = False
+        """Whether `settling` has built the present definitions."""
         self._definitions: Mapping[bytes, Definition] = {}
         self._prefixes: tuple[bytes, ...] = ()
 
@@ -61,6 +65,7 @@ class IndexSet(IndexCache):
         definitions = INDEXES.of(keyspace)
         if definitions is not self._definitions:
             self._definitions, old, kept = definitions, self.followers, {*definitions.values()}
+            self.is_complete = False
             self._set_followers({words: each for words, each in old.items() if words in kept})
             gone = [each for words, each in old.items() if words not in kept]
             keyspace.lazy_free([part for each in gone for part in each.release()])
@@ -68,16 +73,6 @@ class IndexSet(IndexCache):
     def _set_followers(self, followers: dict[Definition, Follower]) -> None:
         self.followers = followers
         self._prefixes = (*{prefix for f in followers.values() for prefix in f.schema.prefixes},)
-
-    def settling(self, keyspace: KeySpace, now_ms: int) -> Incremental[None]:
-        """Do the indexing that must not wait beyond the end of an entry."""
-        self.forget_dropped(keyspace)
-        for follower in self.followers.values():
-            if follower.history.is_open:
-                follower.history.expire(now_ms)
-                yield from follower.catching_up(keyspace, is_thorough=False)
-            elif len(follower.stale) > STALE_MAX:
-                yield from follower.catching_up(keyspace, is_thorough=False, stale_max=STALE_MAX)
 
     def release(self) -> list[Sized]:
         followers, self.followers = self.followers, {}
@@ -98,3 +93,20 @@ def index_set_of(keyspace: KeySpace) -> IndexSet:
 def followers_of(keyspace: KeySpace) -> list[Follower]:
     """Return the followers of all definitions of a keyspace."""
     return index_set_of(keyspace).followers_for(INDEXES.of(keyspace).values())
+
+
+def settling(keyspace: KeySpace, now_ms: int) -> Incremental[None]:
+    """Do the indexing that must not wait beyond the end of an entry."""
+    if not (LIBRARIES.is_loaded and (INDEXES.of(keyspace) or keyspace.indexes is not None)):
+        return
+    indexes = index_set_of(keyspace)
+    if keyspace.key_count <= BUILT_AT_ONCE_MAX and not indexes.is_complete:
+        indexes.is_complete = True
+        for follower in followers_of(keyspace):
+            yield from follower.catching_up(keyspace)
+    for follower in indexes.followers.values():
+        if follower.history.is_open:
+            follower.history.expire(now_ms)
+            yield from follower.catching_up(keyspace, is_thorough=False)
+        elif len(follower.stale) > STALE_MAX:
+            yield from follower.catching_up(keyspace, is_thorough=False, stale_max=STALE_MAX)

@@ -85,12 +85,12 @@ class Follower:
                     self._work = None
                 else:
                     yield cost
-            elif len(self.stale) > stale_max:
-                self._work = self._refreshing(keyspace, self.stale.popitem()[0])
-            elif self._listed and is_thorough:
+            elif self._listed and is_thorough:  # first, or steady writes would starve the scan
                 self._work = self._refreshing(keyspace, self._listed.pop())
             elif self.scanned < BUCKET_COUNT and is_thorough:
                 self._work = self._listing(keyspace)
+            elif len(self.stale) > stale_max:
+                self._work = self._refreshing(keyspace, self.stale.popitem()[0])
             elif is_thorough and not self.index.is_posted:
                 self._work = self.index.posting()
             else:

@@ -136,6 +136,25 @@ def test_a_search_is_refused_until_the_background_job_has_built_the_index() -> N
     assert store.ask("FT.SEARCH i * LIMIT 0 0") == [count]
 
 
+def test_an_index_that_precedes_a_bulk_load_is_never_being_built() -> None:
+    store, count = filled(3), SCANNED_INLINE_MAX + 100
+    store.write("FT.CREATE i PREFIX 1 d SCHEMA t TAG")
+    store.groups[0].run(*[f"HSET d{number} t x" for number in range(count)])
+    assert (store.info()[b"indexing"], store.info()[b"num_docs"]) == (0, count)
+
+
+def test_steady_writes_do_not_keep_an_index_from_being_built() -> None:
+    store = filled(300)
+    store.write("FT.CREATE i SCHEMA t TAG")
+    keyspace = store.groups[0].machine.databases.first
+    (follower,) = followers_of(keyspace)
+    work = follower.catching_up(keyspace)
+    for _ in range(2000):
+        follower.stale[b"k1"] = None
+        next(work)
+    assert follower.is_built
+
+
 def test_writes_cannot_outrun_the_indexing() -> None:
     store = indexed("t TAG")
     store.groups[0].run(*[f"HSET k{number} t x" for number in range(STALE_MAX + 100)])
