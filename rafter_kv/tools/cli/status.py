@@ -97,6 +97,7 @@ def _write_tables(status: ClusterStatus, output: Output) -> None:
         *_sharding(status.others),
         *archive_details(status),
         *_held_keys(status),
+        *_index_builds(status),
         *_troubles(status),
     ):
         output.paragraph(text)
@@ -150,6 +151,19 @@ def _held_keys(status: ClusterStatus) -> Iterator[str]:
             )
 
 
+def _index_builds(status: ClusterStatus) -> Iterator[str]:
+    """Yield a line for each node that builds search indexes, with its slowest group's progress."""
+    building: dict[int, dict[int, int]] = {}
+    for group in status.groups:
+        for replica in records_of(group["replicas"]):
+            if percent := number_of(replica.get("index_percent")):
+                groups = building.setdefault(number_of(replica.get("node")), {})
+                groups[number_of(group.get("group"))] = percent
+    for node, groups in sorted(building.items()):
+        percent = min(groups.values())
+        yield f"Node {node} is building search indexes in group {listed(groups)}: {percent}%."
+
+
 def _troubles(status: ClusterStatus) -> Iterator[str]:
     """Yield the problems that need an operator, with advice."""
     if any(row.get("integrity_alarms") for row in status.shards):
@@ -169,6 +183,8 @@ def _troubles(status: ClusterStatus) -> Iterator[str]:
         yield f"Node {node} is {sickness}. Check its disk and CPU."
     for number, behind in unusable_voters(status, "lagging").items():
         yield f"Node {number} is catching up in group {listed(behind)}. Stop no other node."
+    for number, cut in unusable_voters(status, "cut_off").items():
+        yield f"Node {number} is cut off from a voter of group {listed(cut)}. Check the network."
     # Group 0 holds the cluster map, not client data.
     damaged = {cell_text(row.get("node")): ["0"] for row in status.shards if row.get("map_damaged")}
     for group in status.groups:

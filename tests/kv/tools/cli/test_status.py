@@ -160,6 +160,17 @@ def test_a_table_shows_where_keys_are_locked(monkeypatch: pytest.MonkeyPatch) ->
     )
 
 
+def test_a_table_shows_the_progress_of_search_indexes(monkeypatch: pytest.MonkeyPatch) -> None:
+    groups = [
+        {"group": group, "replicas": [{"node": 1}, {"node": 2, "index_percent": percent}]}
+        for group, percent in ((1, 70), (2, 0), (3, 40))
+    ]
+    lines = printed(parse_status({"groups": groups}), "table", monkeypatch).splitlines()
+    assert [line for line in lines if "indexes" in line] == [
+        "Node 2 is building search indexes in group 1, 3: 40%."
+    ]
+
+
 @pytest.mark.parametrize("host", ["10.0.0.1", "rafter-0.rafter-peers.production.svc.cluster.local"])
 def test_no_word_or_number_is_cut_on_a_terminal_of_80_columns(
     host: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
