@@ -30,6 +30,7 @@ from tests.support.waiting import wait_for
 RATIO_MIN = 0.8
 CLIENTS = 16
 KEYS = 8000
+DOCUMENTS = 1000
 VALUE = b"v" * 256
 ONE_WAY = Faults(delay_seconds=0.001)
 THRESHOLDS = """split_cpu = 0.05
@@ -63,10 +64,19 @@ def _add_job(client: redis.Redis) -> None:
     client.eval(ADD_JOB, 2, "queue:id", "queue:wait", next(_job_numbers))
 
 
+def _search(client: redis.Redis) -> None:
+    number = random.randrange(DOCUMENTS)
+    if random.random() < 0.2:
+        client.hset(f"note:{number}", mapping={"owner": number // 10, "text": VALUE})
+    else:
+        client.execute_command("FT.SEARCH", "notes", f"@owner:{{{number // 10}}}")
+
+
 APPLICATIONS: dict[str, list[Callable[[redis.Redis], None]]] = {
     "cache": [_use_cache],
     "pipeline loader": [_load_pipeline],
     "script queue beside a cache": [_add_job, _use_cache],
+    "search": [_search],
 }
 """The requests that the clients of each divide among them. The first kind is measured."""
 
@@ -76,9 +86,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench splits", description=__doc__)
     parser.add_argument("--seconds", type=float, default=10.0, help="time of a measurement (10)")
     parser.add_argument("--settle", type=float, default=35.0, help="seconds to settle (35)")
+    parser.add_argument("--only", choices=APPLICATIONS, help="run one application")
     options = parser.parse_args()
     rows, has_failed = [], False
-    for name in APPLICATIONS:
+    for name in [options.only] if options.only else APPLICATIONS:
         with (
             directory_of("rafter") as directory,
             cluster_behind_proxies(
@@ -106,6 +117,11 @@ def _run(name: str, port: int, seconds: float, settle: float) -> tuple[float, fl
     admin: Any = redis.Redis(HOST, port, protocol=3, socket_timeout=30)
     for first in range(0, KEYS, 500):
         admin.mset({f"page:{number}": VALUE for number in range(first, first + 500)})
+
+    if _search in kinds:
+        admin.execute_command("FT.CREATE", "notes", "PREFIX", 1, "note:", "SCHEMA", "owner", "TAG")
+        for number in range(DOCUMENTS):
+            admin.hset(f"note:{number}", mapping={"owner": number // 10, "text": VALUE})
 
     def work(number: int) -> None:
         with redis.Redis(HOST, port) as client:  # by default, it resends after a timeout
