@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, cast
 
 from rafter_core.sessions.served_machine import SnapshotError
 from rafter_kv.client.client import Client
@@ -78,9 +78,9 @@ def restore_state(connect: Callable[[int], Client], commands: Commands) -> None:
     for database, own in by_database.items():
         with connect(database) as client:
             for batch in batches(own):
-                for command, reply in zip(batch, client.call_many(batch), strict=True):
+                for sent, reply in zip(batch, client.call_many(batch), strict=True):
                     if isinstance(reply, RafterError):
-                        _accept_if_same(client, command, reply)
+                        _accept_if_same(client, cast("tuple[bytes, ...]", sent), reply)
 
 
 def _accept_if_same(client: Client, command: tuple[bytes, ...], error: RafterError) -> None:

@@ -2,13 +2,14 @@
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.search.builder import Builder
-from rafter_kv.data.search.index_set import followers_of
+from rafter_kv.data.search.index_set import BUILT_AT_ONCE_MAX, followers_of
 from tests.kv.data.search.kit import Store
 
 
 def test_small_indexes_are_not_all_built_in_one_step() -> None:
     store, count = Store(), 100
-    store.write("SET a b", *[f"FT.CREATE i{at} PREFIX 1 {at}: SCHEMA t TAG" for at in range(count)])
+    store.write(*[f"SET k{number} b" for number in range(BUILT_AT_ONCE_MAX + 1)])
+    store.write(*[f"FT.CREATE i{at} PREFIX 1 {at}: SCHEMA t TAG" for at in range(count)])
     machine = store.groups[0].machine
     followers = followers_of(machine.databases.first)
     built = [0]
