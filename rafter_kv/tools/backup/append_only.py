@@ -28,6 +28,8 @@ from rafter_kv.data.values.long_string import LongString
 from rafter_kv.results import LongCommand, finish, is_error
 from rafter_kv.tools.backup.propagated import drops_documents, is_about_indexes, spec_of, translated
 
+_NOT_REPLAYED: Final = ("scripting", "search")
+"""Groups of commands whose effect depends on scripts or indexes, which an import lacks."""
 UNFINISHED: Final = "an unfinished command or transaction at the end"
 _LINE_BYTES_MAX: Final = 1024
 _ARGUMENT_BYTES_MAX: Final = 512 << 20
@@ -129,7 +131,7 @@ class AppendOnly:
             spec = spec_of(command)
             if is_about_indexes(command) and not drops_documents(command):
                 self.passed_over[INDEXES] += 1
-            elif spec is None or (spec.group == "scripting" and command[0] != b"FUNCTION"):
+            elif spec is None or (spec.group in _NOT_REPLAYED and command[0] != b"FUNCTION"):
                 unknown.add(command[0].decode(errors="replace"))
             elif command[0] != b"FUNCTION":
                 self._names.update(spec.keys(command))
