@@ -69,7 +69,8 @@ def _search(client: redis.Redis) -> None:
     if random.random() < 0.2:
         client.hset(f"note:{number}", mapping={"owner": number // 10, "text": VALUE})
     else:
-        client.execute_command("FT.SEARCH", "notes", f"@owner:{{{number // 10}}}")
+        send: Callable[..., object] = client.execute_command
+        send("FT.SEARCH", "notes", f"@owner:{{{number // 10}}}")
 
 
 APPLICATIONS: dict[str, list[Callable[[redis.Redis], None]]] = {

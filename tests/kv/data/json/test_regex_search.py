@@ -72,7 +72,8 @@ def test_a_known_transition_compares_no_sets_of_instructions() -> None:
     search = Search(compile_regex(b"a{20}b"), Budget(0))
     assert not finish(search.is_in(root_of(text_of("a" * 100))))
     states = [*search._transitions.values()]
-    assert len({id(state) for state in states}) == len(set(states)) < len(states)
+    # Compiled code copies the tuples, but not the sets in them.
+    assert len({(id(found), edge) for found, edge in states}) == len(set(states)) < len(states)
 
 
 def test_a_pattern_with_too_many_states_is_refused() -> None:
