@@ -12,7 +12,16 @@ from pathlib import Path
 from typing import Any
 
 PROJECT = Path(__file__).parents[1] / "pyproject.toml"
-OF_TESTS = {"hypothesis", "pytest", "pytest-timeout", "pytest-xdist", "pyyaml", "redis", "trustme"}
+OF_TESTS = {
+    "hypothesis",
+    "jsonpath-rfc9535",
+    "pytest",
+    "pytest-timeout",
+    "pytest-xdist",
+    "pyyaml",
+    "redis",
+    "trustme",
+}
 BOUNDED = re.compile(r"([a-z][a-z0-9-]*)>=([0-9.]+)(,<[0-9.]+)?")
 
 

@@ -217,9 +217,12 @@ def test_permissions_apply_by_category_and_to_keys_but_not_to_paths(
 
 
 def test_libraries_find_the_module(client: Any) -> None:
-    assert client.module_list() == [{b"name": b"ReJSON", b"ver": 20800, b"path": b"", b"args": []}]
-    (module,) = client.info("modules")["modules"]
-    assert (module["name"], module["ver"]) == ("ReJSON", 20800)
+    assert client.module_list() == [
+        {b"name": b"ReJSON", b"ver": 20800, b"path": b"", b"args": []},
+        {b"name": b"search", b"ver": 21000, b"path": b"", b"args": []},
+    ]
+    modules = client.info("modules")["modules"]
+    assert {each["name"]: each["ver"] for each in modules} == {"ReJSON": 20800, "search": 21000}
     assert b"json.get" in client.command_list(module="ReJSON")
 
 

@@ -27,7 +27,7 @@ def test_replies_are_those_of_a_redis_without_users(
         for each in (client, theirs):
             each.command(b"HELLO", protocol)
         for words in (
-            b"WHOAMI", b"USERS", b"LIST", b"GETUSER default", b"GETUSER x", b"CAT", b"CAT x",
+            b"WHOAMI", b"USERS", b"LIST", b"GETUSER default", b"GETUSER x", b"CAT x",
             b"CAT hyperloglog x", b"LOG", b"LOG 5", b"LOG RESET", b"LOG x", b"GENPASS x",
             b"GENPASS 0", b"GENPASS 4097", b"GENPASS 1 2", b"DRYRUN default GET key",
             b"DRYRUN default GET", b"DRYRUN default nope", b"DRYRUN x GET key", b"DRYRUN default",
@@ -35,6 +35,9 @@ def test_replies_are_those_of_a_redis_without_users(
         ):  # fmt: skip
             command = (b"ACL", *words.split())
             assert client.command(*command) == theirs.command(*command), words
+        # That Redis has no modules, which add their categories at the end.
+        ours, others = (each.command(b"ACL", b"CAT").split()[2::2] for each in (client, theirs))
+        assert ours == [*others, b"json", b"search"]
 
 
 def test_a_category_has_its_commands_and_subcommands(client: RawClient) -> None:
