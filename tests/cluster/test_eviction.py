@@ -120,13 +120,14 @@ def test_redis_cli_finds_the_hot_key(cluster: Cluster, client: Any) -> None:
 @pytest.mark.quick
 def test_a_volatile_policy_refuses_writes_when_no_key_has_a_deadline(client: Any) -> None:
     client.config_set("maxmemory-policy", "volatile-ttl", "notify-keyspace-events", "Ee")
-    starts = iter(range(50, 50_000, 50))
+    starts = [50]
 
     def is_refused() -> bool:
         try:
-            write(client, next(starts))
+            write(client, starts[-1])
         except redis.OutOfMemoryError:
             return True
+        starts.append(starts[-1] + 50)
         return False
 
     with client.pubsub(ignore_subscribe_messages=True) as listener:
@@ -134,7 +135,8 @@ def test_a_volatile_policy_refuses_writes_when_no_key_has_a_deadline(client: Any
         write(client, 0, life_seconds=999)
         wait_for(is_refused, "memory is full", 60)
         assert wait_for(listener.get_message, "an event")["data"].startswith(b"{0}")
-    wait_for(lambda: not client.keys("{0}*"), "the keys with deadlines are gone")
-    assert client.dbsize() >= next(starts) - 100
+    # Eviction stops once there is room, so the writes have to go on.
+    wait_for(lambda: is_refused() and not client.keys("{0}*"), "the keys with deadlines are gone")
+    assert client.dbsize() >= starts[-1] - 50
     client.config_set("maxmemory-policy", "allkeys-random")
     wait_for(lambda: not is_refused(), "another policy makes room")
