@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from rafter_kv.data.search.language.arguments import error, shown, unsupported
 from rafter_kv.data.search.language.functions import FUNCTIONS, Function
-from rafter_kv.data.search.language.scanner import Scanner, token
+from rafter_kv.data.search.language.scanner import STRING, Scanner, token
 from rafter_kv.data.search.language.tokens import WORD, unescaped
 from rafter_kv.data.search.language.values import (
     Row,
@@ -35,7 +35,7 @@ _COMMA: Final = token(rb",")
 _UNARY: Final = token(rb"([-+!])")
 _OPERATOR: Final = token(rb"(\|\||&&|[=!<>]=|[-+*/%^<>])")
 _NUMBER: Final = token(rb"((?:\d++\.?\d*+|\.\d++)(?:[eE][-+]?\d++)?|inf\b)")
-_STRING: Final = token(rb""""((?:[^"\\]++|\\.)*+)"|'((?:[^'\\]++|\\.)*+)'""")
+_STRING: Final = token(STRING)
 _PROPERTY: Final = token(rb"@(%b)" % WORD)
 _NULL: Final = token(rb"(?i:null)\b")
 _CALL: Final = token(rb"(\w++)\s*+\(")

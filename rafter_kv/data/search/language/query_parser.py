@@ -41,7 +41,7 @@ from rafter_kv.data.search.language.query import (
     Weighted,
 )
 from rafter_kv.data.search.language.request import Request
-from rafter_kv.data.search.language.scanner import Found, Scanner, token
+from rafter_kv.data.search.language.scanner import STRING, Found, Scanner, token
 from rafter_kv.data.search.language.schema import Field, Kind, Schema
 from rafter_kv.data.search.language.tokens import WORD, folded, unescaped, words_of
 
@@ -62,7 +62,6 @@ _NO_EMPTY: Final = (
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
 )
 
-_STRING: Final = rb"""(?:"((?:[^"\\]++|\\.)*+)"|'((?:[^'\\]++|\\.)*+)')"""
 _END: Final = token(rb"\Z")
 _NOISE: Final = token(rb"(?:[\s,./;!?&+^#`<>]|=(?!>))*+")
 _BOUNDARY: Final = token(rb"\)|=>|\Z")
@@ -74,15 +73,15 @@ _STAR: Final = token(rb"\*")
 _FIELDS: Final = token(rb"@(%b(?:\|%b)*+)\s*+(:|[=!<>]=|[<>])" % (WORD, WORD))
 _FIELD_NAMES: Final = re.compile(WORD, re.DOTALL)
 _IS_MISSING: Final = token(rb"(?i:ismissing)\(\s*+@(%b)\s*+\)" % WORD)
-_WILDCARD: Final = token(rb"w%b" % _STRING)
-_QUOTED: Final = token(_STRING)
+_WILDCARD: Final = token(rb"w%b" % STRING)
+_QUOTED: Final = token(STRING)
 _FUZZY: Final = token(rb"(%%{1,3}+)(\$?%b)\1" % WORD)
 _WORD: Final = token(rb"(\*?)(\$?%b)(\*?)(?:'(?=\w))?" % WORD)
 _PLAIN_WORD: Final = token(rb"(?!(?i:ismissing)\()\$?%b" % WORD)
 _TAGS: Final = token(rb"\{")
 _TAG: Final = token(rb"(\*?)((?:[^|{}*\\]++|\\.)++)(\*?)")
 _AFTER_TAG: Final = token(rb"([|}])")
-_QUOTED_TAG: Final = token(rb"(w?)%b(?=\s*+[|}])" % _STRING)
+_QUOTED_TAG: Final = token(rb"(w?)%b(?=\s*+[|}])" % STRING)
 _BRACKETS: Final = token(rb"\[([^\]]{0,1024}+)\]")
 _OPERAND: Final = token(rb"([-+]?\$?[\w.]++(?:(?<=[eE])[-+]\d++)?)")
 _KNN: Final = token(rb"=>\s*+\[([^\]]{0,1024}+)\]")

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from rafter_kv.data.search.language.arguments import error, shown
 from rafter_kv.results import CommandError
 
 Token: TypeAlias = re.Pattern[bytes]
 Found: TypeAlias = re.Match[bytes]
+
+STRING: Final = rb"""(?:"((?:[^"\\]++|\\.)*+)"|'((?:[^'\\]++|\\.)*+)')"""
+"""Text in double or single quotes, which is the first or the second group."""
 
 
 def token(pattern: bytes) -> Token:
