@@ -106,7 +106,7 @@ class Rafter(Groups):
         (self._run if is_watched else finish)(follower.catching_up(self.keyspace))
         self.index_bytes = follower.index.used_bytes
 
-    def search(self, command: list[bytes], is_watched: bool = False) -> Any:  # noqa: ANN401
+    def search(self, command: list[bytes], is_watched: bool = False) -> Any:  # noqa: ANN401 - a reply
         reply = (self._run if is_watched else finish)(searching(self, command, b"", 2))
         encode(reply, 2)
         return reply

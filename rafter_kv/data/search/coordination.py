@@ -99,7 +99,7 @@ def _asking(
         raise CommandError(next((line for line in errors if line != OUTDATED), OUTDATED))
     answers: list[Any] = []
     for result in results:
-        answers.append((yield from whole(result)))  # noqa: PERF401
+        answers.append((yield from whole(result)))  # noqa: PERF401 - it yields
     if len({words[0] for words in answers}) > 1:
         raise CommandError(OUTDATED if groups.isolation is Isolation.TICKETS else _DIFFERENT)
     return [words[1:] for words in answers]

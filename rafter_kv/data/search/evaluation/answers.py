@@ -66,7 +66,8 @@ class Search:
         """Return the statistics of this group; none if the search needs no scores."""
         found: list[Statistics] = []
         for matcher in self._matchers if self._terms else ():
-            found.append((yield from bounded(measuring(matcher, self._terms))))  # noqa: PERF401
+            measured = yield from bounded(measuring(matcher, self._terms))
+            found.append(measured)
         return summed(found)
 
     def answering(self, statistics: Statistics | None) -> Incremental[list[Part]]:
