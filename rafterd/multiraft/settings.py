@@ -99,9 +99,9 @@ class HostClient(Section, frozen=True, kw_only=True):
     """The library's part of [client]."""
 
     request_timeout_seconds: Seconds = 4.0
-    """Time until a non-blocking command fails with `CLUSTERDOWN` (not executed) or `TIMEOUT`
-    (outcome unknown). Keep it below the clients' socket timeout, often 5 s: a client that times
-    out first may retry, and execute the command twice."""
+    """Time until a non-blocking command fails with `-CLUSTERDOWN` or `-BUSY` (not executed), or
+    with `-TIMEOUT` (outcome unknown). Keep it below the clients' socket timeout, often 5 s: a
+    client that times out first may retry, and execute the command twice."""
 
 
 class HostCluster(Section, frozen=True):
