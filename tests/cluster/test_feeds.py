@@ -287,9 +287,13 @@ def test_a_feed_gives_way_to_a_write_that_reaches_the_limit_at_once(client, poli
         feed(client, "CREATE", "s", "MATCH", "a", "VALUES")
         for _ in range(300):
             client.set("a", value)
-        length, keys = len(entries(client)), [f"k{number}" for number in range(140)]
+        # The faster the writes were, the earlier the stream was trimmed.
+        wait_for(lambda: client.set("a", value) and client.xlen("s") >= 270, "it is nearly full")
+        wait_for(lambda: not feeds(client)[0]["pending"], "all is delivered")
+        keys = [f"k{number}" for number in range(140)]
         client.mset(dict.fromkeys(keys, value))
-        wait_for(lambda: client.set("b", 1) and client.xlen("s") < length - 100, "it is trimmed")
+        # 90% of the limit hold 301 values, and one is that of `a`.
+        wait_for(lambda: client.set("b", 1) and client.xlen("s") <= 160, "it is trimmed")
         assert client.exists(*keys) == len(keys)
     finally:
         client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)

@@ -2,7 +2,8 @@
 
 import json
 from collections.abc import Iterator
-from itertools import count
+from functools import partial
+from itertools import count, product
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.releases import RELEASES, packages_of
 from tests.cluster.resharding import reshard_state
 from tests.cluster.status import cli_passes
-from tests.cluster.workload import connect
+from tests.cluster.workload import PATIENT, connect
 from tests.support.raw_client import RawClient
 from tests.support.waiting import wait_for
 
@@ -289,10 +290,16 @@ def test_all_documents_keep_one_value_while_slots_move(tmp_path: Path) -> None:
         assert texts(client, ["long"]) == [LONG.encode()]
 
 
+def is_moved_to(cluster: Cluster, node: int) -> bool:
+    return cli_passes(cluster, "leader", "move", "1", str(node)) and cluster.leader_of(1) == node
+
+
 def test_documents_are_refused_until_the_last_node_is_upgraded(client: Any, tmp_path: Path) -> None:
     client.execute_command("JSON.SET", "a", "$", "[1]")
+    commands = ("JSON.SET", "a", "$", 1), ("JSON.GET", "a")
     restore = ("RESTORE", "b", 0, client.dump("a"))
-    old, mixed = packages_of(RELEASES[4], tmp_path / "old"), Cluster(tmp_path, 2, groups=1)
+    old = packages_of(RELEASES[4], tmp_path / "old")
+    mixed = Cluster(tmp_path, 2, groups=1, extra={**PATIENT, "raft": 'first_leader = "none"'})
     try:
         mixed[1].start()
         mixed[2].start(packages=old)
@@ -300,10 +307,12 @@ def test_documents_are_refused_until_the_last_node_is_upgraded(client: Any, tmp_
             node.wait_ready()
         wait_for(lambda: mixed[1].has_all_commands(4), "the level is that of the release")
         with connect(mixed[1].client_port, seconds=60) as early:
-            for words in ("JSON.SET", "a", "$", 1), ("JSON.GET", "a"), restore:
-                for way in WAYS:
-                    as_before = "Bad data format" if words is restore else "Unknown Redis command"
-                    error = as_before if way == "script" else "feature level"
+            # A script runs at the leader, so its error is that of the leader's version.
+            for leader, of_restore in (1, "syntax error"), (2, "Bad data format"):
+                wait_for(partial(is_moved_to, mixed, leader), f"node {leader} leads", 60)
+                for words, way in product((*commands, restore), WAYS):
+                    in_script = of_restore if words is restore else "Unknown Redis command"
+                    error = in_script if way == "script" else "feature level"
                     with pytest.raises(redis.ResponseError, match=error):
                         call(early, way, *words)
             assert (early.module_list(), early.dbsize()) == ([], 0)

@@ -16,6 +16,12 @@ from tests.support.waiting import wait_for
 KEYS, CHANGES = 50, 600
 
 
+def empty_and_limit(client: Any) -> None:
+    client.flushall()
+    client.config_set("maxmemory", "6mb")
+    wait_for(lambda: client.info("memory")["used_memory"] < 3 << 20, "the node has measured that")
+
+
 def test_the_stream_gives_way_to_the_keys(tmp_path: Path) -> None:
     backup = str(tmp_path / "backup")
     with running_cluster(tmp_path, 1, groups=1) as cluster:
@@ -30,8 +36,7 @@ def test_the_stream_gives_way_to_the_keys(tmp_path: Path) -> None:
             newest = client.xrevrange("changes", count=1)
             assert cli(cluster, "backup", backup).returncode == 0
             client.execute_command("RAFTER.FEED", "DROP", "changes")
-            client.flushall()
-            client.config_set("maxmemory", "6mb")
+            empty_and_limit(client)
 
             done = cli(cluster, "restore", backup)
             assert done.returncode == 0, done.stderr
@@ -57,8 +62,7 @@ def test_a_stream_with_noevict_is_restored_whole_or_the_restore_fails(tmp_path: 
             wait_for(lambda: client.xlen("outbox") == CHANGES, "the changes are delivered")
             assert cli(cluster, "backup", backup).returncode == 0
             client.execute_command("RAFTER.FEED", "DROP", "outbox")
-            client.flushall()
-            client.config_set("maxmemory", "6mb")
+            empty_and_limit(client)
 
             done = cli(cluster, "restore", backup)
             if done.returncode:

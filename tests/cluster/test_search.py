@@ -203,7 +203,7 @@ def test_indexes_show_in_info_metrics_and_modules(served: Cluster, client: redis
     add(client, "abc")
     wait_for(lambda: client.info("search")["search_indexed_documents"] == 3)
     assert client.info("search")["search_used_memory_indexes"] > 0
-    assert served[1].metric("rafter_search_index_bytes") > 0
+    wait_for(lambda: served[1].metric("rafter_search_index_bytes") > 0)
     assert b"search" in [module[b"name"] for module in client.module_list()]
 
 
@@ -220,6 +220,7 @@ def test_an_index_survives_a_crash_a_resharding_and_a_restore(tmp_path: Path) ->
         first[1].kill()
         first[1].start()
         first[1].wait_ready()
+        wait_for(first[1].has_all_commands)
         assert cli_passes(first, "reshard", "3")
         with connect(first[1].client_port, seconds=60) as client:
             wait_until_built(client, "alias")
