@@ -95,9 +95,9 @@ class Owners:
         deliver(slots, positions, results)
         return sum([result is UNKNOWN_OUTCOME for result in results])
 
-    def restart_waits(self, route: Route, now_seconds: float) -> None:
+    def postpone(self, route: Route) -> None:
         """Move the unsent commands of owners to the end of the queue, as if they arrived now."""
-        route.move_to_front([not self.has(slot.source) for slot in route.slots], now_seconds)
+        route.queue.postpone_others([not self.has(slot.source) for slot in route.queue.slots])
 
 
 def _result_so_far(outbound: OutboundBatch, at: int, slot: Replies, is_write: bool) -> object:

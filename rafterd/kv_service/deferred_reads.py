@@ -13,9 +13,9 @@ from typing import Any, Final, cast
 
 from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.server.front_end.client_memory import WINDOW_BYTES, ClientMemory, MemoryHolder
-from rafterd.kv_service.detours import MovedCommands
 from rafterd.multiraft.engine.interfaces import Buggify
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
+from rafterd.multiraft.routing.command_queue import CommandQueue
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.requests import ReplyLimit, Request
 
@@ -76,7 +76,9 @@ class DeferredReads:
             return
         # Exempting the reads of a connection with more to send keeps its batches overlapping.
         later = (
-            {slot.source for slot in outbound.route.slots[:_LOOKAHEAD]} if may_overlap else set()
+            {slot.source for slot in outbound.route.queue.slots[:_LOOKAHEAD]}
+            if may_overlap
+            else set()
         )
         final: list[int] = []
         granted: list[int] = []
@@ -113,22 +115,23 @@ class DeferredReads:
             return marked
         if any(results[at].startswith(_DROPPED) for at in marked):
             self._retry_seconds = now_seconds + _RETRY_SECONDS
-        again, positions = MovedCommands(now_seconds), set[int]()
+        again, positions = CommandQueue(outbound.route.timeout), set[int]()
         due: dict[object, float] = {}
         sizes = [_size_of(each) for each in results]
         if outbound.is_unit:
             due[outbound.slots[0].source] = now_seconds
             sizes = [sum(sizes)] + [0] * (len(sizes) - 1)
-            again.units.append((0, len(sizes)))
         for at, slot in enumerate(outbound.slots):
             if slot.source in due or at in marked:
                 command = [*outbound.batch.commands[at]]
                 seconds = due.get(slot.source, now_seconds) + sizes[at] / _BYTES_PER_SECOND
                 due[slot.source] = seconds
                 self.waiting[id(command)] = seconds, sizes[at], command
-                again.add(command, slot, outbound.positions[at], False)
+                again.add(command, False, slot, outbound.positions[at])
                 positions.add(at)
-        again.put_first(outbound.route)
+        if outbound.is_unit:
+            again.unite()
+        outbound.route.queue.put_first(again)
         return positions
 
     def arrange(self, route: Route, now_seconds: float, is_urgent: bool) -> int:
@@ -136,14 +139,14 @@ class DeferredReads:
 
         With `is_urgent`, nothing waits for memory.
         """
-        waiting = self.waiting
-        found = [(waiting[id(x)], at) for at, x in enumerate(route.commands) if id(x) in waiting]
+        waiting, commands = self.waiting, route.queue.commands
+        found = [(waiting[id(x)], at) for at, x in enumerate(commands) if id(x) in waiting]
         total_bytes = sum([each.granted_bytes for each in route.outstanding])
         has_turn = now_seconds >= self._retry_seconds
         granted: dict[object, int] = {}
         ends: dict[object, int] = {}  # the position from which a connection's commands wait
         for _, at, size_bytes in sorted([(read[0], at, read[1]) for read, at in found]):
-            source = cast("MemoryHolder", route.slots[at].source)
+            source = cast("MemoryHolder", route.queue.slots[at].source)
             if source in ends or not size_bytes:
                 continue
             wanted_bytes = granted.get(source, 0) + size_bytes
@@ -152,8 +155,8 @@ class DeferredReads:
                 granted[source], total_bytes = wanted_bytes, total_bytes + size_bytes
             else:
                 ends[source] = at
-        is_sent = [at < ends.get(slot.source, at + 1) for at, slot in enumerate(route.slots)]
-        return route.move_to_front(is_sent, now_seconds)
+        is_sent = [at < ends.get(slot.source, at + 1) for at, slot in enumerate(route.queue.slots)]
+        return route.queue.postpone_others(is_sent)
 
     def _has_room(self, source: MemoryHolder, size_bytes: int) -> bool:
         is_ready = not (source.state.is_gone or source.is_behind)
@@ -163,21 +166,26 @@ class DeferredReads:
         """Return which commands of a queue are deferred reads that no client waits for."""
         return [
             id(command) in self.waiting and cast("MemoryHolder", slot.source).state.is_gone
-            for command, slot in zip(route.commands, route.slots, strict=True)
+            for command, slot in zip(route.queue.commands, route.queue.slots, strict=True)
         ]
 
     def keep_only(self, routes: Iterable[Route]) -> None:
         """Forget the reads that have left these queues otherwise than in a batch."""
-        queued = {id(command) for route in routes for command in route.commands}
+        queued = {id(command) for route in routes for command in route.queue.commands}
         self.waiting = {key: read for key, read in self.waiting.items() if key in queued}
 
 
 def would_overtake(route: Route) -> bool:
     """Return whether the next batch has a connection with a read in flight that may be deferred."""
-    count = (route.units[0][0] or 1) if route.units else BATCH_COMMANDS_MAX
-    sources = {slot.source for slot in route.slots[:count]}
+    sources: set[object] | None = None
     for each in route.outstanding:
-        for at, slot in enumerate(each.slots if each.limit is not None else []):
+        if each.limit is None:
+            continue
+        if sources is None:
+            queue = route.queue
+            count = (queue.count_before_unit() or 1) if queue.has_units else BATCH_COMMANDS_MAX
+            sources = {slot.source for slot in queue.slots[:count]}
+        for at, slot in enumerate(each.slots):
             if slot.source in sources and at not in each.final_positions:
                 return True
     return False

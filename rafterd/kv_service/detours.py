@@ -10,12 +10,12 @@ detour. Needs feature level 2.
 """
 
 from collections.abc import Callable
-from typing import Final, cast
+from typing import Final
 
-from rafter_core.sessions.completion import Completion, deliver
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
 from rafter_kv.data.machine.steps import TOO_LATE
 from rafter_kv.data.script_requests import reserve_seconds
+from rafterd.multiraft.routing.command_queue import CommandQueue
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.requests import BRIEF_LOCK
 
@@ -27,60 +27,14 @@ STAY_SECONDS: Final = 0.25
 _FAILED: Final = -1
 
 
-class MovedCommands:
-    """Commands on their way into the queue of a route, in its format."""
-
-    def __init__(self, since_seconds: float) -> None:
-        self.since_seconds = since_seconds
-        self.commands: list[list[bytes]] = []
-        self.slots: list[Completion] = []
-        self.positions: list[int] = []
-        self.writes: list[bool] = []
-        self.units: list[tuple[int, int]] = []
-
-    def divide(self, numbers: dict[object, int], by_detour: "dict[int, MovedCommands]") -> None:
-        """Partition commands by their connection's detour, which defaults to 0."""
-        sizes = dict(self.units)
-        for at, slot in enumerate(self.slots):
-            number = numbers.get(slot.source, 0)
-            part = by_detour.get(number)
-            if part is None:
-                part = by_detour[number] = MovedCommands(self.since_seconds)
-            part.since_seconds = min(part.since_seconds, self.since_seconds)
-            if at in sizes:
-                part.units.append((len(part.commands), sizes[at]))
-            part.add(self.commands[at], slot, self.positions[at], self.writes[at])
-
-    def add(self, command: list[bytes], slot: Completion, position: int, is_write: bool) -> None:
-        """Append a command."""
-        self.commands.append(command)
-        self.slots.append(slot)
-        self.positions.append(position)
-        self.writes.append(is_write)
-
-    def put_first(self, route: Route) -> None:
-        """Prepend the commands to a route's queue."""
-        count, since_seconds = len(self.commands), self.since_seconds
-        if route.commands:
-            later = [(place + count, seconds) for place, seconds in route.arrivals]
-            route.arrivals = [(count, route.waiting_since_seconds), *later]
-            since_seconds = min(since_seconds, route.waiting_since_seconds)
-        route.waiting_since_seconds = since_seconds
-        route.units = self.units + [(first + count, size) for first, size in route.units]
-        route.packed, route.packed_count = [], 0
-        route.commands = self.commands + route.commands
-        route.slots = self.slots + route.slots
-        route.positions = self.positions + route.positions
-        route.writes = self.writes + route.writes
-
-
 class Detours:
     """Decides which connections of a router take which detour. It sends nothing itself."""
 
-    def __init__(self, node: int, timeout_seconds: float, new_session: Callable[[], int]) -> None:
-        self._node = node
+    def __init__(
+        self, timeout_seconds: float, new_route: Callable[[int, tuple[int, ...]], Route]
+    ) -> None:
         self._timeout_seconds = timeout_seconds
-        self._new_session = new_session
+        self._new_route = new_route
 
     def take_report(self, outbound: OutboundBatch, locks: list[int], now_seconds: float) -> bool:
         """Note that a batch waits for `locks`; return whether its route is to be recalled."""
@@ -109,7 +63,7 @@ class Detours:
         assert main is not None, "only the routes of connections are recalled"
         route.doubt_seconds = 0.0  # the recall has removed what had timed out
         numbers: dict[object, int] = {}
-        recalled: dict[int, MovedCommands] = {}
+        recalled: dict[int, CommandQueue] = {}
         if _is_divisible(route, 0):
             for outbound in route.outstanding:
                 if self._is_late(outbound, now_seconds):
@@ -118,12 +72,12 @@ class Detours:
             route.sequence = route.acknowledged_below() - 1
             for outbound in route.outstanding:
                 del tickets[outbound.ticket]
-                self._commands_of(outbound).divide(numbers, recalled)
+                outbound.as_queue().divide(numbers, recalled)
             route.outstanding.clear()
         elif not self._move_session(main, route, numbers):
             return
-        unsent: dict[int, MovedCommands] = {}
-        _take_unsent(route).divide(numbers, unsent)
+        unsent: dict[int, CommandQueue] = {}
+        route.queue.divide(numbers, unsent)
         _release(main, route, set())
         for connection, number in numbers.items():
             if number != _FAILED:
@@ -132,12 +86,11 @@ class Detours:
                 detour.locked_seconds = now_seconds
         failed = [each.pop(_FAILED) for each in (recalled, unsent) if _FAILED in each]
         for number, part in unsent.items():
-            part.put_first(self._route(main, number))
+            self._route(main, number).queue.put_first(part)
         for number, part in recalled.items():
-            part.put_first(self._route(main, number))
-            self._route(main, number).recalled_count += len(part.commands)
+            self._route(main, number).queue.put_first(part, are_recalled=True)
         for part in failed:
-            deliver(part.slots, part.positions, [TOO_LATE] * len(part.slots))
+            part.fail(len(part.commands), TOO_LATE)
 
     def _move_session(self, main: Route, route: Route, numbers: dict[object, int]) -> bool:
         """Move whole batches with their session to an unused detour; False if there is none."""
@@ -156,7 +109,7 @@ class Detours:
     def _route(self, main: Route, number: int) -> Route:
         route = main.detours.get(number) if number else main
         if route is None:
-            route = Route(main.group, main.members, self._node, self._new_session())
+            route = self._new_route(main.group, main.members)
             route.main, route.detour, route.epoch = main, number, main.epoch
             main.detours[number] = route
         route.learn(main.leader, main.term)
@@ -164,18 +117,6 @@ class Detours:
 
     def _is_late(self, outbound: OutboundBatch, now_seconds: float) -> bool:
         return outbound.deadline_seconds - now_seconds < reserve_seconds(self._timeout_seconds)
-
-    def _commands_of(self, outbound: OutboundBatch) -> MovedCommands:
-        taken = MovedCommands(outbound.deadline_seconds - self._timeout_seconds)
-        count, written = len(outbound.slots), outbound.batch.write_positions
-        taken.commands = cast("list[list[bytes]]", outbound.batch.commands)
-        taken.slots, taken.positions = outbound.slots, outbound.positions
-        taken.writes = [written is None] * count
-        for at in written or ():
-            taken.writes[at] = True
-        if outbound.is_unit:
-            taken.units.append((0, count))
-        return taken
 
 
 def note_timeout(route: Route, now_seconds: float) -> None:
@@ -202,7 +143,7 @@ def _release(main: Route, route: Route, staying: set[object]) -> None:
 def connections_on(route: Route) -> set[object]:
     """Return the connections that have unanswered commands on a route."""
     found = {slot.source for outbound in route.outstanding for slot in outbound.slots}
-    return found | {slot.source for slot in route.slots}
+    return found | {slot.source for slot in route.queue.slots}
 
 
 def _is_divisible(route: Route, waiting_attempts: int) -> bool:
@@ -221,10 +162,3 @@ def _choose(outbound: OutboundBatch, locks: list[int], numbers: dict[object, int
         if position < len(outbound.slots):
             number = 1 if lock == BRIEF_LOCK else 2 + lock % (DETOURS_MAX - 1)
             numbers.setdefault(outbound.slots[position].source, number)
-
-
-def _take_unsent(route: Route) -> MovedCommands:
-    taken = MovedCommands(route.waiting_since_seconds)
-    taken.units = route.units
-    taken.commands, taken.slots, taken.positions, taken.writes = route.take(len(route.commands))
-    return taken

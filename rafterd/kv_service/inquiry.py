@@ -35,7 +35,7 @@ def take_over(route: Route, node: int, ticket: int, now_seconds: float) -> Route
     Its batches, if any, are unsent and have the tickets after `ticket`. The caller then fails the
     batches of `route`, which no longer reaches those commands.
     """
-    inquiry = Route(route.group, route.members, node, route.session)
+    inquiry = Route(route.group, route.members, node, route.session, route.timeout)
     if not route.sequence:  # it has formed no write: it has only reads, or is an inquiry itself
         return inquiry
     writes = [each for each in route.outstanding if not each.is_read]

@@ -52,8 +52,8 @@ class KvRouter(Router):
     def __init__(self, **arguments: Any) -> None:  # noqa: ANN401
         super().__init__(**arguments)
         self._boundary = between_transactions
-        self._detours = Detours(self._node, self._request_timeout_seconds, self._new_session)
-        self._owners = Owners(self._request_timeout_seconds)
+        self._detours = Detours(self._timeout.seconds, self._new_route)
+        self._owners = Owners(self._timeout.seconds)
         # By group and lane.
         self._lanes: dict[tuple[int, int], Route] = {}
         self._lane_epochs: dict[int, int] = {}
@@ -83,21 +83,19 @@ class KvRouter(Router):
                 return_idle(route, now_seconds)
             if has_owners and route.main is not None:
                 self._answer_bystanders(route, now_seconds)
-            if route.commands and _is_behind_long_work(route, now_seconds):
+            if route.queue.commands and _is_behind_long_work(route, now_seconds):
                 self._refuse_late(route, now_seconds)
             if self.deferred.waiting and any(is_abandoned := self.deferred.abandoned_in(route)):
-                self._fail_waiting(
-                    route, NOT_STARTED, route.move_to_front(is_abandoned, now_seconds)
-                )
+                self._fail_waiting(route, NOT_STARTED, route.queue.postpone_others(is_abandoned))
         if self.deferred.waiting:
             self.deferred.keep_only(self._busy)
         super().tick()
 
     def _refuse_late(self, route: Route, now_seconds: float) -> None:
         """Fail the unsent commands that the leader could not give back in time. Owners may wait."""
-        wait_seconds = self._request_timeout_seconds * (1 - 1 / LATE_SHARE)
-        count = route.count_older(now_seconds - wait_seconds)
-        count = next((at for at in range(count) if self._owners.has(route.slots[at].source)), count)
+        count = route.queue.count_due(now_seconds + self._timeout.seconds / LATE_SHARE)
+        slots = route.queue.slots
+        count = next((at for at in range(count) if self._owners.has(slots[at].source)), count)
         if count:
             self._fail_waiting(route, self._unanswered(route), count)
 
@@ -106,7 +104,7 @@ class KvRouter(Router):
             route.outstanding
             and route.outstanding[0].due_seconds < route.outstanding[0].deadline_seconds
         ):
-            self._owners.restart_waits(route, now_seconds)
+            self._owners.postpone(route)
         for outbound in [*route.outstanding]:
             if outbound.due_seconds <= now_seconds < outbound.deadline_seconds:
                 unknown_count = self._owners.answer_others(outbound)
@@ -123,7 +121,7 @@ class KvRouter(Router):
     def end_drain(self, groups: set[int]) -> bool:
         """Move the routes of groups to the current epoch and return True, if all are idle."""
         routes = [route for group in groups for route in self._routes[group].with_detours()]
-        self.is_draining = any(route.outstanding or route.commands for route in routes)
+        self.is_draining = any(route.outstanding or route.queue.commands for route in routes)
         self._draining_groups = {*groups} if self.is_draining else set()
         if not self.is_draining:
             for route in routes:
@@ -132,7 +130,7 @@ class KvRouter(Router):
 
     def new_deadline(self, part: float = 1.0) -> float:
         """Return the deadline of a command that has this part of the timeout left."""
-        return self._now_seconds() + part * self._request_timeout_seconds
+        return self._now_seconds() + part * self._timeout.seconds
 
     def busy_connections(self) -> set[object]:
         """Return the connections that have unanswered commands, except on lanes."""
@@ -150,12 +148,14 @@ class KvRouter(Router):
         It is a batch of writes, and no batch that is not on the same lane delays it.
         """
         route = self._lane_route(lane, group)
-        self._take_unit(route, commands, True, slot, 0)
-        route.waiting_since_seconds = self._deadline_of(slot) - self._request_timeout_seconds
+        route.queue.add_unit(commands, True, slot, 0)
+        route.queue.set_deadline(self._deadline_of(slot))
+        if not route.is_dirty:
+            self._mark(route)
 
     def _deadline_of(self, slot: Completion) -> float:
         """Return when to give up a request on a lane. Each has enough time for one log entry."""
-        now_seconds, timeout_seconds = self._now_seconds(), self._request_timeout_seconds
+        now_seconds, timeout_seconds = self._now_seconds(), self._timeout.seconds
         wanted_seconds = slot.deadline_seconds() if isinstance(slot, Replies) else 0.0
         if wanted_seconds <= now_seconds:
             return now_seconds + timeout_seconds
@@ -182,8 +182,7 @@ class KvRouter(Router):
     def _lane_route(self, lane: int, group: int) -> Route:
         route = self._lanes.get((group, lane))
         if route is None:
-            members = self._routes[group].members
-            route = Route(group, members, self._node, self._new_session())
+            route = self._new_route(group, self._routes[group].members)
             route.lane, self._lanes[group, lane] = lane, route
         route.epoch = self._lane_epochs.get(lane, 0)
         return route
@@ -198,7 +197,7 @@ class KvRouter(Router):
         """Forget the sessions of lanes on which nothing is in flight."""
         for place in [place for place in self._lanes if place[1] in lanes]:
             route = self._lanes[place]
-            if not (route.outstanding or route.commands):
+            if not (route.outstanding or route.queue.commands):
                 del self._lanes[place]
 
     def _revisit(self, route: Route) -> None:
@@ -216,7 +215,7 @@ class KvRouter(Router):
             if route.main is not None:
                 self._detours.divert(route, self._tickets, self._now_seconds())
             for each in (route.main or route).with_detours():
-                if (each.commands or each.outstanding) and not each.is_dirty:
+                if (each.queue.commands or each.outstanding) and not each.is_dirty:
                     self._mark(each)
 
     def _recall(self, last: OutboundBatch) -> None:
@@ -245,7 +244,7 @@ class KvRouter(Router):
                 self.is_draining = True
 
     def _ready_count(self, route: Route) -> int:
-        count = len(route.commands)
+        count = len(route.queue.commands)
         if self.deferred.waiting:
             # While a route is drained, all connections wait for its commands.
             is_urgent = route.group in self._draining_groups
@@ -257,7 +256,7 @@ class KvRouter(Router):
         outbound, reads = route.outstanding[-1], self.follower_reads
         if outbound.batch.write_positions is None or route.main is None:
             return
-        may_overlap = bool(route.units) or self._batches_outstanding_max > 1
+        may_overlap = route.queue.has_units or self._batches_outstanding_max > 1
         if reads is not None and self.feature_level >= FOLLOWER_READS_LEVEL:
             local = reads.choose(outbound, self.newest_ticket + 1)
             if local is not None:
@@ -306,7 +305,7 @@ class KvRouter(Router):
         if (outbound.is_read and not is_lane) or self.feature_level < DEADLINES_LEVEL:
             return 0
         left_seconds = outbound.deadline_seconds - self._now_seconds()
-        is_fresh = left_seconds > self._request_timeout_seconds - _PRECISION_SECONDS
+        is_fresh = left_seconds > self._timeout.seconds - _PRECISION_SECONDS
         return 0 if is_fresh and not is_lane else max(1, int(1000 * left_seconds))
 
     def _page_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
@@ -333,9 +332,9 @@ class KvRouter(Router):
         route.busy_seconds = outbound.sent_seconds = now_seconds
         if route.main is not None or self._owners.has(route.lane):
             for each in route.outstanding:
-                each.prolong(now_seconds, self._request_timeout_seconds)
+                each.prolong(now_seconds)
             if route.main is None:
-                route.restart_wait(now_seconds)
+                route.queue.extend_deadlines()
 
     def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
         if reply.status is ReplyStatus.RECALLED:

@@ -37,8 +37,8 @@ MUTANTS = (
         (
             Change(
                 "rafterd.kv_service.kv_router:KvRouter.end_drain",
-                "route.outstanding or route.commands",
-                "route.commands",
+                "route.outstanding or route.queue.commands",
+                "route.queue.commands",
             ),
         ),
         NO_FAULTS,

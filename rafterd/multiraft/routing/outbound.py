@@ -2,12 +2,13 @@
 
 from collections import deque
 from collections.abc import Container, Sequence
-from itertools import accumulate
-from typing import Any, Final
+from typing import Any, Final, cast, final
 
 from rafter_core.long_bytes import LongBytes
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion
+from rafterd.multiraft.routing.command_queue import CommandQueue
+from rafterd.multiraft.routing.deadlines import RequestTimeout
 from rafterd.multiraft.routing.requests import ReplyLimit
 
 _SHORT_BYTES_MAX: Final = 2 << 20
@@ -16,14 +17,15 @@ _COMMAND_BYTES: Final = 64
 """Decoding one command takes as long as sending this many bytes."""
 
 
+@final
 class OutboundBatch:
     """One batch in flight: its commands, where their results go, and its attempts."""
 
     __slots__ = (
+        "_deadline_seconds",
+        "_due_seconds",
         "attempt",
         "batch",
-        "deadline_seconds",
-        "due_seconds",
         "epoch",
         "final_positions",
         "first_attempt",
@@ -66,9 +68,7 @@ class OutboundBatch:
         self.batch = batch
         self.slots = slots
         self.positions = positions
-        self.deadline_seconds = deadline_seconds
-        self.due_seconds = deadline_seconds
-        """The deadline before any extension."""
+        self._deadline_seconds = self._due_seconds = deadline_seconds
         self.is_read = batch.write_positions == []
         self.is_unit = False
         """Whether its commands are one transaction. They then have the same slot."""
@@ -113,6 +113,20 @@ class OutboundBatch:
         self.granted_bytes = 0
         """The size of the replies to its reads that were deferred before."""
 
+    @property
+    def deadline_seconds(self) -> float:
+        """When the batch times out."""
+        return self._deadline_seconds
+
+    @property
+    def due_seconds(self) -> float:
+        """The deadline before any extension."""
+        return self._due_seconds
+
+    def extend_deadline(self) -> None:
+        """Give the batch the whole timeout again."""
+        self._deadline_seconds = self.route.timeout.extend(self._deadline_seconds)
+
     def has_target(self) -> bool:
         """Return whether the batch has been sent.
 
@@ -132,13 +146,24 @@ class OutboundBatch:
         seconds = size_bytes / _BYTES_PER_SECOND_MIN if size_bytes > _SHORT_BYTES_MAX else 0.0
         self.sent_seconds = now_seconds + seconds
         if self.attempt == 1:
-            self.due_seconds += seconds
-            self.deadline_seconds += seconds
+            self._due_seconds += seconds
+            self._deadline_seconds += seconds
 
-    def prolong(self, now_seconds: float, timeout_seconds: float) -> None:
+    def prolong(self, now_seconds: float) -> None:
         """Begin again to wait for its reply."""
         self.sent_seconds = now_seconds
-        self.deadline_seconds = now_seconds + timeout_seconds
+        self.extend_deadline()
+
+    def as_queue(self) -> CommandQueue:
+        """Return its commands as they were before they were sent, with the present deadline."""
+        queue, written = CommandQueue(self.route.timeout), self.batch.write_positions
+        writes = set(written or ())
+        for at, command in enumerate(cast("list[list[bytes]]", self.batch.commands)):
+            queue.add(command, written is None or at in writes, self.slots[at], self.positions[at])
+        if self.is_unit:
+            queue.unite()
+        queue.set_deadline(self._deadline_seconds)
+        return queue
 
     def poison(self, index: int, after: int) -> None:
         """Mark a read that must not be answered from attempts later than `after`."""
@@ -154,15 +179,14 @@ class OutboundBatch:
         return attempt > self.poisoned_after and (self.is_read or is_duplicate)
 
 
+@final
 class Route:
     """One group as seen from one router."""
 
     __slots__ = (
-        "arrivals",
         "avoid_node",
         "avoid_term",
         "busy_seconds",
-        "commands",
         "connections",
         "detour",
         "detours",
@@ -186,38 +210,28 @@ class Route:
         "next_member",
         "others",
         "outstanding",
-        "packed",
-        "packed_count",
-        "positions",
-        "recalled_count",
+        "queue",
         "sequence",
         "session",
-        "slots",
         "swept_seconds",
         "term",
-        "units",
-        "waiting_since_seconds",
-        "writes",
+        "timeout",
     )
 
-    def __init__(self, group: int, members: tuple[int, ...], own_node: int, session: int) -> None:
+    def __init__(
+        self,
+        group: int,
+        members: tuple[int, ...],
+        own_node: int,
+        session: int,
+        timeout: RequestTimeout,
+    ) -> None:
         self.group = group
+        self.timeout = timeout
         self.epoch = 0
         """The epoch of the slot table that routed the waiting commands."""
         self.set_members(members, own_node)
-        self.commands: list[list[bytes]] = []
-        self.slots: list[Completion] = []
-        self.positions: list[int] = []
-        self.writes: list[bool] = []
-        self.units: list[tuple[int, int]] = []
-        """(first, count): commands among these that are a batch of their own."""
-        self.packed: list[bytes] = []
-        """The blob of the oldest `packed_count` commands, if these are of a long unit."""
-        self.packed_count = 0
-        self.waiting_since_seconds = 0.0
-        """The arrival time of the first command, up to a tick early."""
-        self.arrivals: list[tuple[int, float]] = []
-        """Pairs (count, seconds): how many commands had arrived by that time."""
+        self.queue = CommandQueue(timeout)
         self.outstanding: deque[OutboundBatch] = deque()
         self.session = session
         self.sequence = 0
@@ -243,8 +257,6 @@ class Route:
         self.connections: list[object] = []
         """The connections diverted to this route."""
         self.needs_recall = False
-        self.recalled_count = 0
-        """The first commands were recalled. No others join their batch, or they might starve."""
         self.locked_seconds = float("-inf")
         """When a batch was last known to wait for a lock."""
         self.busy_seconds = float("-inf")
@@ -320,89 +332,6 @@ class Route:
             if not outbound.is_read:
                 return outbound.batch.sequence
         return self.sequence + 1
-
-    def note_arrivals(self, now_seconds: float) -> None:
-        """Remember how many commands wait at this time."""
-        count = len(self.commands)
-        if self.arrivals and self.arrivals[-1][0] == count:
-            self.arrivals.pop()
-        self.arrivals.append((count, now_seconds))
-
-    def restart_wait(self, now_seconds: float) -> None:
-        """Reset the waiting time of unsent commands."""
-        self.waiting_since_seconds = now_seconds
-        self.arrivals.clear()
-
-    def move_to_front(self, is_chosen: list[bool], now_seconds: float) -> int:
-        """Put the chosen commands first, and count them. The others follow as if they arrived now.
-
-        Units must be chosen whole.
-        """
-        if all(is_chosen):
-            return len(is_chosen)
-        if not any(is_chosen):
-            self.restart_wait(now_seconds)
-            return 0
-        chosen_before = [0, *accumulate(map(int, is_chosen))]
-        order = [at for at, is_first in enumerate(is_chosen) if is_first]
-        order += [at for at, is_first in enumerate(is_chosen) if not is_first]
-        sizes = dict(self.units)
-        self.units = [(to, sizes[at]) for to, at in enumerate(order) if at in sizes]
-        if order[0]:
-            self.packed, self.packed_count = [], 0
-        self.commands = [self.commands[at] for at in order]
-        self.slots = [self.slots[at] for at in order]
-        self.positions = [self.positions[at] for at in order]
-        self.writes = [self.writes[at] for at in order]
-        self.recalled_count = chosen_before[min(self.recalled_count, len(order))]
-        arrivals = {chosen_before[count]: seconds for count, seconds in self.arrivals}
-        arrivals[chosen_before[-1]] = now_seconds
-        if 0 in arrivals:
-            self.waiting_since_seconds = arrivals.pop(0)
-        self.arrivals = [*arrivals.items()]
-        return chosen_before[-1]
-
-    def count_older(self, seconds: float) -> int:
-        """Count the commands that arrived before a time, or in the same tick."""
-        if self.waiting_since_seconds > seconds:
-            return 0
-        for place, by_seconds in self.arrivals:
-            if by_seconds > seconds:
-                return place
-        return len(self.commands)
-
-    def until_unit(self, count: int) -> tuple[int, bool]:
-        """Return how many of the oldest `count` commands a batch takes, and if they are a unit."""
-        first, size = self.units[0]
-        return (min(count, first), False) if first else (size, True)
-
-    def take(self, count: int) -> tuple[list[list[bytes]], list[Completion], list[int], list[bool]]:
-        """Remove and return the oldest `count` waiting commands with their positions."""
-        arrivals = self.arrivals
-        self.recalled_count = max(0, self.recalled_count - count)
-        if self.units:
-            self.packed, self.packed_count = [], 0
-            self.units = [(first - count, size) for first, size in self.units if first >= count]
-        if count >= len(self.commands):
-            taken = self.commands, self.slots, self.positions, self.writes
-            self.commands, self.slots, self.positions, self.writes = [], [], [], []
-            if arrivals:
-                arrivals.clear()
-            return taken
-        while arrivals and arrivals[0][0] <= count:
-            self.waiting_since_seconds = arrivals.pop(0)[1]
-        arrivals[:] = [(place - count, seconds) for place, seconds in arrivals]
-        taken = (
-            self.commands[:count],
-            self.slots[:count],
-            self.positions[:count],
-            self.writes[:count],
-        )
-        del self.commands[:count]
-        del self.slots[:count]
-        del self.positions[:count]
-        del self.writes[:count]
-        return taken
 
 
 def poison_reads(outstanding: deque[OutboundBatch]) -> None:

@@ -42,12 +42,8 @@ from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.multiraft.placement import shard_of_group
-from rafterd.multiraft.routing.batch_forming import (
-    BATCH_COMMANDS_MAX,
-    Boundary,
-    form_batch,
-    pack_unit,
-)
+from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX, Boundary, form_batch
+from rafterd.multiraft.routing.deadlines import RequestTimeout
 from rafterd.multiraft.routing.group_service import GroupService
 from rafterd.multiraft.routing.leader_lookup import LeaderLookup
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
@@ -126,7 +122,7 @@ class Router:
         self._shard_counts = shard_counts
         self._shared = shared
         self._counters = shared.counter_words(shard)
-        self._request_timeout_seconds = request_timeout_seconds
+        self._timeout = RequestTimeout(request_timeout_seconds, now_seconds)
         self._now_seconds = now_seconds
         self.scheduler = scheduler
         self._leaders = LeaderLookup(node, shared)
@@ -148,8 +144,11 @@ class Router:
     def add_group(self, group: int, members: tuple[int, ...]) -> None:
         """Start accepting commands for a group. `members` are asked for its leader."""
         if group not in self._routes:
-            route = self._routes[group] = Route(group, members, self._node, self._new_session())
+            route = self._routes[group] = self._new_route(group, members)
             route.main = route
+
+    def _new_route(self, group: int, members: tuple[int, ...]) -> Route:
+        return Route(group, members, self._node, self._new_session(), self._timeout)
 
     def set_members(self, group: int, members: tuple[int, ...]) -> None:
         """Record that a group has other members now."""
@@ -178,12 +177,7 @@ class Router:
         route = self._routes[group]
         if route.diverted:
             route = route.diverted.get(slot.source, route)
-        if not route.commands:
-            route.waiting_since_seconds = self._now_seconds()
-        route.commands.append(command)
-        route.slots.append(slot)
-        route.positions.append(position)
-        route.writes.append(is_write)
+        route.queue.add(command, is_write, slot, position)
         if not route.is_dirty:
             self._mark(route)
 
@@ -195,39 +189,21 @@ class Router:
         They form one batch, which may take the leader several loop iterations.
         """
         route = self._routes[group]
-        self._take_unit(route.diverted.get(slot.source, route), commands, is_write, slot, first)
-
-    def _take_unit(
-        self,
-        route: Route,
-        commands: list[list[bytes]],
-        is_write: bool,
-        slot: Completion,
-        first: int,
-    ) -> None:
-        count = len(commands)
-        if not route.commands:
-            route.waiting_since_seconds = self._now_seconds()
-        route.units.append((len(route.commands), count))
-        route.commands += commands
-        route.slots += [slot] * count
-        route.positions += range(first, first + count)
-        route.writes += [is_write] * count
+        route = route.diverted.get(slot.source, route)
+        route.queue.add_unit(commands, is_write, slot, first)
         if not route.is_dirty:
             self._mark(route)
 
     def keep_deadline(self, group: int, source: object, deadline_seconds: float) -> None:
         """Give the commands just submitted an earlier deadline, and all that wait with them."""
         route = self._routes[group]
-        route = route.diverted.get(source, route)
-        since_seconds = deadline_seconds - self._request_timeout_seconds
-        if route.commands:
-            route.restart_wait(min(since_seconds, route.waiting_since_seconds))
+        queue = route.diverted.get(source, route).queue
+        queue.set_deadline(min(deadline_seconds, queue.deadline_seconds))
 
     @property
     def is_idle(self) -> bool:
         """Whether no command waits for its result."""
-        return not self._tickets and not any(route.commands for route in self._busy)
+        return not self._tickets and not any(route.queue.commands for route in self._busy)
 
     # The round --------------------------------------------------------------------------------
 
@@ -245,19 +221,19 @@ class Router:
             if route.outstanding:
                 self._revisit(route)
             while (
-                route.commands
+                route.queue.commands
                 and not route.is_being_recalled()
                 and not route.is_reading_locally()
                 and (
                     len(route.outstanding) < self._batches_outstanding_max
-                    or (route.units and len(route.outstanding) < UNITS_OUTSTANDING_MAX)
+                    or (route.queue.has_units and len(route.outstanding) < UNITS_OUTSTANDING_MAX)
                 )
                 and self._leaders.find(route)
             ):
                 count = self._ready_count(route)
                 if not count:
                     break
-                if route.units and not pack_unit(route):
+                if not route.queue.pack_ahead():
                     if not route.is_dirty:
                         self._mark(route)
                     break
@@ -280,12 +256,10 @@ class Router:
     def _form(self, route: Route, count_max: int) -> None:
         """Form one batch of the oldest commands, which waits to be sent then."""
         count_max = 1 if self._buggify("router.small_batch") else min(count_max, BATCH_COMMANDS_MAX)
-        recalled_count = route.recalled_count
+        recalled_count = route.queue.recalled_count
         count_max = min(count_max, recalled_count or count_max)
         self.newest_ticket += 1
-        outbound = form_batch(
-            route, self.newest_ticket, count_max, self._request_timeout_seconds, self._boundary
-        )
+        outbound = form_batch(route, self.newest_ticket, count_max, self._boundary)
         self._tickets[outbound.ticket] = outbound
         route.outstanding.append(outbound)
         if self._is_awaited(outbound):
@@ -315,8 +289,7 @@ class Router:
         """
         return (
             outbound.target not in (None, (self._node, self._shard))
-            and outbound.sent_seconds + self._request_timeout_seconds / ATTEMPTS_BY_TIME
-            < now_seconds
+            and outbound.sent_seconds + self._timeout.seconds / ATTEMPTS_BY_TIME < now_seconds
         )
 
     def _take_back(self, route: Route) -> None:
@@ -493,10 +466,10 @@ class Router:
         """Wait again for a reply that is on its way. The other groups do not wait for its end."""
         ticket, target = outbound.ticket, outbound.target
         self.newest_answered = max(self.newest_answered, ticket)
-        now_seconds, timeout_seconds = self._now_seconds(), self._request_timeout_seconds
-        outbound.prolong(now_seconds, timeout_seconds)
+        now_seconds = self._now_seconds()
+        outbound.prolong(now_seconds)
         outbound.first_page_seconds = outbound.first_page_seconds or now_seconds
-        if now_seconds - outbound.first_page_seconds < timeout_seconds * LONG_REPLY_SHARE:
+        if now_seconds - outbound.first_page_seconds < self._timeout.seconds * LONG_REPLY_SHARE:
             return
         self._wait_behind(outbound, now_seconds)
         if reply.results and target is not None:
@@ -529,7 +502,7 @@ class Router:
             poison_overtaken(route.outstanding, outbound)
             route.outstanding.remove(outbound)
         self._deliver(outbound, results)
-        if (route.commands or route.is_being_recalled()) and not route.is_dirty:
+        if (route.queue.commands or route.is_being_recalled()) and not route.is_dirty:
             self._mark(route)
 
     def _fail(self, outbound: OutboundBatch, error: str) -> None:
@@ -594,7 +567,7 @@ class Router:
         route = self._routes.get(group)
         if route is None or route.is_dirty:
             return
-        if route.outstanding or route.commands:
+        if route.outstanding or route.queue.commands:
             self._mark(route)
 
     def tick(self) -> None:
@@ -604,12 +577,14 @@ class Router:
             self._prolong_behind_pages(now_seconds)
         is_removed = self._shared.is_removed
         # The others do not speak to a node that has left.
-        timeout_seconds = 0.0 if is_removed else self._request_timeout_seconds
+        due_seconds = self._timeout.start() if is_removed else now_seconds
         busy = self._busy
         self._busy = []
         for route in busy:
             route.is_held = False
-            if not (route.outstanding or route.commands or route.is_dirty or route.connections):
+            if not (
+                route.outstanding or route.queue.commands or route.is_dirty or route.connections
+            ):
                 route.is_busy = False
                 continue
             self._busy.append(route)
@@ -620,14 +595,14 @@ class Router:
                     self._follow_leader(route)
                     if any(self._is_overdue(o, now_seconds) for o in route.outstanding):
                         self._repeat(route)
-            if route.commands:
-                late_count = route.count_older(now_seconds - timeout_seconds)
+            if route.queue.commands:
+                late_count = route.queue.count_due(due_seconds)
                 if late_count:
                     self._fail_waiting(route, self._unanswered(route), late_count)
                 elif self._leaders.is_beyond_repair(route):
-                    self._fail_waiting(route, DAMAGED, len(route.commands))
-                if route.commands:
-                    route.note_arrivals(now_seconds)
+                    self._fail_waiting(route, DAMAGED, len(route.queue.commands))
+                if route.queue.commands:
+                    route.queue.mark_arrivals()
                     if not route.is_dirty:
                         self._mark(route)
 
@@ -636,7 +611,7 @@ class Router:
         route = self._routes.get(group)
         if route is None:
             return
-        self._fail_waiting(route, NO_LEADER, len(route.commands))
+        self._fail_waiting(route, NO_LEADER, len(route.queue.commands))
         has_unsent = any(not each.unresolved for each in route.outstanding)
         if has_unsent and not route.has_patient_caller(self._now_seconds()):
             self._time_out(route)
@@ -651,7 +626,7 @@ class Router:
     def abandon(self, group: int) -> None:
         """Fail all commands of a group and forget its leader: another group may get its number."""
         route = self._routes[group]
-        self._fail_waiting(route, NO_LEADER, len(route.commands))
+        self._fail_waiting(route, NO_LEADER, len(route.queue.commands))
         self._time_out(route)
         route.done_session = route.done_sequence = 0
         self.forget_leader(group)
@@ -672,7 +647,7 @@ class Router:
         if not route.has_patient_caller(now_seconds):
             return True
         for outbound in route.outstanding:
-            outbound.deadline_seconds = now_seconds + self._request_timeout_seconds
+            outbound.extend_deadline()
         self._leaders.pass_over(route, route.leader)
         return False
 
@@ -687,14 +662,13 @@ class Router:
 
     def _fail_waiting(self, route: Route, error: str, count: int) -> None:
         """Answer the oldest commands of a group that were never sent."""
-        _, slots, positions, _ = route.take(count)
-        deliver(slots, positions, [self.errors.get(error, error)] * len(slots))
+        route.queue.fail(count, self.errors.get(error, error))
 
     # Extension points -------------------------------------------------------------------------
 
     def _ready_count(self, route: Route) -> int:
         """Return how many of the oldest waiting commands the next batch may take."""
-        return len(route.commands)
+        return len(route.queue.commands)
 
     def _revisit(self, route: Route) -> None:
         """Handle the batches in flight before forming new ones."""
@@ -718,8 +692,8 @@ class Router:
 
     def _wait_behind(self, outbound: OutboundBatch, now_seconds: float) -> None:
         """Give a batch and the commands after it more time, since its leader is working."""
-        outbound.prolong(now_seconds, self._request_timeout_seconds)
-        outbound.route.restart_wait(now_seconds)
+        outbound.prolong(now_seconds)
+        outbound.route.queue.extend_deadlines()
 
     def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
         """Handle BLOCKED or RECALLED."""

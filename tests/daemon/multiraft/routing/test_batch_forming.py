@@ -13,6 +13,7 @@ from rafterd.multiraft.routing.batch_forming import (
     READS_UNWEIGHED_MAX,
     form_batch,
 )
+from rafterd.multiraft.routing.deadlines import RequestTimeout
 from rafterd.multiraft.routing.outbound import Route
 from rafterd.multiraft.routing.router import UNITS_OUTSTANDING_MAX
 from tests.daemon.fakes import FakeConnection
@@ -95,12 +96,13 @@ def test_a_batch_boundary_never_divides_a_small_transaction(
 ) -> None:
     transaction = [[TRANSACTION, b"3"], *[[b"INCR", b"a"]] * 3]
     commands = [*[[b"INCR", b"b"]] * before, *transaction, *transaction, [b"INCR", b"c"]]
-    route = Route(GROUP, (1,), 1, 7)
-    route.commands, route.writes = [*commands], [True] * len(commands)
-    route.slots, route.positions = [FakeConnection().slot()] * len(commands), [0] * len(commands)
+    route = Route(GROUP, (1,), 1, 7, RequestTimeout(1.0, lambda: 0.0))
+    slot = FakeConnection().slot()
+    for command in commands:
+        route.queue.add(command, True, slot, 0)
     sizes = []
-    while route.commands:
-        sizes.append(len(form_batch(route, 1, size, 1.0, between_transactions).slots))
+    while route.queue.commands:
+        sizes.append(len(form_batch(route, 1, size, between_transactions).slots))
     assert sizes == expected
 
 

@@ -12,6 +12,7 @@ from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import PagedArray
 from rafterd.kv_service.long_answers import take_page, whole_results
+from rafterd.multiraft.routing.deadlines import RequestTimeout
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.requests import (
     Reply,
@@ -97,7 +98,12 @@ def _with_long_list() -> Bench:
 def _gathered(replies: list[tuple[str, Reply]], name: str, count: int) -> list[Any]:
     """Return the results that a router makes of all pieces of one answer."""
     outbound = OutboundBatch(
-        Route(1, (1,), 1, 1), 1, Batch(1, 1, 1, 1, []), [FakeConnection().slot()] * count, [], 0.0
+        Route(1, (1,), 1, 1, RequestTimeout(1.0, lambda: 0.0)),
+        1,
+        Batch(1, 1, 1, 1, []),
+        [FakeConnection().slot()] * count,
+        [],
+        0.0,
     )
     pieces = [reply for owner, reply in replies if owner == name]
     assert [reply.is_last for reply in pieces] == [False] * (len(pieces) - 1) + [True]

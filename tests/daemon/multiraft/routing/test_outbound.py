@@ -7,21 +7,15 @@ import pytest
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, ReplySlot, combine_sum
+from rafterd.multiraft.routing.deadlines import RequestTimeout
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
 from tests.daemon.fakes import FakeConnection
 
 ME, YOU = FakeConnection(), FakeConnection()
 
 
-def route_of(*commands: bytes) -> Route:
-    """Return a route in which these commands wait."""
-    route = Route(1, (1, 2, 3), 1, 77)
-    for position, command in enumerate(commands):
-        route.commands.append([command])
-        route.slots.append(ME.slot())
-        route.positions.append(position)
-        route.writes.append(False)
-    return route
+def route_of() -> Route:
+    return Route(1, (1, 2, 3), 1, 77, RequestTimeout(5.0, lambda: 0.0))
 
 
 def outbound(*commands: tuple[FakeConnection, str], unresolved: int = 1) -> OutboundBatch:
@@ -38,19 +32,21 @@ def outbound(*commands: tuple[FakeConnection, str], unresolved: int = 1) -> Outb
     return made
 
 
-def test_the_oldest_commands_are_dequeued_with_their_reply_positions() -> None:
-    route = route_of(b"a", b"b", b"c")
-    slots = list(route.slots)
-    assert route.take(2) == ([[b"a"], [b"b"]], slots[:2], [0, 1], [False, False])
-    assert route.take(5) == ([[b"c"]], slots[2:], [2], [False])
-    assert not any((route.commands, route.slots, route.positions, route.writes))
+def test_an_extension_never_shortens_a_deadline() -> None:
+    now = [0.0]
+    route = Route(1, (1,), 1, 77, RequestTimeout(5.0, lambda: now[0]))
+    batch = OutboundBatch(route, 1, Batch(1, 77, 0, 1, [[b"GET", b"k"]], []), [ME.slot()], [0], 9.0)
+    batch.extend_deadline()
+    assert batch.deadline_seconds == 9.0
+    now[0] = 6.0
+    batch.extend_deadline()
+    assert (batch.due_seconds, batch.deadline_seconds) == (9.0, 11.0)
 
 
-def test_later_commands_do_not_join_those_already_taken() -> None:
-    route = route_of(b"a")
-    taken, *_ = route.take(1)
-    route.commands.append([b"b"])
-    assert taken == [[b"a"]]
+def test_a_batch_that_is_taken_apart_keeps_its_writes_and_its_deadline() -> None:
+    queue = outbound((ME, "GET a"), (YOU, "SET a 1")).as_queue()
+    assert queue.commands == [[b"GET", b"a"], [b"SET", b"a", b"1"]]
+    assert (queue.write_positions(2), queue.deadline_seconds) == ([1], 9.0)
 
 
 def test_the_first_outstanding_write_is_not_acknowledged() -> None:

@@ -1,0 +1,28 @@
+"""Where the deadlines of a router's commands come from.
+
+A command has one deadline. Its `CommandQueue` holds it while the command waits, and its
+`OutboundBatch` while it is in flight. It passes from one to the other, and to another route, with
+the command. Commands that share a batch share the deadline of the first.
+"""
+
+from collections.abc import Callable
+from typing import final
+
+
+@final
+class RequestTimeout:
+    """Starts and extends deadlines, which are times on the monotonic clock of the router."""
+
+    __slots__ = ("_now_seconds", "seconds")
+
+    def __init__(self, seconds: float, now_seconds: Callable[[], float]) -> None:
+        self.seconds = seconds
+        self._now_seconds = now_seconds
+
+    def start(self) -> float:
+        """Return the deadline of a command that arrives now."""
+        return self._now_seconds() + self.seconds
+
+    def extend(self, deadline_seconds: float) -> float:
+        """Return a deadline that leaves at least the whole timeout, and is never an earlier one."""
+        return max(deadline_seconds, self.start())
