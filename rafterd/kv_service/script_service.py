@@ -10,14 +10,13 @@ from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from typing import Final
 
-from rafter_core.features import EFFECTS_LEVEL, ENTRY_RULES_LEVEL
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.batch import Batch, blob_of
 from rafter_core.slices import Slices
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.table import names_with
 from rafter_kv.data.machine.admission import measured_positions
 from rafter_kv.data.machine.batch_rules import REFUSED
-from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER, step_of
 from rafter_kv.data.machine.wall_times import with_group_times
@@ -25,7 +24,6 @@ from rafter_kv.data.script_requests import EXECUTE, KILL, LOST, has_scripts
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.data.state.string_limit import limit_at
 from rafter_kv.results import Arguments, LongCommand, Result, in_parts
-from rafter_kv.server.script_effects.adoption import Adoption
 from rafter_kv.server.script_effects.evaluator import Claim, Evaluator
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.overlay import AppliedState, Overlay
@@ -156,7 +154,6 @@ class ScriptService(ScriptHooks):
         if self._machine.databases.feeds.feeds:
             evaluator.on_keys = partial(self._service.feed_pauses.add, UNLOCKED)
         overlay, sessions = evaluator.overlay, self._machine.sessions
-        entry = self._expect_entry(evaluator)
         last_sequences: dict[int, int] = {}
         is_certain = True
         try:
@@ -171,33 +168,18 @@ class ScriptService(ScriptHooks):
                     continue
                 last = last_sequences.get(batch.session) or sessions.last_sequence(batch.session)
                 is_certain = sessions.has_space(batch.session, batch.acknowledged_below, now_ms)
-                if not is_certain:
-                    overlay.forgo_adoption()
                 if batch.sequence == last + 1 or not is_certain:
                     last_sequences[batch.session] = batch.sequence
                     self._evaluating = request, evaluator
                     self._service.claims.reserve(request, 0)
                     request.replace(_evaluated(evaluator, batch, is_late))
-                    entry.results.append(evaluator.results)
                 else:  # a duplicate, or there is a gap before it
                     request.replace(_without_writes(batch))
-                    entry.results.append(None)
-                entry.batches.append(request.batch)
-            if evaluator.reply_bytes <= ENTRY_BYTES_MAX and overlay.hand_over(entry):
-                self._machine.evaluated = entry
             self._service.claims.reserve(requests[0], overlay.grown_bytes + evaluator.reply_bytes)
         finally:
             overlay.close()
             self.is_evaluating, self._fiber, self._evaluating = False, None, None
         self._scheduler.mark(self._replica)
-
-    def _expect_entry(self, evaluator: Evaluator) -> EvaluatedEntry:
-        """Have an overlay prepare for adoption, unless that is known to fail."""
-        databases, overlay = self._machine.databases, evaluator.overlay
-        is_observed = bool(databases.feeds.feeds) or databases.migration.moving is not None
-        if not (is_observed or evaluator.ahead_ms or self.feature_level() < ENTRY_RULES_LEVEL):
-            overlay.adoption = Adoption()
-        return EvaluatedEntry(databases, overlay.now_ms, overlay.level, overlay.string_bytes_max)
 
     def _run_read_only(self, database: int, command: Arguments, now_ms: int) -> Result:
         """Run a script as a read, at its place between the entries."""

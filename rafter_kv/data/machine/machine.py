@@ -42,7 +42,6 @@ from rafter_kv.data.machine.admission import (
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.chains import SKIPPED, chain_length, must_block
 from rafter_kv.data.machine.effects import EFFECTS, MESSAGES, replay
-from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
 from rafter_kv.data.machine.feed_writer import FeedWriter
 from rafter_kv.data.machine.growth import COPYING, Allowance, take_destination
 from rafter_kv.data.machine.key_watch import KeyWatch
@@ -133,8 +132,6 @@ class KeyValueMachine(MachineState):
         """Whether the last entry had more expired keys or fields than it could remove."""
         self.running_batch = self.running_command = 0
         """While an entry is suspended: the positions of the batch and of its last command."""
-        self.evaluated: EvaluatedEntry | None = None
-        """What the leader has computed for the entry that it expects next."""
         self._entry_level = 0
         """The `Payload.level` of the entry that is being applied."""
         self._chain_end = 0
@@ -219,11 +216,6 @@ class KeyValueMachine(MachineState):
             if self.is_late():
                 yield 1
         self._sessions.evict(self._timestamp_ms)
-        evaluated = self._take_evaluated(batches)
-        if evaluated is not None:
-            for cost in evaluated.adopt(self._effect_applied):
-                if is_large or self.is_late():
-                    yield cost
         for at in range(len(items) // 4):
             identity, sequence, acknowledged_below, blob = items[4 * at : 4 * at + 4]
             batch: Batch | None = batches[at] if batches else None
@@ -231,14 +223,7 @@ class KeyValueMachine(MachineState):
             status, session = self._sessions.admit(
                 identity, sequence, acknowledged_below, self._timestamp_ms
             )
-            written = None if evaluated is None else evaluated.results[at]
-            if written is not None:
-                assert session is not None, "the leader has predicted that the session exists"
-                session.record(sequence, written)
-                if batch is not None and batch.write_positions is not None:
-                    written = (yield from self._repeat_batch(batch, written)).results
-                outcomes.append(new_tuple(BatchOutcome, (status, written)))
-            elif session is None:
+            if session is None:
                 outcomes.append(BatchOutcome(status, []))
             elif status is BatchStatus.DUPLICATE:
                 repeated = yield from self._repeat_batch(batch, session.results[sequence])
@@ -274,8 +259,6 @@ class KeyValueMachine(MachineState):
     def _begin_entry(self, index: int, payload: Payload, batches: list[Batch] | None) -> list[Any]:
         """Advance the clock to an entry's timestamp, and return the fields of its batches."""
         timestamp_ms, items, _, paused, level, _, resumed, string_bytes_max = payload
-        if self.evaluated is not None and not self.evaluated.follows(self._databases):
-            self.evaluated = None
         self._entry_level = self._databases.level = level
         self._databases.string_bytes_max = limit_at(level, string_bytes_max)
         self.running_batch = self.running_command = 0
@@ -292,13 +275,6 @@ class KeyValueMachine(MachineState):
             keyspace.begin_entry(index)
         self._begin_events(paused, resumed)
         return items
-
-    def _take_evaluated(self, batches: list[Batch] | None) -> EvaluatedEntry | None:
-        """Return `evaluated` if it may be adopted. Writes would remove expired data."""
-        evaluated, self.evaluated = self.evaluated, None
-        if evaluated is None or 0 < (self.next_deadline_ms or 0) <= self._timestamp_ms:
-            return None
-        return evaluated if evaluated.may_adopt(batches, self._timestamp_ms) else None
 
     def _remove_expired(self, expiry_ms: int) -> bool:
         """Remove one slice of the keys and fields that expired by then; return if more are left."""

@@ -112,17 +112,9 @@ class StoredKeys(ObservedKeys):
         """Replace a value with an equal one, without recording a change. The deadline stays."""
         self._store(key, value, KEEP)
 
-    def adopt(self, key: bytes, value: Value, deadline_ms: int, is_fork: bool, uses: int) -> None:
-        """Store a value from another keyspace, where it had some `uses`, and record no change.
-
-        With `is_fork` it descends from the present value, and shares memory with it.
-        """
-        if is_fork and not isinstance(value, bytes) and value.counted_bytes > _SMALL_BYTES:
-            self._dropped_bytes -= min(value.counted_bytes, self.table.bytes_of(key))
+    def adopt(self, key: bytes, value: Value, deadline_ms: int) -> None:
+        """Store a value from another keyspace, and record no change."""
         self._store(key, value, deadline_ms)
-        if self.usage is not None and self.usage.rules.is_by_frequency:
-            for _ in range(1, uses):
-                self.usage.touch(self.table.bucket_of(key), key)
 
     def _put(self, key: bytes, value: Value, deadline_ms: int) -> Value | None:
         self._keep(key)

@@ -46,11 +46,9 @@ from rafter_kv.results import (
     OUT_OF_MEMORY,
     Arguments,
     CommandError,
-    LongResult,
     Result,
     word_at,
 )
-from rafter_kv.server.script_effects.adoption import REPLY_BYTES_MAX, has_same_result
 from rafter_kv.server.script_effects.overlay import Overlay
 from rafter_kv.server.script_effects.script_run import (
     WRITE_COPIES,
@@ -113,8 +111,6 @@ class Evaluator(ScriptData):
         self._savepoint = 0
         self.position = 0
         """Which command of its batch `rewrite` is evaluating."""
-        self.results: list[Result] = []
-        """Those of the writes that `rewrite` has last seen, while the overlay has `adoption`."""
         self.reply_bytes = 0
         """The size of the results that `rewrite` has seen."""
         self.on_keys: Callable[[list[bytes] | None], None] | None = None
@@ -132,7 +128,7 @@ class Evaluator(ScriptData):
         coordinator, the whole transaction is refused with CROSS_GROUP. Outside a transaction, no
         script starts once the batch `is_late`. Commands that do not fit into memory are refused.
         """
-        overlay, rewritten, self.results = self.overlay, [*commands], []
+        overlay, rewritten = self.overlay, [*commands]
         first, earlier_bytes = overlay.savepoint(), self.reply_bytes
         logged = [*range(len(commands))] if positions is None else positions
         chain_end = skipped_end = 0
@@ -142,8 +138,6 @@ class Evaluator(ScriptData):
             self.position = at
             database, command = split_database(commands[at])
             name = word_at(command, 0)
-            if not has_same_result(command):
-                overlay.forgo_adoption()
             if name != RUN:
                 name = LOW_MEMORY.get(name, name)
                 spec = DATA_COMMANDS.get(name)
@@ -160,18 +154,17 @@ class Evaluator(ScriptData):
                 and is_late()
             ):
                 rewritten[at] = (REFUSED, NOT_STARTED.encode())
-                self.results.append(NOT_STARTED)
                 continue
             is_replaced = name in (RUN, b"SPOP")
             savepoint = overlay.savepoint() if is_replaced else 0
             try:
-                result = self._take_result(self.execute(database, command))
+                result = overlay.whole(self.execute(database, command))
+                self.reply_bytes += item_bytes(result)
                 if name in MAY_REPLY_MUCH:
                     self._check_replies()
                 if may_expand(command) or (name != RUN and commands[0][0] == TOGETHER):
                     self._check_memory(0)
             except ScriptStopped:
-                overlay.forgo_adoption()
                 overlay.roll_back(first)
                 self.reply_bytes, rest = earlier_bytes, logged[logged.index(at) :]
                 return self.rewrite(without_expansion(commands, rest), positions, is_late)
@@ -184,18 +177,6 @@ class Evaluator(ScriptData):
                 chunks = overlay.chunks_since(savepoint)
                 rewritten[at] = pack_effects(overlay.now_ms, None, result, chunks)
         return rewritten
-
-    def _take_result(self, begun: Result) -> Result:
-        """Return the whole result of a write, and account for it."""
-        overlay = self.overlay
-        result = overlay.whole(begun)
-        size_bytes = item_bytes(result)
-        self.reply_bytes += size_bytes
-        if isinstance(begun, LongResult) or size_bytes > REPLY_BYTES_MAX:
-            overlay.forgo_adoption()
-        elif overlay.adoption is not None:
-            self.results.append(result)
-        return result
 
     def execute(self, database: int, command: Arguments) -> Result:
         """Execute a RUN, a message, or a data command whose keys the caller has claimed."""

@@ -31,7 +31,6 @@ from rafter_kv.data.machine.effects import (
     change_store,
     unseeded,
 )
-from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
 from rafter_kv.data.state.change_log import ChangeLog, KeyChange
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, DATABASES, Databases, split_database
 from rafter_kv.data.state.event_sink import EventSink
@@ -59,7 +58,6 @@ from rafter_kv.results import (
     finish,
     word_at,
 )
-from rafter_kv.server.script_effects.adoption import Adoption
 from rafter_kv.server.script_effects.fiber import Fiber
 
 _T = TypeVar("_T")
@@ -72,7 +70,7 @@ _CLONE_COST: Final = 32
 _CHUNK_BYTES: Final = 64 << 10
 _BYTES_PER_STEP: Final = 512
 _LARGE_BYTES: Final = 1 << 20
-"""An overlay that has written or added more is freed incrementally, and is not adopted."""
+"""An overlay that has written or added more is freed incrementally."""
 _DEFERRED_MAX: Final = 256
 """Deferred writes of an overlay; they are freed in one step."""
 _ADDITIONS: Final = names_with(Trait.DEFERRABLE)
@@ -80,6 +78,8 @@ _DELETIONS: Final = names_with(Trait.DELETES)
 _WITHOUT_DATA: Final = names_with(Trait.NO_DATA)
 _REMOVALS: Final = names_with(Trait.NO_OP_IF_ZERO)
 """Writes that have changed nothing if they return 0 or nil. They are then not recorded."""
+_BEYOND_STRING_LIMIT: Final = (STRING_TOO_LONG, BAD_BIT_OFFSET)
+"""Writes with these errors are not recorded: they might succeed under a replica's limit."""
 _ACROSS_DATABASES: Final = frozenset((b"COPY", b"MOVE"))
 _OMITTED_BYTES_MAX: Final = 256 << 10
 """Beyond this size no-ops are recorded: they shadow keys, so write limits must cover them."""
@@ -208,8 +208,6 @@ class Overlay:
         """The feature level whose rules commands follow; see `follow_level`."""
         self.string_bytes_max = STRING_BYTES_DEFAULT
         """See `rafter_kv.data.state.string_limit`; set it before the first command."""
-        self.adoption: Adoption | None = None
-        """Set it before the first command to use `hand_over`. None once that is impossible."""
         self.written_bytes = 0
         """The size of the recorded writes."""
         self.grown_bytes = 0
@@ -235,17 +233,13 @@ class Overlay:
                 return self.write(database, [SEEDED, seed, *command])
             size_bytes = self._spend_on(command)
             if spec.name in _DELETIONS and self.events is None and not self.notes_changes:
-                return self._delete(database, spec, command)
-            keys = spec.keys(command)
-            result = self._write_data(self._layer(database), spec, command, keys)
+                return self._delete(database, command)
+            result = self._write_data(self._layer(database), spec, command)
             is_nothing = result is None or (isinstance(result, int) and result == 0)
             if is_nothing and spec.name in _REMOVALS and size_bytes <= self._omittable_bytes:
                 self._omittable_bytes -= size_bytes
-            elif isinstance(result, str) and result in (STRING_TOO_LONG, BAD_BIT_OFFSET):
-                self.forgo_adoption()  # it has changed nothing, but might under the entry's limit
-            else:
+            elif not (isinstance(result, str) and result in _BEYOND_STRING_LIMIT):
                 self._record(database, command, size_bytes)
-                self._note_write(database, spec, keys)
             return result
         self.fiber.spend(COMMAND_COST + len(command))
         if spec.is_keyless:
@@ -281,8 +275,6 @@ class Overlay:
         """Record and run any command that `rafter_kv.data.machine.effects` can replay."""
         self._record(database, command, self._spend_on(command))
         name = command[0]
-        if self.adoption is not None and (name in MESSAGES or name in STORE_CHANGES):
-            self.adoption.rest.append(command)
         if name in MESSAGES:
             return 0
         if name in STORE_CHANGES:
@@ -291,36 +283,9 @@ class Overlay:
             return OK
         layer = self._layer(database)
         command = unseeded(layer.keyspace, command)
-        spec = DATA_COMMANDS[command[0]]
-        keys = spec.keys(command)
-        result = self._write_data(layer, spec, command, keys)
+        result = self._write_data(layer, DATA_COMMANDS[command[0]], command)
         layer.keyspace.seed = None
-        self._note_write(database, spec, keys)
         return result
-
-    def _note_write(self, database: int, spec: CommandSpec, keys: list[bytes]) -> None:
-        adoption = self.adoption
-        if adoption is not None and not adoption.note_write(database, spec.name, keys):
-            self.forgo_adoption()
-
-    def forgo_adoption(self) -> None:
-        """Have the leader execute the recorded writes, as its followers do."""
-        if self.adoption is not None:
-            self.adoption = None
-            if self._databases is not None:
-                self._databases.ignore(self._log)
-
-    def hand_over(self, entry: EvaluatedEntry) -> bool:
-        """Give an entry the outcome of all writes, before `close`; return whether it is valid."""
-        adoption = self.adoption
-        if adoption is None or self._is_large():
-            return False
-        for number, layer in self._layers.items():
-            changes = self._log.of(layer.keyspace)
-            if not adoption.take_values(entry, number, layer.keyspace, changes, layer.deferred):
-                return False
-        entry.rest += adoption.rest
-        return all(adoption.may_read_later(batch) for batch in entry.batches)
 
     def _is_large(self) -> bool:
         return self.grown_bytes > _LARGE_BYTES or self.written_bytes > _LARGE_BYTES
@@ -336,21 +301,17 @@ class Overlay:
         self.written_bytes += size_bytes
         if self.written_bytes - self._packed_bytes > _CHUNK_BYTES:
             self.savepoint()
-            if self._is_large():
-                self.forgo_adoption()
 
-    def _write_data(
-        self, layer: _Layer, spec: CommandSpec, command: Arguments, keys: list[bytes]
-    ) -> Result:
+    def _write_data(self, layer: _Layer, spec: CommandSpec, command: Arguments) -> Result:
         if spec.name in _WITHOUT_DATA:
             return OK
-        if not keys and spec.is_keyless:
+        if spec.is_keyless:
             return self._on_all_keys(layer, spec, command)
         if spec.name in _ADDITIONS and self._defer(layer, command):
             return 1
-        return self._run(layer, keys, command)
+        return self._run(layer, spec.keys(command), command)
 
-    def _delete(self, database: int, spec: CommandSpec, command: Arguments) -> int:
+    def _delete(self, database: int, command: Arguments) -> int:
         """Run DEL or UNLINK without cloning values, and record it for the keys that existed."""
         layer, base, name = self._layer(database), self.base, command[0]
         recorded = [name]
@@ -367,7 +328,6 @@ class Overlay:
             self.fiber.spend(1)
         if len(recorded) > 1:
             self._record(database, recorded, size_of(recorded))
-            self._note_write(database, spec, recorded[1:])
         return len(recorded) - 1
 
     def _defer(self, layer: _Layer, command: Arguments) -> bool:
@@ -406,7 +366,6 @@ class Overlay:
         if self.savepoint() == savepoint:
             return
         kept, self._chunks = self._chunks[:savepoint], []
-        self.forgo_adoption()
         self.close()
         self.written_bytes = self.grown_bytes = self._packed_bytes = 0
         self.scripts, self._has_base_scripts = ScriptStore(), True
@@ -454,11 +413,11 @@ class Overlay:
                 databases.string_bytes_max = self.string_bytes_max
                 databases.first.on_miss = self._shadow_missed
                 databases.first.begin_entry(self.random.below(1 << 32))
-                if self.notes_changes or self.adoption is not None:
+                if self.notes_changes:
                     databases.observe(self._log)
                 databases.set_events(self.events)
             layer = self._layers[database] = _Layer(databases.open(database), database)
-            if isinstance(self.base, AppliedState):  # it may adopt what the layer has packed
+            if isinstance(self.base, AppliedState):  # values then take the same memory
                 layer.keyspace.may_pack_densely = self.base._databases.first.may_pack_densely
                 layer.keyspace.definitions = {**self.base._databases.find(database).definitions}
         return layer
@@ -497,11 +456,7 @@ class Overlay:
             return False
         layer.shadowed[key] = True
         keyspace = layer.keyspace
-        keyspace.adopt(key, value, 0 if deadline_ms is None else max(1, deadline_ms), False, 0)
-        if self.adoption is not None and not isinstance(value, bytes):
-            self.adoption.note_clone(key, value)
-            if 0 < value.first_deadline_ms() <= self.now_ms:
-                self.forgo_adoption()  # the entry first removes these fields from the base
+        keyspace.adopt(key, value, 0 if deadline_ms is None else max(1, deadline_ms))
         self.fiber.spend(1 if isinstance(value, bytes) else _CLONE_COST)
         if key in layer.deferred:
             for command in layer.deferred.pop(key).values():

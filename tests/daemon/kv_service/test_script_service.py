@@ -41,20 +41,6 @@ def test_queued_scripts_and_commands_see_each_other_and_share_an_entry() -> None
     bench.check_follower()
 
 
-def test_the_leader_adopts_an_evaluation_only_for_its_own_entry() -> None:
-    bench = ScriptBench()
-    bench.send("a", COUNT)
-    bench.turn()
-    evaluated = bench.machine.evaluated
-    assert evaluated is not None
-    assert bench.settle() == {"a": 1}
-    assert dict(bench.machine.sessions.items())[2].results[1] is evaluated.results[0]
-    bench.send("b", "INCR k")
-    bench.machine.evaluated = evaluated
-    assert bench.settle() == {"b": 2}
-    bench.check_follower()
-
-
 def test_a_script_waits_for_the_entries_in_flight() -> None:
     bench = ScriptBench()
     bench.send("a", "SET k 10")

@@ -1,4 +1,4 @@
-"""A leader that adopts its overlay ends in the same state as a follower that executes the entry."""
+"""Applying the effects of scripts leaves a leader and a follower in the same state."""
 
 from __future__ import annotations
 
@@ -12,15 +12,12 @@ from rafter_core.features import FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch, pack_payload, with_trailer
 from rafter_core.state_machine import Update
 from rafter_kv.data.commands.table import DATA_COMMANDS
-from rafter_kv.data.machine.evaluated_entry import EvaluatedEntry
 from rafter_kv.data.machine.steps import WATCH
 from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.data.state.event_sink import EventSink
 from rafter_kv.data.state.key_usage import UsageRules
-from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
 from rafter_kv.results import OK, Arguments, LongResult
-from rafter_kv.server.script_effects.adoption import Adoption
 from tests.differential import large
 from tests.kv.data.lua_runtime.runtime_kit import evaluator_above
 from tests.kv.data.state.mirror import Mirror
@@ -46,8 +43,6 @@ class Replicas:
     def __init__(self, *lines: bytes) -> None:
         self.leader, self.follower = State(*lines), State(*lines)
         self.now_ms = NOW_MS
-        self.level = self.entry_level = FEATURE_LEVEL
-        self.was_adopted = False
         self._index = 0
 
     def commit(self, commands: Sequence[Arguments], writes: list[int] | None = None) -> list[Any]:
@@ -56,20 +51,12 @@ class Replicas:
         machine, index = self.leader.machine, self._index
         evaluator = evaluator_above(machine.databases, self.now_ms)
         overlay = evaluator.overlay
-        overlay.follow_level(self.level)
-        overlay.adoption = Adoption()
-        entry = EvaluatedEntry(machine.databases, self.now_ms, overlay.level, STRING_BYTES_DEFAULT)
         logged = run_in(overlay.fiber, lambda: evaluator.rewrite(commands, writes))
         batch = Batch(1, 1, index, index, logged, writes)
-        entry.batches, entry.results = [batch], [evaluator.results]
-        machine.evaluated = entry if overlay.hand_over(entry) else None
         overlay.close()
-        payload = with_trailer(
-            pack_payload(self.now_ms, [batch]), [self.now_ms, [], self.entry_level]
-        )
+        payload = with_trailer(pack_payload(self.now_ms, [batch]), [self.now_ms, [], FEATURE_LEVEL])
         outcomes: Any = machine.update([Update(index, payload, [batch])])
         self.follower.machine.update([Update(index, payload, None)])
-        self.was_adopted = self._kept(self.leader) is evaluator.results
         assert self._whole(self.leader) == self._whole(self.follower), commands
         assert self.leader.digests() == self.follower.digests(), commands
         results: list[Any] = outcomes[0][0].results
@@ -84,7 +71,7 @@ class Replicas:
 
 @pytest.mark.slow
 def test_random_entries_leave_leader_follower_and_a_mirror_equal() -> None:
-    chance, adopted, total = random.Random(1), 0, 0
+    chance = random.Random(1)
     for commands in random_lists(2, scaled(15, 300)):
         replicas, steps = Replicas(), steps_of(commands)
         mirror = Mirror(replicas.leader.machine.databases)
@@ -97,23 +84,13 @@ def test_random_entries_leave_leader_follower_and_a_mirror_equal() -> None:
             del steps[:count]
             replicas.commit(batch)
             assert mirror.differences(replicas.leader.machine.databases) == [], batch
-            adopted, total = adopted + replicas.was_adopted, total + 1
             replicas.now_ms += chance.choice([0, 1, 1, 200, 60_000])
             if chance.random() < 0.3:
                 replicas.leader.machine.rest(0)
-    assert adopted > total / 2
-
-
-@pytest.mark.parametrize(("evaluated", "applied"), [(3, 0), (4, 4), (4, 5), (5, 5)])
-def test_an_entry_is_adopted_only_at_the_level_of_its_evaluation(evaluated, applied) -> None:
-    replicas = Replicas()
-    replicas.level, replicas.entry_level = evaluated, applied
-    replicas.commit(scripts("INCR counter"))
-    assert replicas.was_adopted == (evaluated == applied)
 
 
 @pytest.mark.parametrize("kind", CHANGES)
-def test_an_adopted_clone_shares_no_change_with_a_snapshot(kind: str) -> None:
+def test_a_clone_shares_no_change_with_a_snapshot(kind: str) -> None:
     filling = [*large.FILLING, *large.STREAM, (b"SETRANGE", b"text", b"3000000", b"x")]
     replicas = Replicas()
     for state in (replicas.leader, replicas.follower):
@@ -123,7 +100,6 @@ def test_an_adopted_clone_shares_no_change_with_a_snapshot(kind: str) -> None:
     before = b"".join(machine.save_snapshot(machine.prepare_snapshot()))
     prepared = machine.prepare_snapshot()
     replicas.commit(scripts(CHANGES[kind]))
-    assert replicas.was_adopted
     for state in (replicas.leader, replicas.follower):
         for line in CHANGES[kind].replace("7", "8").split(","):
             state.run(line.encode().split())
@@ -140,7 +116,6 @@ def test_only_keys_that_have_changed_lose_their_watchers() -> None:
             "SETNX same 2,SADD set a,INCR changed,DEL gone,SET brief 1,DEL brief,PERSIST absent"
         )
     )
-    assert replicas.was_adopted
     pairs = zip(keys, tokens, strict=True)
     unchanged = [key for key, token in pairs if machine.are_unchanged([b"0", key, token], 0)]
     assert unchanged == [b"same", b"set", b"absent"]
@@ -152,7 +127,6 @@ def test_messages_deferred_writes_and_the_script_cache_take_effect() -> None:
     machine.publish = published.append
     machine.await_key(0, b"queue")
     replicas.commit(scripts("SADD s b,PUBLISH channel text,RPUSH queue job"))
-    assert replicas.was_adopted
     assert published == [[b"PUBLISH", b"channel", b"text"]]
     assert machine.take_touched() == [(0, b"queue")]
     assert machine.hash() == replicas.follower.machine.hash()
@@ -162,7 +136,6 @@ def test_messages_deferred_writes_and_the_script_cache_take_effect() -> None:
 def test_a_read_between_two_scripts_sees_only_the_first(key: bytes, found: bytes) -> None:
     replicas, count = Replicas(b"SET other x"), script(b"INCR", b"k")
     assert replicas.commit([count, [b"GET", key], count], [0, 2]) == [1, found, 2]
-    assert replicas.was_adopted == (key == b"other")
 
 
 def test_each_write_counts_for_the_eviction_policy() -> None:
@@ -171,7 +144,6 @@ def test_each_write_counts_for_the_eviction_policy() -> None:
     for state in (replicas.leader, replicas.follower):
         state.machine.databases.track_usage(rules)
     replicas.commit([script(b"INCR", b"k")] * 20)
-    assert replicas.was_adopted
     query = [b"OBJECT|FREQ", b"FREQ", b"k"]
     assert replicas.leader.run(query) == replicas.follower.run(query) > 20
 
