@@ -60,7 +60,8 @@ def test_manual_and_nightly_backups_to_s3_can_be_restored(
 
         unit = UNIT.read_text(encoding="utf-8")
         (command,) = re.findall("^ExecStart=/opt/rafter/bin/(.+)$", unit, re.MULTILINE)
-        nightly = settings_of(unit) + settings_of(of_here(example("backup", "[Service]")))
+        drop_in = example("backup", "[Service]\nEnvironment")
+        nightly = settings_of(unit) + settings_of(of_here(drop_in))
         monkeypatch.delenv("AWS_ENDPOINT_URL")
         here = f"export RAFTERCLI_ENDPOINTS={cluster.endpoints}"
         assert run_shell(f"{nightly}{here}\n{command}", tmp_path).startswith("1 keys of ")
