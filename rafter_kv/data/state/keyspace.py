@@ -35,7 +35,7 @@ Text: TypeAlias = bytes | LongString
 """A string, for commands that use only a part of it."""
 
 VALUE_BYTES_MAX: Final = 16 << 20
-"""The maximum size of a value. All replicas must agree on it."""
+"""The maximum size of a value below feature level 4. `string_limit.py` has the present one."""
 
 _READ: Final = 0
 _WRITE: Final = 1
