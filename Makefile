@@ -26,7 +26,7 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: dist image soak transcripts help venv compile run cluster test test-slow test-all test-library test-conda test-containers test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: dist image soak transcripts help venv compile run cluster test test-slow test-all test-library test-conda test-containers test-lowest test-lowest-sample tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
 
 # List the targets.
 help:
@@ -136,13 +136,14 @@ test-conda: tools
 	  [ "$$(redis-cli -h $$host -p 22880 MGET a b c d | xargs)" = '1 2 3 4' ]
 
 # Nothing is compiled for this environment, so the hot path is tested interpreted as well.
-test-lowest: export PYTHONDONTWRITEBYTECODE :=
-# Run the unit tests interpreted, with the oldest supported dependencies.
-test-lowest: tools
+test-lowest test-lowest-sample: export PYTHONDONTWRITEBYTECODE :=
+test-lowest: TESTS := tests/core tests/kv tests/transport tests/daemon tests/deploy
+test-lowest-sample: TESTS = $$('$(PYTHON)' -m tests.lowest --sample)
+# Run the unit tests interpreted, with the oldest supported dependencies. CI runs only the sample.
+test-lowest test-lowest-sample: tools
 	'$(PYTHON)' -m venv --clear $(LOWEST)
 	$(LOWEST)/bin/python -m pip install --quiet $$('$(PYTHON)' -m tests.lowest)
-	$(LOWEST)/bin/python -m pytest -rsfE \
-	  $(or $(ARGS),--numprocesses 3 -m 'not long' tests/core tests/kv tests/transport tests/daemon tests/deploy)
+	$(LOWEST)/bin/python -m pytest -rsfE $(or $(ARGS),--numprocesses 3 -m 'not long' $(TESTS))
 
 # Tests use programs that are not Python packages. In CI (CI=true) they are installed here, and a
 # missing one is an error. Elsewhere its tests are skipped. Each entry is COMMAND:DEBIAN-PACKAGE.

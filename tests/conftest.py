@@ -45,18 +45,15 @@ SLOW_DIRECTORIES = (
 )
 """Their tests are marked `slow`, unless they are marked `quick`."""
 
-SERIAL_GROUPS = (
-    ("tests/cluster/",),
-    (
-        "tests/bench/",
-        "tests/crash/test_real.py",
-        "tests/differential/",
-        "tests/faults/test_cluster_faults.py",
-        "tests/nemesis/",
-        "tests/programs/",
-    ),
+SERIAL = (
+    "tests/bench/",
+    "tests/crash/test_real.py",
+    "tests/differential/",
+    "tests/faults/test_cluster_faults.py",
+    "tests/nemesis/",
+    "tests/programs/",
 )
-"""Tests that start real clusters. One worker runs each group, which bounds the load."""
+"""Tests that keep real clusters busy. One worker runs them all, which bounds the load."""
 
 
 @pytest.fixture(scope="module")
@@ -129,10 +126,7 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
 
     class FileScheduling(LoadScopeScheduling):  # type: ignore[misc]  # xdist has no types
         def _split_scope(self, nodeid: str) -> str:
-            for group in SERIAL_GROUPS:
-                if nodeid.startswith(group):
-                    return group[0]
-            return nodeid.partition("::")[0]
+            return "serial" if nodeid.startswith(SERIAL) else nodeid.partition("::")[0]
 
     config.option.loadscopereorder = False
     return FileScheduling(config, log)

@@ -1,6 +1,7 @@
 """`make test-lowest` installs what this prints: every dependency at its lower bound.
 
 Of the developers' tools there are those that the tests import, at their lower bounds as well.
+With `--sample` it prints the tests of `make test-lowest-sample` instead.
 """
 
 from __future__ import annotations
@@ -22,6 +23,29 @@ OF_TESTS = {
     "redis",
     "trustme",
 }
+SAMPLE = {
+    "tests/core/test_serializer.py": "hypothesis msgpack mypy-extensions",
+    "tests/daemon/offline_tools/test_certificates.py": "cryptography",
+    "tests/daemon/supervisor/test_metrics.py": "prometheus-client",
+    "tests/daemon/test_admin_messages.py": "msgspec",
+    "tests/deploy/test_chart.py": "pyyaml",
+    "tests/kv/client/test_connection.py": "hiredis",
+    "tests/kv/data/json/test_paths.py": "jsonpath-rfc9535",
+    "tests/kv/data/lua_runtime/test_internals.py": "lupa",
+    "tests/kv/data/lua_runtime/test_runtime.py": "lupa",
+    "tests/kv/data/rdb/test_checksum.py": "anycrc",
+    "tests/kv/data/rdb/test_compression.py": "python-neo-lzf",
+    "tests/kv/data/search/evaluation/test_answers.py": "numpy pyroaring",
+    "tests/kv/data/search/indexing/test_extraction.py": "pystemmer",
+    "tests/kv/data/search/indexing/test_vectors.py": "numpy",
+    "tests/kv/server/script_effects/test_fiber.py": "greenlet",
+    "tests/kv/server/test_clients.py": "redis",
+    "tests/kv/tools/backup/test_backup_file.py": "isal xxhash",
+    "tests/kv/tools/backup/test_s3_bucket.py": "boto3",
+    "tests/kv/tools/cli/test_status.py": "click rich",
+    "tests/transport/test_tls.py": "trustme uvloop",
+}
+"""Test files, and the packages for which each was chosen."""
 BOUNDED = re.compile(r"([a-z][a-z0-9-]*)>=([0-9.]+)(,<[0-9.]+)?")
 
 
@@ -41,4 +65,5 @@ def lowest(project: dict[str, Any]) -> list[str]:
 
 if __name__ == "__main__":
     project = tomllib.loads(PROJECT.read_text(encoding="utf-8"))["project"]
-    sys.stdout.write(" ".join(lowest(project)) + "\n")
+    words = [*SAMPLE] if sys.argv[1:] == ["--sample"] else lowest(project)
+    sys.stdout.write(" ".join(words) + "\n")

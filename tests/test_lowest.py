@@ -3,7 +3,7 @@ import tomllib
 
 import pytest
 
-from tests.lowest import OF_TESTS, PROJECT, lowest
+from tests.lowest import OF_TESTS, PROJECT, SAMPLE, lowest
 
 
 def test_every_dependency_and_every_tool_of_tests_is_tried_at_its_lower_bound() -> None:
@@ -15,6 +15,13 @@ def test_every_dependency_and_every_tool_of_tests_is_tried_at_its_lower_bound() 
     for name, version in pinned.items():
         bound = f"{name}>={version}"
         assert bound in [re.split("[,;]", each)[0] for each in of_users + extras["dev"]]
+
+
+def test_the_sample_has_a_test_for_every_dependency() -> None:
+    project = tomllib.loads(PROJECT.read_text(encoding="utf-8"))["project"]
+    names = {each.partition("==")[0] for each in lowest(project) if not each.startswith("pytest")}
+    assert {name for packages in SAMPLE.values() for name in packages.split()} == names
+    assert [path for path in SAMPLE if not (PROJECT.parent / path).is_file()] == []
 
 
 @pytest.mark.parametrize("requirement", ["click", "click>8", "click<9", "click~=8.2"])

@@ -14,7 +14,12 @@ WORKFLOWS = ROOT / ".github/workflows"
 def test_ci_runs_every_check_once(pipeline: str) -> None:
     calls = re.findall(r"(?:^step|run: make) (.*)", (ROOT / pipeline).read_text(), re.MULTILINE)
     checks = [target for target in " ".join(calls).split() if target.startswith(("lint", "test"))]
-    assert checks == ["lint", "test-library", "test", "test-slow", "test-lowest"]
+    assert checks == ["lint", "test-library", "test", "test-slow", "test-lowest-sample"]
+
+
+def test_all_unit_tests_run_with_the_oldest_dependencies_every_night() -> None:
+    jobs = yaml.safe_load((WORKFLOWS / "nightly.yml").read_text())["jobs"]
+    assert "test-lowest" in jobs["campaign"]["strategy"]["matrix"]["target"]
 
 
 def test_no_job_needs_a_retired_runner() -> None:

@@ -37,7 +37,7 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: make test-lowest
+      - run: make test-lowest-sample
   # The library alone. This job has not run yet.
   macos:
     runs-on: macos-latest

@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-all, mutants, sim, nemesis, soak, fuzz, crash, diff-redis]
+        target: [test-all, test-lowest, mutants, sim, nemesis, soak, fuzz, crash, diff-redis]
         python: ["3.11"]
         include:
           - {target: test-all, python: "3.14"}

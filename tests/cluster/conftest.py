@@ -1,4 +1,4 @@
-"""Clusters that several tests share: one node and three nodes, started once each."""
+"""Clusters that several tests share: one node and three nodes, started once in each worker."""
 
 from collections.abc import Iterator
 

@@ -11,6 +11,7 @@ import pytest
 
 import rafterd
 import rafterd.testing
+from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.quick
 
@@ -25,7 +26,11 @@ def blocks() -> list[str]:
 
 @pytest.mark.slow
 def test_the_first_program_runs_on_three_nodes(tmp_path: Path) -> None:
-    (tmp_path / "program.py").write_text(blocks()[0], "utf-8")
+    first = free_ports(3)
+    ports = iter(range(first, first + 3))
+    program, count = re.subn(r":228\d0", lambda _: f":{next(ports)}", blocks()[0])
+    assert count == 3
+    (tmp_path / "program.py").write_text(program, "utf-8")
     nodes = [
         subprocess.Popen(
             [sys.executable, "program.py", str(node)], cwd=tmp_path, text=True,
