@@ -32,7 +32,7 @@ from rafter_kv.data.commands.long_commands import (
     remove_members,
     run_inline,
 )
-from rafter_kv.data.commands.long_replies import reply_of
+from rafter_kv.data.commands.long_replies import reply_of, reply_of_strings
 from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.seeded_random import SeededRandom
@@ -120,7 +120,7 @@ def hmget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     fields = read_hash(keyspace, arguments[1], now_ms)
     if fields is None:
         return [None] * (len(arguments) - 2)
-    return [fields.get_at(field, now_ms) for field in arguments[2:]]
+    return reply_of_strings([fields.get_at(field, now_ms) for field in arguments[2:]])
 
 
 @command(b"HGETALL", 2, READ, "2.0.0", "Returns all fields of a hash with their values.", _PER_SIZE,

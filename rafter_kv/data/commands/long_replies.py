@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from rafter_core.long_bytes import STRING_CHUNK_BYTES, Assembly
 from rafter_kv.costs import BYTES_PER_STEP, INLINE_BUDGET, Incremental
@@ -26,6 +26,19 @@ def reply_of(value: Collection, mark: str, count: int, values: Iterable[Any]) ->
     if is_long(value, count):
         return long_reply(value, mark, count, values)
     return [mark, *values] if mark else [*values]
+
+
+def reply_of_strings(values: list[bytes | None]) -> Result:
+    """Return one stored string or nil for each argument: as they are, or in pages if large."""
+    size_bytes = 0
+    for value in values:
+        if value is not None:
+            size_bytes += len(value)
+    if not needs_pages(0, size_bytes):
+        return cast("list[Result]", values)
+    array = PagedArray()
+    array.extend(values)
+    return array
 
 
 def long_reply(value: Collection, mark: str, count: int, values: Iterable[Any]) -> PagedArray:

@@ -28,7 +28,7 @@ from rafter_kv.data.commands.declare import (
     data_commands,
 )
 from rafter_kv.data.commands.long_commands import incremental
-from rafter_kv.data.commands.long_replies import text_between, whole_text
+from rafter_kv.data.commands.long_replies import reply_of_strings, text_between, whole_text
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
 from rafter_kv.data.values.long_string import LongString
@@ -196,7 +196,7 @@ def getex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @incremental
 def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """MGET key [key ...]. Values of other types are returned as nil."""
-    values: list[Result] = []
+    values: list[bytes | None] = []
     for key in arguments[1:]:
         value = keyspace.read(key, now_ms)
         if isinstance(value, LongString):
@@ -204,7 +204,7 @@ def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
             value = keyspace.joined(key, value)
             yield cost
         values.append(value if isinstance(value, bytes) else None)
-    return values
+    return reply_of_strings(values)
 
 
 @command(b"MSET", -3, GROW, "1.0.1", "Sets the values of one or more keys atomically.", PER_KEY,

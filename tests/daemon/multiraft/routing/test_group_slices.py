@@ -10,7 +10,7 @@ import pytest
 from rafter_core.sessions.batch import Batch
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.resp.reply_encoding import encode
-from rafter_kv.results import PagedArray
+from rafter_kv.results import PAGE_BYTES, PagedArray
 from rafterd.kv_service.long_answers import take_page, whole_results
 from rafterd.multiraft.routing.deadlines import RequestTimeout
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
@@ -119,6 +119,20 @@ def _gathered(replies: list[tuple[str, Reply]], name: str, count: int) -> list[A
         encode(result, 2) if isinstance(result, PagedArray) else result
         for result in whole_results(outbound)
     ]
+
+
+@pytest.mark.parametrize("head", [[b"MGET"], [b"HMGET", b"h"]], ids=["MGET", "HMGET"])
+def test_large_values_that_are_read_by_name_are_sent_in_pages(head: list[bytes]) -> None:
+    bench, value = Bench().lead(), "v" * 60_000
+    bench.write(f"SET k {value}")
+    bench.write(f"HSET h k {value}")
+    bench.put("a", [[*head, *[b"k", b"missing"] * 100], [*head, b"k"]], [])
+    bench.turn()
+    bench.echo()
+    pieces = [reply for name, reply in bench.answers if name == "a"]
+    assert max(len(msgpack.packb(encode_reply(each)[0])) for each in pieces) < 2 * PAGE_BYTES
+    expected = encode([value.encode(), None] * 100, 2)
+    assert _gathered(bench.answers, "a", 2) == [expected, [value.encode()]]
 
 
 def test_a_long_result_is_sent_in_pages_and_yields_between_them() -> None:
