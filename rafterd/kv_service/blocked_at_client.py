@@ -14,6 +14,14 @@ level 4 on, that of XREADGROUP CLAIM has all three, and then its idle time.
 
 Lost messages are harmless: a shard registers its waiters again after a leader change or a broken
 link, and the leader then checks the keys.
+
+`ClientKeyWaits` owns the numbers of this shard's waiters, and knows where each is registered.
+
+- No number is used twice, so an answer for a waiter that has ended is ignored.
+- For each group that it waits in, a waiter has the leader and term that it was sent to, or is due
+  to register again. A group is in `_all_told` only while all its waiters have the same.
+- `_key_counts` counts the keys of exactly these waiters.
+- Only a leader that has applied the entries of earlier terms accepts a waiter.
 """
 
 from collections.abc import Callable

@@ -27,6 +27,14 @@ A waiter whose key has moved to another group is woken, and its retry learns the
 A pop in a chain has not asked for its turn. The chain ends before it if waiters need the members.
 
 The lines are not replicated. Routers register their waiters again with each new leader.
+
+`WaitingList` owns the waiters and the lines, with these invariants:
+
+- A waiter is queued, then called, then notified. Only a new `begin` queues it again.
+- It is in the `turns` of all its lines until it is called, and then in none.
+- It reserves members in at most one line, whose `reserved` is the sum of these shares.
+- A line exists while it has waiters. The state machine reports changes of exactly those keys.
+- Nobody is called for members, or notified, while an entry is half applied.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -34,6 +42,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from rafter_core.errors import InvariantError
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.commands.stream_ids import parse_id
 from rafter_kv.data.commands.table import DATA_COMMANDS
@@ -427,6 +436,8 @@ class WaitingList:
     def _call_one(self, waiter: WaiterId, called_for: _Line | None, wave: int = 0) -> None:
         """Take a waiter out of its turns and reserve its share; `_notify` has to follow."""
         known = self._waiters[waiter]
+        if known.is_called:
+            raise InvariantError(f"the waiter {waiter} was called twice")
         known.is_called = True
         for line, turn in known.turns:
             del line.turns[bisect_left(line.turns, turn)]

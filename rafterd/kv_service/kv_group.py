@@ -2,9 +2,21 @@
 
 A batch with scripts waits until no entry is in flight, and is evaluated first: see `ScriptHooks`.
 So is a batch that may need more memory than is free: see `MemoryClaims`.
+
+This module owns the order in which a request passes its gates: the checks of a write, the key
+locks, the epoch of its slot table, and the queue. It also writes the trailer of each entry.
+
+- While a long write is checked, later requests wait behind it, except KILL, LEASE and RENEW.
+- A request is proposed only after it has passed the locks. Those that arrive before the entries of
+  earlier leaders are applied pass them then, in order.
+- A write that meets moved slots, a changed watched key or a lock timeout is refused in the log,
+  since only its session knows whether an earlier attempt was executed.
+- An evaluated request has a timestamp, which its entry gets. No later attempt replaces it, and it
+  is never given back as late.
+- Locks, blocked clients and workspaces do not outlive the leadership.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
@@ -20,7 +32,7 @@ from rafter_kv.data.machine.admission import (
 )
 from rafter_kv.data.machine.batch_rules import without_growth
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, keys_of, step_of
+from rafter_kv.data.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, step_of
 from rafter_kv.data.machine.wall_times import with_group_times, with_wall_times
 from rafter_kv.data.script_requests import (
     DIRECT_REQUESTS,
@@ -42,6 +54,8 @@ from rafter_kv.slot_table import MOVED
 from rafterd.counters import Counter
 from rafterd.kv_service import long_answers
 from rafterd.kv_service.blocked_at_leader import CallWaiter, WaiterId, WaitingList
+from rafterd.kv_service.entry_keys import EntryKeys
+from rafterd.kv_service.expiry_pace import ExpiryPace
 from rafterd.kv_service.feed_pauses import FeedPauses
 from rafterd.kv_service.lock_admission import LockedKeys, refuse
 from rafterd.kv_service.lock_reports import LockReports
@@ -63,13 +77,6 @@ LINGER_SECONDS: Final = 0.002
 client's next command."""
 _URGENT: Final = frozenset((KILL, LEASE, RENEW))
 """The requests that do not wait for the check of a long write."""
-
-REMOVALS_MIN: Final = 512
-"""The quota of an entry while nothing is urgent: one or two milliseconds of work."""
-REMOVALS_PER_ENTRY_MAX: Final = 16384
-"""The highest quota of an empty entry. A larger one adds as many deadlines as it can hold."""
-_DEADLINE_BYTES_MIN: Final = 4
-_QUOTA_MAX: Final = 1 << 19
 
 
 def _call_nobody(_waiter: WaiterId, _is_called: bool) -> None:
@@ -677,66 +684,3 @@ class KvService(GroupService):
 
     def _newer_table(self, request: Request) -> bytes:
         return self.machine.packed_table() if request.epoch < self.machine.epoch else b""
-
-
-class EntryKeys:
-    """Decides whether a transaction with watched keys can follow others in their entry.
-
-    Keys are looked for when the first such transaction asks, and once for each batch.
-    """
-
-    __slots__ = ("_counted", "_has_all", "_keys")
-
-    def __init__(self) -> None:
-        self._keys: set[bytes] = set()
-        self._counted = 0
-        self._has_all = False
-
-    def touch(self, writes: list[Request], watched: Sequence[bytes]) -> bool:
-        """Return whether `writes`, all batches of the entry so far, may change one of some keys."""
-        while self._counted < len(writes) and not self._has_all:
-            keys = keys_of(writes[self._counted].batch.commands)
-            self._counted += 1
-            if keys is None:
-                self._has_all = True
-            else:
-                self._keys.update(keys)
-        return self._has_all or not self._keys.isdisjoint(watched)
-
-
-class ExpiryPace:
-    """Decides how much expired data each log entry removes. On the leader, from feature level 4.
-
-    While expired data is left over, the group must not grow: the quota doubles with each entry that
-    leaves the group above its smallest size since then, and halves otherwise. So removal keeps up
-    with any writes, and a million keys that expire together delay a light load only a little.
-    """
-
-    __slots__ = ("_machine", "_quota", "_smallest_bytes")
-
-    def __init__(self, machine: KeyValueMachine) -> None:
-        self._machine = machine
-        self._quota = REMOVALS_MIN
-        self._smallest_bytes = 0
-
-    def removals(self, payload_bytes: int) -> int:
-        """Return the quota for an entry of this size."""
-        return min(self._quota, REMOVALS_PER_ENTRY_MAX + payload_bytes // _DEADLINE_BYTES_MIN)
-
-    def hurry(self) -> bool:
-        """Free memory as fast as possible if expired data is left over; return whether it is."""
-        machine = self._machine
-        deadline_ms = machine.next_deadline_ms if machine.has_expired_data else None
-        if deadline_ms is None or deadline_ms > machine.timestamp_ms:
-            return False
-        self._quota = _QUOTA_MAX
-        return True
-
-    def entry_applied(self) -> None:
-        """Adjust the quota to what an entry has left."""
-        used_bytes = self._machine.used_bytes if self._machine.has_expired_data else 0
-        if 0 < self._smallest_bytes <= used_bytes:
-            self._quota = min(2 * self._quota, _QUOTA_MAX)
-        else:
-            self._smallest_bytes = used_bytes
-            self._quota = max(self._quota // 2, REMOVALS_MIN)

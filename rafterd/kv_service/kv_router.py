@@ -1,4 +1,20 @@
-"""The router of a server's shard: adds transaction lanes, detours and slot table epochs."""
+"""The router of a server's shard: adds transaction lanes, detours and slot table epochs.
+
+It owns the routes of lanes, and decides when the parts in `detours.py`, `bystanders.py`,
+`deferred_reads.py`, `follower_reads.py` and `inquiry.py` act on a route. Beyond the invariants of
+`Router`, it keeps these:
+
+- All unanswered commands that a connection has submitted to a group are on one route: the main
+  route, or one detour. Only an inquiry takes some away. A lane has its own route to each group.
+- No batch follows one that is being recalled or read at a follower, and none overtakes a read of
+  the same connection that may be deferred.
+- A batch never ends within a small transaction.
+- The routes of connections take a new epoch only while they are all empty (`end_drain`). A lane
+  keeps the epoch at which its transaction began.
+- A command of a connection that is refused with MOVED gets no result here: its batch goes to
+  `refused`, for the `Rerouter`.
+- Long work keeps all batches of a route in flight, but only its owner waits beyond its deadline.
+"""
 
 from typing import Any, Final
 

@@ -1,4 +1,16 @@
-"""Holds back the requests that touch keys of undecided transactions, at the leader of a group."""
+"""Holds back the requests that touch keys of undecided transactions, at the leader of a group.
+
+`KeyLocks` has the locks and their waiters. This module decides when a transaction takes and
+releases them, and owns the leases of prepared transactions. None of that is replicated: a new
+leader rebuilds it from the state machine (`begin`).
+
+- Each request that is passed in is returned once: at once, when its wait ends, or as withdrawn. The
+  caller queues returned requests in their order, and reports the end of each write to `applied`.
+- The locks of a HOLD last while the state machine has its prepared part, or any attempt of it is
+  admitted and not applied. Those of an OPEN last until `unlock`, or pass to its next step.
+- Steps that end a transaction with locks here never wait.
+- A step that has waited beyond its limit is returned as a refusal, and so executes nothing.
+"""
 
 from collections.abc import Iterable
 from typing import Final

@@ -11,6 +11,10 @@ that touches them meanwhile, so the state machine need not check.
   would spread to all keys of that request. It does so only once.
 
 Each waiting request is parked on one claim that is in its way, and checked again when that ends.
+
+`KeyLocks` owns the claims. A claim waits, is locked, or has ended, and never returns to an earlier
+state. It has a `blocker` exactly while it waits, and is then in the `parked` of that. So while
+nothing is locked, nothing waits.
 """
 
 from __future__ import annotations

@@ -6,6 +6,13 @@ Then each connection's refused commands are submitted again, in order and before
 They go to one group at a time. A command that now needs several groups goes to the coordinator, and
 so does a stretch of commands that alternates between groups, or a write that has too little time
 left to share a batch.
+
+This module owns the table and the *backlogs*: each connection's commands that are on no route.
+
+- The table changes only between rounds, and only to a higher epoch.
+- While a connection has a backlog, its new commands join that.
+- A backlog continues only when no route is being drained and its connection has nothing in flight.
+- Each command of a backlog is submitted once, or answered with MOVED if its slot plans again.
 """
 
 from __future__ import annotations
@@ -15,6 +22,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, cast
 
+from rafter_core.errors import InvariantError
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.machine.steps import ONLY_KEY, TOGETHER, TRANSACTION, keys_of
@@ -210,6 +218,8 @@ class Rerouter:
         self._is_busy = bool(self._backlogs)
 
     def _install(self, table: SlotTable) -> None:
+        if table.epoch <= self._router.epoch:
+            raise InvariantError(f"slot table {table.epoch} cannot follow {self._router.epoch}")
         self._draining.update([each.group for each in {*table.ranges} ^ {*self.table.ranges}])
         self.table, self._router.epoch, self._router.newer_table = table, table.epoch, None
         for listener in self.listeners:

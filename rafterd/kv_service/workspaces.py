@@ -7,6 +7,15 @@ and starts again. `rafter_kv.data.script_requests` lists the requests.
 A transaction runs at a fixed timestamp, so it must not find a key that another request has already
 seen expired. Its timestamp is therefore chosen after the earlier requests for its expiring keys. If
 it locks a key later, and that has expired since the timestamp, it starts again.
+
+`Workspaces` owns the workspaces with their overlays and fibers; `LockedKeys` has their locks.
+
+- A workspace opens once its transaction has its locks, and is discarded when it loses them. It ends
+  by CLOSE, `prepare`, an expired lease or a lost leadership. Only `prepare` keeps the locks.
+- It runs one call at a time. Another CALL, or one with an old token, is answered with LOST.
+- A command runs only when its keys are locked, and the earlier requests for them have ended.
+- Its writes stay in the overlay. They reach the state machine only through the log, as effects.
+- No entry removes a key that expires after the timestamp of an open workspace (`expiry_ms`).
 """
 
 from __future__ import annotations

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from itertools import chain
 from typing import Final
 
+from rafter_core.errors import InvariantError
 from rafter_core.long_bytes import LongBytes
 from rafter_core.sessions.batch import Batch, blob_of, pack_commands
 from rafter_transport.payload import pack_item
@@ -28,6 +29,8 @@ def form_batch(route: Route, ticket: int, count_max: int, boundary: Boundary) ->
     """
     queue = route.queue
     commands = queue.commands
+    if not commands:
+        raise InvariantError(f"no command of group {route.group} waits for a batch")
     count, is_unit = queue.until_unit(min(len(commands), count_max))
     if count < len(commands) and not is_unit:
         count = boundary(commands, count)

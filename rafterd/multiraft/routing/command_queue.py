@@ -4,7 +4,7 @@ Only `CommandQueue` changes its state. Every method keeps these invariants:
 
 - A command, its slot, its position in that slot and its write flag have one index in four lists.
 - Units lie within the queue, in order, and do not overlap. A unit is taken or moved whole: an
-  attempt to divide one raises ValueError, and changes nothing.
+  attempt to divide one raises InvariantError, and changes nothing.
 - What is packed ahead is a prefix of a unit of writes at the front. It is dropped as soon as other
   commands come first.
 - Each command has one deadline: that of the last mark at or before its index, or else that of the
@@ -18,6 +18,7 @@ Callers keep the order of each connection's commands: they move connections, or 
 from itertools import accumulate
 from typing import Final, final
 
+from rafter_core.errors import InvariantError
 from rafter_core.long_bytes import STRING_CHUNK_BYTES, LongBytes, array_header, chunks_of
 from rafter_core.sessions.batch import blob_of
 from rafter_core.sessions.completion import Completion, deliver
@@ -87,9 +88,9 @@ class CommandQueue:
         self._writes += [is_write] * count
 
     def unite(self) -> None:
-        """Make one unit of all commands. Raises ValueError if there are none, or any is in one."""
+        """Make one unit of all commands. There must be some, and none may be in a unit."""
         if self._units or not self.commands:
-            raise ValueError("a unit needs commands that are in no other unit")
+            raise InvariantError("a unit needs commands that are in no other unit")
         self._units.append((0, len(self.commands)))
 
     def put_first(self, other: "CommandQueue", *, are_recalled: bool = False) -> None:
@@ -151,7 +152,7 @@ class CommandQueue:
         Returns how many stay.
         """
         if len(stays) != len(self.commands):
-            raise ValueError(f"{len(stays)} choices for {len(self.commands)} commands")
+            raise InvariantError(f"{len(stays)} choices for {len(self.commands)} commands")
         if all(stays):
             return len(stays)
         if not any(stays):
@@ -160,7 +161,7 @@ class CommandQueue:
         staying_before = [0, *accumulate(map(int, stays))]
         for first, size in self._units:
             if 0 < staying_before[first + size] - staying_before[first] < size:
-                raise ValueError("a unit cannot be postponed in part")
+                raise InvariantError("a unit cannot be postponed in part")
         order = [at for at, is_first in enumerate(stays) if is_first]
         order += [at for at, is_first in enumerate(stays) if not is_first]
         sizes = dict(self._units)
@@ -267,7 +268,7 @@ class CommandQueue:
             if first >= count:
                 left.append((first - count, size))
             elif first + size > count:
-                raise ValueError("a unit cannot be taken in part")
+                raise InvariantError("a unit cannot be taken in part")
         self._units = left
         self._drop_packed()
 

@@ -1,5 +1,10 @@
 """The service of one group on one node: turns request batches into entries and reads.
 
+It owns the requests from `submit` until their reply. Each is in one place: the queue, a read round,
+or an entry in flight. `_queued_writes` counts the writes in the queue, and `_chunks` belongs to the
+first of them. Nothing is proposed or read before the entries of earlier leaders are applied. When
+the leadership is lost, proposed writes get LOST, and all other requests NOT_LEADER.
+
 Order. Requests of one route take effect in the order of their arrival. Every batch with a write
 becomes part of an entry; the state machine evaluates its reads between its writes. A batch of reads
 alone never enters the log:

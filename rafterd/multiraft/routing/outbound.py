@@ -1,4 +1,17 @@
-"""The state of one group in a router: waiting commands, batches in flight, and the leader."""
+"""The state of one group in a router: its batches in flight, its session, and its leader.
+
+A `Route` owns a `CommandQueue` and the batches that were formed from it. The router and its parts
+change both classes of this module, and keep these invariants:
+
+- `outstanding` is in the order of tickets, and its batches precede the queue. Those with writes
+  have ascending sequences, and `acknowledged_below` never passes one of them.
+- A batch has a slot and a position for each command. It is outstanding on its `route` and no other.
+- `attempt` only grows. While `unresolved` is 0, no attempt can have been executed.
+- The deadline of a batch never moves to an earlier time, and is never before `due_seconds`. Only
+  `extend_deadline` separates the two.
+- A poisoned read stays poisoned.
+- News of an older term never replaces the leader.
+"""
 
 from collections import deque
 from collections.abc import Container, Sequence

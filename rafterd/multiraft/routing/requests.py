@@ -4,6 +4,14 @@ The same two messages serve a command inside a shard, between the shards of a no
 nodes. Inside a shard the objects themselves are passed. On a link they are msgpack items of the
 channels REQUEST and REPLY, decoded here strictly: a malformed item is an error of the peer and
 never reaches a state machine.
+
+This module owns their wire format, and keeps no state. Invariants:
+
+- New fields go at the end, and are left out while all have their defaults. Towards another node a
+  field is set only from its feature level on, so a node of an earlier release decodes every item.
+- A decoded request has at least one command, and a confirmation only from its sender's node.
+- A reply repeats the ticket and the attempt of its request.
+- The items of a divided reply cover its results in order, and only the final one can be `is_last`.
 """
 
 from collections.abc import Generator

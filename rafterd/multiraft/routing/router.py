@@ -21,8 +21,8 @@ Replies are handled at once, but resending waits for the next round, or for the 
 leader is known. So refusals are exchanged no faster than the ticks.
 
 The parts of this module decide about the same few fields of `Route` and `OutboundBatch`, and the
-order of those decisions is the point. Which commands go together is decided in `batch_forming.py`,
-and where their leader is in `leader_lookup.py`.
+order of those decisions is the point. Commands wait in a `CommandQueue`. Which of them go together
+is decided in `batch_forming.py`, and where their leader is in `leader_lookup.py`.
 """
 
 import logging
@@ -31,6 +31,7 @@ from collections.abc import Callable, Mapping
 from itertools import takewhile
 from typing import Any, Final
 
+from rafter_core.errors import InvariantError
 from rafter_core.features import CONFIRMATION_LEVEL, REPLY_LIMIT_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.batch import Batch
@@ -242,6 +243,8 @@ class Router:
 
     def _mark(self, route: Route) -> None:
         """Form batches of a group in the coming round; it must not be marked already."""
+        if route.is_dirty:
+            raise InvariantError(f"a route of group {route.group} was marked twice for one round")
         route.is_dirty = True
         self._dirty.append(route)
         self._watch(route)

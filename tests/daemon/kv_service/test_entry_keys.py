@@ -1,6 +1,6 @@
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.steps import TOGETHER
-from rafterd.kv_service.kv_group import EntryKeys
+from rafterd.kv_service.entry_keys import EntryKeys
 from rafterd.multiraft.routing.requests import Request
 
 

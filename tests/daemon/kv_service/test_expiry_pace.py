@@ -4,7 +4,7 @@ import pytest
 
 from rafter_core.sessions.batch import unpack_payload
 from rafter_kv.results import OK, OUT_OF_MEMORY
-from rafterd.kv_service.kv_group import REMOVALS_MIN
+from rafterd.kv_service.expiry_pace import REMOVALS_MIN
 from tests.daemon.service_bench import Bench
 
 WRITES = 1000

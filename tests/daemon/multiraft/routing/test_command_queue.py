@@ -8,6 +8,7 @@ from itertools import count, groupby
 
 import pytest
 
+from rafter_core.errors import InvariantError
 from rafter_core.long_bytes import STRING_CHUNK_BYTES, chunks_of
 from rafter_core.sessions.batch import pack_commands
 from rafter_core.sessions.completion import Completion
@@ -125,11 +126,11 @@ def test_later_commands_do_not_join_those_already_taken() -> None:
 def test_an_attempt_to_divide_a_unit_raises_and_changes_nothing() -> None:
     queue = new_queue()
     queue.add_unit([[b"a"], [b"b"]], True, SLOT, 0)
-    with pytest.raises(ValueError, match="taken in part"):
+    with pytest.raises(InvariantError, match="taken in part"):
         queue.take(1)
-    with pytest.raises(ValueError, match="postponed in part"):
+    with pytest.raises(InvariantError, match="postponed in part"):
         queue.postpone_others([False, True])
-    with pytest.raises(ValueError, match="no other unit"):
+    with pytest.raises(InvariantError, match="no other unit"):
         queue.unite()
     assert queue.until_unit(1) == (2, True)
     assert queue.take(2) == ([[b"a"], [b"b"]], [SLOT, SLOT], [0, 1])
