@@ -199,7 +199,11 @@ class KvService(GroupService):
 
     def _accept(self, request: Request, needs_evaluation: bool) -> None:
         scripts = self.scripts
-        may_be_known = request.attempt > 1 or self.locked_keys.find(request) is not None
+        may_be_known = (
+            request.attempt > 1
+            or not self._is_settled  # or two attempts could come to wait for a lock together
+            or self.locked_keys.find(request) is not None
+        )
         if may_be_known and self._join_earlier_attempt(request):
             return
         if not (request.is_read or self._accept_write(request)):
@@ -356,8 +360,8 @@ class KvService(GroupService):
         has sent again what comes before it, which may have been refused in between. An evaluated
         attempt stays as well, since later ones depend on it; this one then becomes a duplicate.
         """
-        queued = self._queued_attempt(request)
-        earlier = queued or self.locked_keys.find(request)
+        waiting = self.locked_keys.find(request)
+        earlier = waiting or self._queued_attempt(request)
         if earlier is None:
             return False
         if request.attempt < earlier.attempt:  # delayed on a link that has broken since
@@ -365,8 +369,8 @@ class KvService(GroupService):
         if step_of(request.batch.commands)[0]:
             earlier.join(request)
             return True
-        if queued is not None:
-            self._withdraw(queued)
+        if waiting is None:
+            self._withdraw(earlier)
         else:
             withdrawn, ready = self.locked_keys.withdraw(earlier, self.now_ms())
             if self.has_leases:  # so that the router need not reckon with these attempts

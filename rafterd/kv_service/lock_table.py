@@ -14,7 +14,7 @@ Each waiting request is parked on one claim that is in its way, and checked agai
 
 `KeyLocks` owns the claims. A claim waits, is locked, or has ended, and never returns to an earlier
 state. It has a `blocker` exactly while it waits, and is then in the `parked` of that. So while
-nothing is locked, nothing waits.
+nothing is locked, nothing waits. At most one attempt of a batch waits.
 """
 
 from __future__ import annotations

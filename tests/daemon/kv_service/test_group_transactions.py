@@ -2,10 +2,12 @@
 
 from typing import Any
 
+from rafter_core import MessageKind
+from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.steps import FINISH, HOLD, TOGETHER, WATCH
 from rafter_kv.results import CHANGED, OUT_OF_MEMORY
 from rafter_kv.server.front_end.in_flight.key_waiter import AwaitedKeys
-from rafterd.multiraft.routing.requests import ReplyStatus
+from rafterd.multiraft.routing.requests import ReplyStatus, Request
 from tests.daemon.service_bench import B, Bench
 
 DONE = ReplyStatus.DONE
@@ -156,6 +158,39 @@ def test_the_end_of_a_transaction_that_nobody_waits_for_shares_the_next_entry() 
     assert bench.entry_sizes() == [1, 2]
     assert [name for name, *_ in settle(bench)] == ["finish", "other"]
     assert bench.scheduler.timers == [], "it would wake the process for nothing"
+
+
+def attempt(bench: Bench, number: int) -> None:
+    """Hand in an attempt of the same write."""
+    bench._names[99] = "write"
+    batch = Batch(1, 5, 1, 1, [[b"INCR", b"k"]])
+    bench.service.submit(Request(batch, 99, number, (2, 0)))
+
+
+def test_a_new_leader_with_a_lock_answers_attempts_once_that_arrive_in_reverse_order() -> None:
+    bench = Bench().lead()
+    hold(bench, 1, "k")
+    bench.depose()
+    bench.node.campaign()
+    bench.turn()
+    bench._step(MessageKind.VOTE_RESPONSE)
+    bench.turn()
+    attempt(bench, 2)
+    attempt(bench, 1)
+    assert settle(bench) == []
+    finish(bench, 1, b"1")
+    assert settle(bench)[1:] == [("write", DONE, [2])]
+
+
+def test_an_attempt_replaces_a_delayed_one_that_waits_for_a_lock_while_another_is_queued() -> None:
+    bench = Bench().lead()
+    attempt(bench, 2)
+    bench.put("hold", [[TOGETHER], [HOLD, b"1", b"9", b"0", b"0"], [b"DEL", b"k"]], [0, 1, 2], B)
+    attempt(bench, 1)
+    attempt(bench, 3)
+    assert settle(bench)[0] == ("write", DONE, [1])
+    finish(bench, 1, b"1")
+    assert settle(bench)[1:] == [("write", ReplyStatus.DUPLICATE, [1])]
 
 
 def test_a_waiter_on_a_locked_key_sees_its_type_after_the_transaction() -> None:
