@@ -2,6 +2,16 @@
 
 `ConnectionState` is the state machine. `RequestParser` makes commands of bytes, `CommandDispatcher`
 executes them, `ReplyQueue` puts their results in order, and `FlowControl` has the socket.
+
+`RespConnection` owns these parts, the input that is not parsed yet, and a blocking command's hold
+and timer. Its stage changes only by `ConnectionState.process`. Invariants:
+
+- Input is executed in the order of its arrival. While the connection is held, new bytes stay
+  unparsed, and a protocol error waits behind the commands before it.
+- At most one command blocks. If it is abandoned, the commands behind it never run.
+- A connection that drains is closed only when its replies are written. If a client closes it, the
+  commands that it had sent are still executed, unless it never logged in.
+- It moves to another shard only between requests, with nothing unanswered or unsent.
 """
 
 from __future__ import annotations

@@ -1,4 +1,15 @@
-"""Sends the commands of one connection to their groups, or answers them, in order."""
+"""Sends the commands of one connection to their groups, or answers them, in order.
+
+`CommandDispatcher` owns the commands that are parsed but have no reply slot yet (`held`), and what
+waits for earlier slots: a `CommandOrder`, deferred messages, and one action. Invariants:
+
+- Commands get their slots and positions in the order of their arrival, and so do their replies.
+- Nothing is dispatched behind a command that holds or closes the connection. After a hold, the
+  rest is first in `held`.
+- While commands or messages may be waiting, a barrier starts only after all earlier slots.
+- No slot begins while the connection's window is full, or its turn is over.
+- At most one action waits for the earlier slots (`when_answered`).
+"""
 
 from __future__ import annotations
 

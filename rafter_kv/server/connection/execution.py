@@ -1,6 +1,14 @@
 """Makes transactions of EXEC and of single commands that use several groups.
 
 The data commands of a MULTI are its steps. The connection runs the others itself, after the commit.
+
+An `_Execution` owns the replies to one MULTI's commands, and its connection's hold. Invariants:
+
+- EXEC gets one reply: the array of all results, once the transaction has ended and every command
+  has one, or else the transaction's failure.
+- The connection's own commands run in their order, and only if the transaction was executed.
+- If later commands could overtake a transaction, the connection is held until it has ended, unless
+  `CommandOrder` keeps its place. That hold ends once, and never within the handler of EXEC.
 """
 
 from __future__ import annotations
