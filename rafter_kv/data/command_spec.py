@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import Enum, Flag, auto
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from rafter_kv.data.growth_rules import GrowthRule
 from rafter_kv.data.state.overlay_view import OverlayView
 from rafter_kv.results import Arguments, Result
 
@@ -140,17 +141,6 @@ class Access(Enum):
     MERGE = ("RW", "R")
 
 
-class Stores(Enum):
-    """What a command stores from its source keys, which bounds the size of its destination."""
-
-    UNION = auto()
-    INTERSECTION = auto()
-    LARGEST = auto()
-    """As much as the largest source."""
-    SELECTION = auto()
-    """Part of the first source."""
-
-
 class Trait(Flag):
     """Properties that other layers select commands by. Unlike flags, clients do not see them."""
 
@@ -225,11 +215,7 @@ class CommandSpec:
     reply_bytes_max: int | None = None  # of one group's result; None if that may hold all its data
 
     # What the leader checks and converts: see `machine.admission` and `machine.wall_times`.
-    stores: Stores | None = None
-    expands_to: Callable[[Arguments], int] | None = None  # the size that its key may reach
-    # Whether it may add its arguments, or return its value, many times: a path with wildcards.
-    multiplies: Callable[[Arguments], bool] | None = None
-    added_bytes: int = 0  # memory that it may add, however short its arguments are
+    growth: GrowthRule | None = None  # if it can add or return far more than its own size
     first_glob: int = 0  # the first argument that may be a glob pattern
     shift_times: ShiftTimes | None = None
     reply_unit_ms: int = 0  # the unit of the Unix times in its reply

@@ -14,7 +14,7 @@ from typing import Final
 from rafter_core.features import FEED_BYTES_LEVEL
 from rafter_kv.data.commands.feeds import TRIM
 from rafter_kv.data.commands.stream_ids import id_text
-from rafter_kv.data.machine.growth import UNLIMITED
+from rafter_kv.data.growth_rules import UNLIMITED
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.state.databases import Databases, with_database
 from rafter_kv.data.state.feed_set import Feed

@@ -5,7 +5,8 @@ from typing import Final
 
 from rafter_core.sessions.batch import Batch
 from rafter_kv.costs import Incremental
-from rafter_kv.data.machine.growth import UNLIMITED, Allowance
+from rafter_kv.data.growth_rules import UNLIMITED
+from rafter_kv.data.machine.growth import Allowance
 from rafter_kv.data.machine.growth_bound import SMALL_BYTES, SMALL_REPLY_BYTES, GrowthBound
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import keys_of

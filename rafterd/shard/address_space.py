@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from rafter_core.features import ADDRESS_SPACE_LEVEL
 from rafter_core.sessions.batch import Batch
-from rafter_kv.data.machine.growth import UNLIMITED
+from rafter_kv.data.growth_rules import UNLIMITED
 from rafter_kv.data.script_requests import has_scripts
 from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
 from rafter_transport.registry import Registry

@@ -25,7 +25,7 @@ from typing import Final
 
 from rafter_core.features import PACKED_LEVEL
 from rafter_core.sessions.batch import Batch
-from rafter_kv.data.machine.growth import UNLIMITED
+from rafter_kv.data.growth_rules import UNLIMITED
 from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
 from rafterd.counters import Counter
 from rafterd.kv_service.feed_trimming import all_reserved_bytes

@@ -169,3 +169,19 @@ def expiry_deadline(name: bytes, option: bytes, value: bytes, now_ms: int) -> in
     if amount <= 0 or deadline_ms > INTEGER_MAX:
         return invalid_expire(name)
     return deadline_ms
+
+
+def option_count(arguments: Arguments, option: bytes, distance: int) -> int | None:
+    """Return the number at a distance behind an option, without checking the other arguments.
+
+    It is 0 if that is no number, and None without the option.
+    """
+    for at in range(2, len(arguments) - distance):
+        if arguments[at].upper() == option:
+            return parse_integer(arguments[at + distance]) or 0
+    return None
+
+
+def random_repeats(arguments: Arguments) -> int:
+    """Return how often `key [count]` may choose the same member: only a negative count repeats."""
+    return max(1, -(parse_integer(arguments[2]) or 0)) if len(arguments) > 2 else 1

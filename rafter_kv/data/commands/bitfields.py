@@ -7,6 +7,7 @@ from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer, requir
 from rafter_kv.data.commands.bitmaps import parse_bit_offset
 from rafter_kv.data.commands.declare import GROW, READ_FAST, data_commands
 from rafter_kv.data.commands.long_replies import part_of
+from rafter_kv.data.growth_rules import Lengthens
 from rafter_kv.data.state.keyspace import KeySpace, Text
 from rafter_kv.data.state.string_limit import (
     BAD_BIT_OFFSET,
@@ -116,7 +117,7 @@ def _patch(value: Text, step: _Step, new: int) -> tuple[int, bytes]:
 
 @command(b"BITFIELD", -2, GROW, "3.2.0",
          "Reads, sets and increments integers of any width in a string.", _PER_STEP,
-         expands_to=written_length)  # fmt: skip
+         growth=Lengthens(written_length))  # fmt: skip
 def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET | INCRBY ...] ..."""
     steps = _parse(arguments, existing_limit(keyspace))

@@ -6,11 +6,12 @@ from zlib import adler32
 
 from rafter_core.features import BIT_OPERATORS_LEVEL
 from rafter_kv.costs import BYTES_PER_STEP, Incremental
-from rafter_kv.data.command_spec import Access, Stores, Trait
+from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import GROW, PER_BYTE, READ, READ_FAST, data_commands
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.long_replies import part_of
+from rafter_kv.data.growth_rules import Lengthens, Part, Stores
 from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace, Text
 from rafter_kv.data.state.string_limit import BAD_BIT_OFFSET, existing_limit, write_limit
@@ -52,8 +53,12 @@ def parse_bit_offset(text: bytes, bytes_max: int, width: int = 0) -> int:
     return offset
 
 
+def _length_with_bit(arguments: Arguments) -> int:
+    return (parse_integer(arguments[2]) or 0) // 8 + 1
+
+
 @command(b"SETBIT", 4, GROW, "2.2.0", "Sets or clears a bit and returns its previous value.",
-         expands_to=lambda arguments: (parse_integer(arguments[2]) or 0) // 8 + 1)  # fmt: skip
+         growth=Lengthens(_length_with_bit))  # fmt: skip
 def setbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETBIT key offset value. Copies no more than a block of a long string."""
     key = arguments[1]
@@ -161,7 +166,7 @@ def _bitop_level(arguments: Arguments) -> int:
 
 @command(b"BITOP", -4, GROW, "2.6.0", "Stores the result of a bitwise operation on strings.",
          PER_BYTE, positions=(2, -1, 1), access=Access.WRITE_FIRST,
-         stores=Stores.LARGEST, find_level=_bitop_level)  # fmt: skip
+         growth=Stores(Part.LARGEST), find_level=_bitop_level)  # fmt: skip
 @incremental
 def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """BITOP operation destination key [key ...]. Short strings are zero-padded."""

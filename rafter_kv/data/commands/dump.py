@@ -22,8 +22,9 @@ from rafter_kv.data.commands.plain_values import (
     with_moved_deadlines,
 )
 from rafter_kv.data.commands.stream_access import has_new_options
+from rafter_kv.data.growth_rules import Bound, Estimate, Expands
 from rafter_kv.data.rdb.errors import FooterError, RdbError
-from rafter_kv.data.rdb.inflation import inflated_bytes
+from rafter_kv.data.rdb.inflation import glance_at, inflated_bytes
 from rafter_kv.data.rdb.modules import UnreadEncodingError
 from rafter_kv.data.rdb.payload import (
     dump,
@@ -116,8 +117,19 @@ def _dumped(value: Value) -> Result:
     return run_inline(dump_in_slices(len(value), plain_parts(value), earliest_ms))
 
 
-def _inflated_bytes(arguments: Arguments) -> int:
-    return inflated_bytes(arguments[3])
+class _Inflates(Expands):
+    """The growth of RESTORE, whose payload may be compressed."""
+
+    def __init__(self) -> None:
+        super().__init__(True)
+
+    def estimate(self, estimate: Estimate, command: Arguments, keys: list[bytes], /) -> None:
+        estimate.grow(keys[0], inflated_bytes(command[3]))
+
+    def bound(self, bound: Bound, command: Arguments, keys: list[bytes], /) -> None:
+        inflation = glance_at(command[3])
+        bound.store(keys[0], inflation.memory_bytes_max)
+        bound.total_bytes += inflation.memory_bytes_max - inflation.size_bytes
 
 
 def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
@@ -129,12 +141,12 @@ def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
 
 @command(b"RESTORE", -4, GROW, "2.6.0", "Creates a key from a value serialized by DUMP.",
          _PER_MEMBER, categories=DANGEROUS_TO_KEYS, access=Access.WRITE, shift_times=_shift_times,
-         expands_to=_inflated_bytes,
+         growth=_Inflates(),
          find_level=lambda arguments: level_of(arguments[3]))  # fmt: skip
 @command(b"RESTORE-ASKING", -4, (*GROW, "asking"), "3.0.0",
          "Alias of RESTORE, sent by MIGRATE in Redis Cluster.", _PER_MEMBER,
          categories=DANGEROUS_TO_KEYS, group="server", access=Access.WRITE,
-         shift_times=_shift_times, expands_to=_inflated_bytes,
+         shift_times=_shift_times, growth=_Inflates(),
          find_level=lambda arguments: level_of(arguments[3]))  # fmt: skip
 @incremental
 def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:

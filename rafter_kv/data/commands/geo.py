@@ -22,12 +22,13 @@ from rafter_kv.data.algorithms.geohash import (
     score_of,
 )
 from rafter_kv.data.algorithms.trigonometry import QUICK, SAME_EVERYWHERE, Trigonometry
-from rafter_kv.data.command_spec import Access, Division, Stores, Trait
-from rafter_kv.data.commands.arguments import require_integer
+from rafter_kv.data.command_spec import Access, Division, Trait
+from rafter_kv.data.commands.arguments import option_count, require_integer
 from rafter_kv.data.commands.declare import GROW, LISTED, MOVABLE, READ, TWO, data_commands
 from rafter_kv.data.commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data.commands.sorted_set_keys import gather, read_sorted_set, store
 from rafter_kv.data.commands.sorted_sets import add_member, add_members
+from rafter_kv.data.growth_rules import Part, Stores
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.columns import Strings
 from rafter_kv.data.values.long_sort import first_indexes
@@ -454,17 +455,24 @@ def _radius_keys(arguments: Arguments) -> list[int]:
     return [1, destination] if destination else [1]
 
 
+def _stored_count(arguments: Arguments) -> int:
+    return option_count(arguments, b"COUNT", 1) or 0
+
+
+_STORES_FOUND: Final = Stores(Part.SELECTION, count=_stored_count)
+
+
 @command(b"GEORADIUS", -6, (*GROW, MOVABLE), "3.2.0",
          "Returns or stores the members near a point. Deprecated: use GEOSEARCH.", _PER_FOUND,
-         find_keys=_radius_keys, access=Access.READ_FIRST, stores=Stores.SELECTION,
+         find_keys=_radius_keys, access=Access.READ_FIRST, growth=_STORES_FOUND,
          traits=Trait.DROPPABLE_REPLY, differs=_DISTANCES)  # fmt: skip
 @command(b"GEORADIUSBYMEMBER", -5, (*GROW, MOVABLE), "3.2.0",
          "Returns or stores the members near a member. Deprecated: use GEOSEARCH.", _PER_FOUND,
-         find_keys=_radius_keys, access=Access.READ_FIRST, stores=Stores.SELECTION,
+         find_keys=_radius_keys, access=Access.READ_FIRST, growth=_STORES_FOUND,
          traits=Trait.DROPPABLE_REPLY, differs=_DISTANCES)  # fmt: skip
 @command(b"GEOSEARCHSTORE", -8, GROW, "6.2.0",
          "Stores the members in a circle or a box at another key.", _PER_FOUND, positions=TWO,
-         access=Access.WRITE_FIRST, stores=Stores.SELECTION, differs=_DISTANCES)  # fmt: skip
+         access=Access.WRITE_FIRST, growth=_STORES_FOUND, differs=_DISTANCES)  # fmt: skip
 def search_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOSEARCHSTORE destination source …, and GEORADIUS and GEORADIUSBYMEMBER [STORE key]."""
     source = arguments[2 if arguments[0] == b"GEOSEARCHSTORE" else 1]

@@ -11,6 +11,7 @@ from rafter_kv.data.commands.arguments import (
     INTEGER_MAX,
     INTEGER_MIN,
     parse_integer,
+    random_repeats,
     require_integer,
 )
 from rafter_kv.data.commands.declare import (
@@ -34,6 +35,7 @@ from rafter_kv.data.commands.long_commands import (
 )
 from rafter_kv.data.commands.long_replies import reply_of, reply_of_strings
 from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
+from rafter_kv.data.growth_rules import Repeats
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.data.state.unpacked_keys import TINY_BYTES
@@ -114,7 +116,8 @@ def hget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"HMGET", -3, READ_FAST, "2.0.0", "Returns the values of hash fields.", _PER_FIELD,
-         division=LISTED, traits=Trait.PLAIN_READ)  # fmt: skip
+         division=LISTED, traits=Trait.PLAIN_READ,
+         growth=Repeats(lambda arguments: len(arguments) - 2))  # fmt: skip
 def hmget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HMGET key field [field ...]."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -239,7 +242,8 @@ def hincrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
 
 @command(b"HRANDFIELD", -2, READ, "6.2.0", "Returns random fields of a hash.",
          "O(N) where N is the number of fields returned.", tips=VARIES,
-         differs="A negative count returns at most 1,048,576 fields.")  # fmt: skip
+         differs="A negative count returns at most 1,048,576 fields.",
+         growth=Repeats(random_repeats))  # fmt: skip
 def hrandfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HRANDFIELD key [count [WITHVALUES]]. A negative count may return a field several times."""
     rng = keyspace.rng_for_read()

@@ -7,6 +7,7 @@ from rafter_kv.costs import BYTES_PER_STEP, CHANGES_PER_PAGE, COMPARED_PER_STEP,
 from rafter_kv.data.command_spec import Access, Division, Joining, Trait
 from rafter_kv.data.commands.declare import EACH, GROW, GROW_FAST, READ, data_commands
 from rafter_kv.data.commands.long_commands import incremental
+from rafter_kv.data.growth_rules import Fills
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.registers import (
     EMPTY,
@@ -100,7 +101,7 @@ def pfcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
 
 
 @command(b"PFMERGE", -2, GROW, "2.8.9", "Merges HyperLogLogs into one.", _PER_KEY, positions=EACH,
-         access=Access.MERGE, added_bytes=13 << 10)  # fmt: skip
+         access=Access.MERGE, growth=Fills(13 << 10))  # fmt: skip
 @incremental
 def pfmerge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """PFMERGE destination [source ...]. The destination is one of the sources."""

@@ -21,6 +21,7 @@ from rafter_kv.data.commands.json_access import (
     take_matches,
 )
 from rafter_kv.data.commands.long_commands import incremental
+from rafter_kv.data.growth_rules import Multiplies
 from rafter_kv.data.json.edits import removal
 from rafter_kv.data.json.equality import are_equal
 from rafter_kv.data.json.nodes import (
@@ -44,7 +45,7 @@ from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
 from rafter_kv.results import NOT_AN_INTEGER, Arguments, CommandError, Result
 
-command: Final = json_commands(multiplies=has_wildcards)
+command: Final = json_commands(growth=Multiplies(has_wildcards))
 
 
 def _integer(arguments: Arguments, at: int, default: int = 0) -> int:
@@ -184,7 +185,7 @@ class _Insertion:
 
 @command(b"JSON.ARRPOP", -2, WRITE, "8.0.0",
          "Removes and returns an element of the JSON arrays at a path.", PER_DOCUMENT,
-         traits=Trait.REMOVES, multiplies=None)  # fmt: skip
+         traits=Trait.REMOVES, growth=None)  # fmt: skip
 @incremental
 def json_arrpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.ARRPOP key [path [index]]. An index out of range means the nearest end."""
@@ -206,7 +207,7 @@ def _pop(index: int, array: Node, matches: Matches) -> Incremental[Result]:
 
 @command(b"JSON.ARRTRIM", 5, WRITE, "8.0.0",
          "Trims the JSON arrays at a path to a range of indexes.", PER_DOCUMENT,
-         traits=Trait.REMOVES, multiplies=None)  # fmt: skip
+         traits=Trait.REMOVES, growth=None)  # fmt: skip
 @incremental
 def json_arrtrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.ARRTRIM key path start stop. `stop` is inclusive."""

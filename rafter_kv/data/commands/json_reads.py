@@ -20,6 +20,7 @@ from rafter_kv.data.commands.json_access import (
     read_text,
 )
 from rafter_kv.data.commands.long_commands import incremental, run_inline
+from rafter_kv.data.growth_rules import Multiplies
 from rafter_kv.data.json.budget import REPLY_TOO_LONG, reply_bytes_max
 from rafter_kv.data.json.nodes import (
     ARRAY,
@@ -55,7 +56,7 @@ _PATHS_BYTES_MAX: Final = 128 << 10
 """Parsed paths take up to 200 times the memory of their text."""
 _TOO_MANY_PATHS: Final = "-ERR more than 4096 paths, or 128 KiB of them; ask for fewer at a time"
 
-command: Final = json_commands(traits=Trait.PLAIN_READ, multiplies=has_wildcards)
+command: Final = json_commands(traits=Trait.PLAIN_READ, growth=Multiplies(has_wildcards))
 
 
 def _has_options(arguments: Arguments) -> bool:
@@ -67,7 +68,8 @@ def _ends_with_wildcards(arguments: Arguments) -> bool:
 
 
 @command(b"JSON.GET", -2, READ, "8.0.0", "Returns the JSON values at one or more paths.",
-         PER_DOCUMENT, multiplies=_has_options, differs="`FORMAT` is not supported.")  # fmt: skip
+         PER_DOCUMENT, growth=Multiplies(_has_options),
+         differs="`FORMAT` is not supported.")  # fmt: skip
 def json_get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """JSON.GET key [INDENT text] [NEWLINE text] [SPACE text] [path ...]."""
     document = document_of(keyspace.read(arguments[1], now_ms))
@@ -140,7 +142,7 @@ def _write(nodes: list[Node], is_legacy: bool, output: Output) -> Incremental[No
 
 @command(b"JSON.MGET", -3, READ, "8.0.0", "Returns the JSON values at a path in several keys.",
          "O(N) where N is the size of the documents.", positions=(1, -2, 1),
-         routing=Routing.SPLIT_ARRAY, multiplies=_ends_with_wildcards)  # fmt: skip
+         routing=Routing.SPLIT_ARRAY, growth=Multiplies(_ends_with_wildcards))  # fmt: skip
 @incremental
 def json_mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.MGET key [key ...] path. Keys of other types are returned as nil."""

@@ -20,6 +20,7 @@ from rafter_kv.data.commands.json_access import (
 )
 from rafter_kv.data.commands.json_reads import number_result
 from rafter_kv.data.commands.long_commands import incremental
+from rafter_kv.data.growth_rules import Multiplies
 from rafter_kv.data.json.nodes import (
     BOOLEAN,
     DOUBLE,
@@ -41,7 +42,7 @@ from rafter_kv.results import EITHER, Arguments, CommandError, Result, array_of,
 _OVERFLOW: Final = "-ERR result is not a number: it overflows a 64-bit integer or a double"
 _EXACT: Final = "An integer result outside of 64 bits is an error."
 
-command: Final = json_commands(multiplies=has_wildcards)
+command: Final = json_commands(growth=Multiplies(has_wildcards))
 
 
 @command(b"JSON.NUMINCRBY", 4, GROW, "8.0.0", "Adds to the JSON numbers at a path.", PER_DOCUMENT,
@@ -93,7 +94,7 @@ def _calculated(one: Number, other: Number, is_sum: bool) -> Number:
 
 
 @command(b"JSON.TOGGLE", -2, GROW, "8.0.0", "Inverts the JSON booleans at a path.", PER_DOCUMENT,
-         multiplies=None)  # fmt: skip
+         growth=None)  # fmt: skip
 @incremental
 def json_toggle(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.TOGGLE key [path]."""

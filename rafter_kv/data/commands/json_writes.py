@@ -20,6 +20,7 @@ from rafter_kv.data.commands.json_access import (
     take_text,
 )
 from rafter_kv.data.commands.long_commands import incremental, run_inline
+from rafter_kv.data.growth_rules import Multiplies
 from rafter_kv.data.json.edits import addition, edited, outermost, removals
 from rafter_kv.data.json.merging import merge
 from rafter_kv.data.json.nodes import Node, root_of
@@ -50,7 +51,7 @@ _EDITED_DOCUMENTS_MAX: Final = 4
 _AT_ONCE_BYTES_MAX: Final = 4 << 10
 _PATCH_BYTES_PER_STEP: Final = 8
 
-command: Final = json_commands(multiplies=has_wildcards)
+command: Final = json_commands(growth=Multiplies(has_wildcards))
 
 
 @command(b"JSON.SET", -4, GROW, "8.0.0", "Sets the JSON values at a path.", PER_DOCUMENT,
@@ -133,7 +134,7 @@ def _any_has_wildcards(arguments: Arguments) -> bool:
 
 @command(b"JSON.MSET", -4, GROW, "8.0.0", "Sets JSON values in one or more keys atomically.",
          "O(N) where N is the size of the documents.", positions=(1, -1, 3), access=Access.WRITE,
-         multiplies=_any_has_wildcards,
+         growth=Multiplies(_any_has_wildcards),
          differs="Each path sees the values set before it. If one cannot be set, the command "
                  "fails and sets nothing.")  # fmt: skip
 @incremental
@@ -195,9 +196,9 @@ def _merged(matches: Matches, patch: bytes, bytes_max: int) -> Incremental[bytes
 
 
 @command(b"JSON.DEL", -2, WRITE, "8.0.0", "Deletes the JSON values at a path.", PER_DOCUMENT,
-         access=Access.WRITE, traits=Trait.REMOVES, multiplies=None)  # fmt: skip
+         access=Access.WRITE, traits=Trait.REMOVES, growth=None)  # fmt: skip
 @command(b"JSON.FORGET", -2, WRITE, "8.0.0", "Deletes the JSON values at a path, like JSON.DEL.",
-         PER_DOCUMENT, access=Access.WRITE, traits=Trait.REMOVES, multiplies=None)  # fmt: skip
+         PER_DOCUMENT, access=Access.WRITE, traits=Trait.REMOVES, growth=None)  # fmt: skip
 @incremental
 def json_del(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.DEL key [path]. Deleting the root deletes the key."""
@@ -215,7 +216,7 @@ def json_del(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
 
 @command(b"JSON.CLEAR", -2, WRITE, "8.0.0",
          "Empties the arrays and objects at a path, and sets numbers to 0.", PER_DOCUMENT,
-         access=Access.WRITE, traits=Trait.REMOVES, multiplies=None)  # fmt: skip
+         access=Access.WRITE, traits=Trait.REMOVES, growth=None)  # fmt: skip
 @incremental
 def json_clear(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.CLEAR key [path]. Returns how many values have changed."""

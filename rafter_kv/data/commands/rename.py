@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from rafter_kv.data.command_spec import Access, Routing, Stores, Trait
+from rafter_kv.data.command_spec import Access, Routing, Trait
 from rafter_kv.data.commands import overlaid_keys
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.combining import all_ok
@@ -16,6 +16,7 @@ from rafter_kv.data.commands.declare import (
     WRITE_FAST,
     data_commands,
 )
+from rafter_kv.data.growth_rules import Part, Stores
 from rafter_kv.data.state.databases import DATABASES
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Collection, Value
@@ -71,8 +72,13 @@ def move(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return 1
 
 
+def _may_name_database(arguments: Arguments) -> bool:
+    return len(arguments) > 4
+
+
 @command(b"COPY", -3, GROW, "6.2.0", "Copies the value of a key to a new key.", PER_BYTE,
-         positions=TWO, access=Access.READ_FIRST, stores=Stores.LARGEST)  # fmt: skip
+         positions=TWO, access=Access.READ_FIRST,
+         growth=Stores(Part.LARGEST, is_elsewhere=_may_name_database))  # fmt: skip
 def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """COPY source destination [DB db] [REPLACE]."""
     source, destination = arguments[1], arguments[2]

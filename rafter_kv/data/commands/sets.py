@@ -6,8 +6,13 @@ from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import CHANGE_COST, PICK_COST, Incremental, pages_of
-from rafter_kv.data.command_spec import Access, Stores, Trait
-from rafter_kv.data.commands.arguments import INTEGER_MAX, integer_at_least, require_integer
+from rafter_kv.data.command_spec import Access, Trait
+from rafter_kv.data.commands.arguments import (
+    INTEGER_MAX,
+    integer_at_least,
+    random_repeats,
+    require_integer,
+)
 from rafter_kv.data.commands.declare import (
     COUNTED,
     EACH,
@@ -36,6 +41,7 @@ from rafter_kv.data.commands.long_commands import (
 )
 from rafter_kv.data.commands.long_replies import reply_of
 from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
+from rafter_kv.data.growth_rules import Part, Repeats, Stores
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.set_value import SetValue
@@ -177,7 +183,8 @@ def _pop(
 
 
 @command(b"SRANDMEMBER", -2, READ, "1.0.0", "Returns random members of a set.", _PER_CHOSEN,
-         tips=VARIES, differs="A negative count returns at most 1,048,576 members.")  # fmt: skip
+         tips=VARIES, differs="A negative count returns at most 1,048,576 members.",
+         growth=Repeats(random_repeats))  # fmt: skip
 def srandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SRANDMEMBER key [count]. A negative count may return a member several times."""
     rng = keyspace.rng_for_read()
@@ -289,11 +296,11 @@ def sintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"SINTERSTORE", -3, GROW, "1.0.0", "Stores the intersection of sets.", _PER_SMALLEST,
-         positions=EACH, access=Access.WRITE_FIRST, stores=Stores.INTERSECTION)  # fmt: skip
+         positions=EACH, access=Access.WRITE_FIRST, growth=Stores(Part.INTERSECTION))  # fmt: skip
 @command(b"SUNIONSTORE", -3, GROW, "1.0.0", "Stores the union of sets.", _PER_SIZES, positions=EACH,
-         access=Access.WRITE_FIRST, stores=Stores.UNION)  # fmt: skip
+         access=Access.WRITE_FIRST, growth=Stores(Part.UNION))  # fmt: skip
 @command(b"SDIFFSTORE", -3, GROW, "1.0.0", "Stores the difference of sets.", _PER_SIZES,
-         positions=EACH, access=Access.WRITE_FIRST, stores=Stores.SELECTION)  # fmt: skip
+         positions=EACH, access=Access.WRITE_FIRST, growth=Stores(Part.SELECTION))  # fmt: skip
 @incremental
 def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """SINTERSTORE, SUNIONSTORE and SDIFFSTORE destination key [key ...]."""

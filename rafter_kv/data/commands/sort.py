@@ -12,11 +12,12 @@ from rafter_core.sessions.session import ITEM_BYTES, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.costs import BYTES_PER_STEP, COMPARED_PER_STEP, Incremental, pages_of
 from rafter_kv.data.algorithms.doubles import DIGITS_MAX, parse_double
-from rafter_kv.data.command_spec import Access, Stores, Trait
-from rafter_kv.data.commands.arguments import parse_integer, require_integer
+from rafter_kv.data.command_spec import Access, Trait
+from rafter_kv.data.commands.arguments import option_count, parse_integer, require_integer
 from rafter_kv.data.commands.declare import GROW, MOVABLE, READ, data_commands
 from rafter_kv.data.commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data.commands.sorted_set_encoding import convert
+from rafter_kv.data.growth_rules import Part, Stores
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.expansion import EXPANDED_BYTES_MAX, check_expansion
@@ -167,6 +168,10 @@ def _find_level(arguments: Arguments) -> int:
     return SORT_LIMIT_LEVEL if _positions(arguments, MAX_BYTES) else 1
 
 
+def _stored_count(arguments: Arguments) -> int:
+    return option_count(arguments, b"LIMIT", 2) or 0
+
+
 def stores_lookups(arguments: Arguments) -> bool:
     """Return whether a command is a SORT with GET and STORE, whose result can be of any size."""
     return arguments[0] == b"SORT" and all(
@@ -177,7 +182,8 @@ def stores_lookups(arguments: Arguments) -> bool:
 @command(b"SORT", -2, (*GROW, MOVABLE), "1.0.0",
          "Sorts a list, set or sorted set, and returns or stores the result.", _PER_ELEMENT,
          find_keys=_find_keys, find_patterns=_find_patterns, categories=_CATEGORIES,
-         access=Access.READ_FIRST, stores=Stores.SELECTION, find_level=_find_level,
+         access=Access.READ_FIRST, find_level=_find_level,
+         growth=Stores(Part.SELECTION, count=_stored_count, is_unbounded=stores_lookups),
          traits=Trait.DROPPABLE_REPLY)  # fmt: skip
 @command(b"SORT_RO", -2, (*READ, MOVABLE), "7.0.0",
          "Returns the sorted elements of a list, set or sorted set.", _PER_ELEMENT,

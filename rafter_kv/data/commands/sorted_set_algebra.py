@@ -7,7 +7,7 @@ from typing import Final
 
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.algorithms.doubles import parse_double
-from rafter_kv.data.command_spec import Access, Stores, Trait
+from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import integer_at_least, require_integer
 from rafter_kv.data.commands.declare import (
     GROW,
@@ -20,6 +20,7 @@ from rafter_kv.data.commands.declare import (
 )
 from rafter_kv.data.commands.long_commands import count_pages, incremental, run_inline
 from rafter_kv.data.commands.sorted_set_keys import gather, range_reply, store
+from rafter_kv.data.growth_rules import Part, Stores
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.set_value import SetValue
@@ -208,13 +209,13 @@ def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
 
 @command(b"ZDIFFSTORE", -4, _MOVABLE_GROW, "6.2.0", "Stores the difference of sorted sets.", _SUM,
          find_keys=counted_keys_and_destination(2), access=Access.WRITE_FIRST,
-         stores=Stores.SELECTION)  # fmt: skip
+         growth=Stores(Part.SELECTION))  # fmt: skip
 @command(b"ZINTERSTORE", -4, _MOVABLE_GROW, "2.0.0", "Stores the intersection of sorted sets.",
          _SMALLEST, find_keys=counted_keys_and_destination(2), access=Access.WRITE_FIRST,
-         stores=Stores.INTERSECTION)  # fmt: skip
+         growth=Stores(Part.INTERSECTION))  # fmt: skip
 @command(b"ZUNIONSTORE", -4, _MOVABLE_GROW, "2.0.0", "Stores the union of sorted sets.", _SUM,
          find_keys=counted_keys_and_destination(2), access=Access.WRITE_FIRST,
-         stores=Stores.UNION)  # fmt: skip
+         growth=Stores(Part.UNION))  # fmt: skip
 def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZUNIONSTORE destination numkeys key [key ...] …, ZINTERSTORE and ZDIFFSTORE."""
     request, event = _Request(keyspace, arguments, now_ms), arguments[0].lower()

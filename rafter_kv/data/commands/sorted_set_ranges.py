@@ -8,8 +8,13 @@ from typing import Final, TypeAlias
 
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.algorithms.doubles import parse_bound
-from rafter_kv.data.command_spec import Access, Stores, Trait
-from rafter_kv.data.commands.arguments import index_span, require_integer
+from rafter_kv.data.command_spec import Access, Trait
+from rafter_kv.data.commands.arguments import (
+    index_span,
+    option_count,
+    parse_integer,
+    require_integer,
+)
 from rafter_kv.data.commands.declare import GROW, READ, READ_FAST, TWO, WRITE, data_commands
 from rafter_kv.data.commands.long_commands import incremental, run_inline
 from rafter_kv.data.commands.sorted_set_keys import (
@@ -20,6 +25,7 @@ from rafter_kv.data.commands.sorted_set_keys import (
     store,
     take_sorted_set,
 )
+from rafter_kv.data.growth_rules import Part, Stores
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.entry_order import Order
 from rafter_kv.data.values.sorted_set import SortedSet
@@ -230,9 +236,19 @@ def zrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return range_reply(members, first, end, options.is_reverse, options.has_scores)
 
 
+def _stored_count(arguments: Arguments) -> int:
+    limit = option_count(arguments, b"LIMIT", 2)
+    if limit is not None or b"BYSCORE" in [word.upper() for word in arguments[2:]]:
+        return limit or 0
+    first, last = parse_integer(arguments[3]), parse_integer(arguments[4])
+    if first is None or last is None or (first < 0) != (last < 0):
+        return 0
+    return last - first + 1
+
+
 @command(b"ZRANGESTORE", -5, GROW, "6.2.0", "Stores the members in a range at another key.",
          _LOG_AND_RANGE, positions=TWO, access=Access.WRITE_FIRST,
-         stores=Stores.SELECTION)  # fmt: skip
+         growth=Stores(Part.SELECTION, count=_stored_count))  # fmt: skip
 def zrangestore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]."""
     options = _Options(arguments[0], arguments[5:])

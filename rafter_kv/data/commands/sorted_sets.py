@@ -10,6 +10,7 @@ from rafter_kv.data.commands.arguments import (
     INTEGER_MAX,
     integer_at_least,
     parse_multiple_pop,
+    random_repeats,
     require_integer,
 )
 from rafter_kv.data.commands.declare import (
@@ -35,6 +36,7 @@ from rafter_kv.data.commands.long_commands import (
 )
 from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
 from rafter_kv.data.commands.sorted_set_keys import range_reply, read_sorted_set, take_sorted_set
+from rafter_kv.data.growth_rules import Repeats
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.sorted_set import Entry, SortedSet
 from rafter_kv.data.values.table import WHOLE_MAX, Table
@@ -344,7 +346,8 @@ def pop_first(keyspace: KeySpace, words: Arguments, now_ms: int) -> Incremental[
 
 @command(b"ZRANDMEMBER", -2, READ, "6.2.0", "Returns random members of a sorted set.",
          "O(N) where N is the number of members returned.", tips=VARIES,
-         differs="A negative count returns at most 1,048,576 members.")  # fmt: skip
+         differs="A negative count returns at most 1,048,576 members.",
+         growth=Repeats(random_repeats))  # fmt: skip
 def zrandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANDMEMBER key [count [WITHSCORES]]. A negative count may return a member several times."""
     rng = keyspace.rng_for_read()

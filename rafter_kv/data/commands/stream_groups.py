@@ -26,6 +26,7 @@ from rafter_kv.data.commands.stream_ids import (
     parse_interval,
     parse_start,
 )
+from rafter_kv.data.growth_rules import GrowthRule
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.consumer_group import UNKNOWN, Consumer, ConsumerGroup, Pending
 from rafter_kv.data.values.id_table import ID_MAX, IdTable
@@ -104,7 +105,7 @@ def _possible(keyspace: KeySpace, stream: Stream, read_count: int) -> int:
 
 
 @command(b"XGROUP|CREATE", -5, GROW, "5.0.0", "Creates a consumer group.", positions=_SUBCOMMAND,
-         access=Access.WRITE, added_bytes=3 << 10)  # fmt: skip
+         access=Access.WRITE, growth=GrowthRule(3 << 10))  # fmt: skip
 def xgroup_create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD count]."""
     key, name, text = arguments[2:5]
@@ -156,7 +157,7 @@ def xgroup_destroy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Res
 
 
 @command(b"XGROUP|CREATECONSUMER", 5, GROW, "6.2.0", "Creates a consumer in a consumer group.",
-         positions=_SUBCOMMAND, access=Access.WRITE, added_bytes=1 << 10)  # fmt: skip
+         positions=_SUBCOMMAND, access=Access.WRITE, growth=GrowthRule(1 << 10))  # fmt: skip
 def xgroup_createconsumer(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XGROUP CREATECONSUMER key group consumer."""
     stream, group = _group_of(keyspace, arguments, now_ms)

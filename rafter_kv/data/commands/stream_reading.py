@@ -27,8 +27,9 @@ from rafter_kv.data.commands.stream_access import (
     take_stream,
 )
 from rafter_kv.data.commands.stream_ids import id_text, parse_id
+from rafter_kv.data.growth_rules import Bound, Expands, converted_bytes_max
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.data.values.consumer_group import ConsumerGroup, Pending
+from rafter_kv.data.values.consumer_group import PENDING_BYTES, QUEUED_BYTES, ConsumerGroup, Pending
 from rafter_kv.data.values.id_table import ID_MAX
 from rafter_kv.data.values.stream import Stream
 from rafter_kv.results import (
@@ -210,9 +211,24 @@ def _group_read_level(arguments: Arguments) -> int:
     return 1
 
 
+class _Delivers(Expands):
+    """The growth of XREADGROUP: each entry that it delivers becomes pending."""
+
+    def __init__(self) -> None:
+        super().__init__(False)
+
+    def bound(self, bound: Bound, command: Arguments, keys: list[bytes], /) -> None:
+        request = ReadRequest(command)
+        counted_bytes = request.count * (PENDING_BYTES + QUEUED_BYTES)
+        for key in [] if request.is_noack else keys:
+            size_bytes = counted_bytes or converted_bytes_max(bound.source_bytes(key))
+            bound.extend(key, size_bytes)
+            bound.total_bytes += size_bytes
+
+
 @command(b"XREADGROUP", -7, ("write", "blocking", "movablekeys"), "5.0.0",
          "Delivers stream entries to a consumer in a group.", _PER_ENTRY, positions=NONE,
-         find_keys=find_keys, blocking=_READING_AS_GROUP, access=Access.READ,
+         find_keys=find_keys, blocking=_READING_AS_GROUP, access=Access.READ, growth=_Delivers(),
          traits=Trait.STREAM_READ | Trait.DROPPABLE_REPLY, find_level=_group_read_level,
          differs="A newly arrived consumer may receive an entry before a blocked one. `CLAIM` "
                  "orders entries that were delivered in the same millisecond by ID.")  # fmt: skip

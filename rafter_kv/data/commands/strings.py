@@ -29,6 +29,7 @@ from rafter_kv.data.commands.declare import (
 )
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.long_replies import reply_of_strings, text_between, whole_text
+from rafter_kv.data.growth_rules import Lengthens
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
 from rafter_kv.data.values.long_string import LongString
@@ -272,7 +273,7 @@ def _patched_length(arguments: Arguments) -> int:
 
 
 @command(b"SETRANGE", 4, GROW, "2.2.0", "Overwrites part of a string, starting at an offset.",
-         PER_BYTE, access=Access.WRITE, expands_to=_patched_length)  # fmt: skip
+         PER_BYTE, access=Access.WRITE, growth=Lengthens(_patched_length))  # fmt: skip
 def setrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETRANGE key offset value. A gap is filled with zero bytes."""
     key, patch = arguments[1], arguments[3]

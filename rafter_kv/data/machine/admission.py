@@ -18,7 +18,7 @@ from rafter_kv.data.commands.newer_payloads import permitted
 from rafter_kv.data.commands.sort import MAX_BYTES, stores_lookups
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.machine.batch_rules import REFUSED, TRANSACTION_WITHOUT_MEMORY, refuse_all
-from rafter_kv.data.machine.growth import COPYING, EXPANDING, Allowance, Growth
+from rafter_kv.data.machine.growth import COPYING, ESTIMATED, Allowance, Growth
 from rafter_kv.data.machine.growth_bound import MAY_EXPAND, MAY_MULTIPLY, MAY_REPLY_MUCH, may_expand
 from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, OTHER, TOGETHER, TRANSACTION, step_of
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, Databases, count_names, split_database
@@ -36,7 +36,6 @@ _STREAM_READS: Final = names_with(Trait.STREAM_READ)
 _FIRST_PATTERN: Final = {
     name: spec.first_glob for name, spec in DATA_COMMANDS.items() if spec.first_glob
 }
-_GROWING: Final = COPYING | EXPANDING
 _CHECKED: Final = (
     MAY_EXPAND | _STREAM_READS | frozenset(_FIRST_PATTERN) | names_with(Trait.DROPPABLE_REPLY)
 )
@@ -87,7 +86,7 @@ def admitted(
     `pending` will be applied before it, and may create the values that it copies.
     """
     counts = yield from count_names(batch.writes())
-    growth, grows = Growth(databases, now_ms), not _GROWING.isdisjoint(counts)
+    growth, grows = Growth(databases, now_ms), not ESTIMATED.isdisjoint(counts)
     if sum([count for name, count in counts.items() if name in COPYING]) > 1:
         for earlier in pending:
             for at, marked in enumerate(earlier.writes()):

@@ -43,7 +43,7 @@ from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.chains import SKIPPED, chain_length, must_block
 from rafter_kv.data.machine.effects import EFFECTS, MESSAGES, replay
 from rafter_kv.data.machine.feed_writer import FeedWriter
-from rafter_kv.data.machine.growth import COPYING, Allowance, take_destination
+from rafter_kv.data.machine.growth import COPYING, Allowance, destination_first
 from rafter_kv.data.machine.key_watch import KeyWatch
 from rafter_kv.data.machine.machine_state import MachineState
 from rafter_kv.data.machine.steps import (
@@ -596,10 +596,10 @@ class StoreBudget:
         name = word_at(command, 0)
         if name in COPYING:
             spec = DATA_COMMANDS[name]
-            sources = spec.keys(command)
+            sources = destination_first(spec, command)
             if len(sources) < 2:
                 return operation(keyspace, command, now_ms)
-            changed = [take_destination(name, sources)]
+            changed = [sources.pop(0)]
             if self._used_bytes > STORED_BYTES_MAX and (
                 spec.find_patterns is not None or _size([keyspace], sources, now_ms) > _SMALL_BYTES
             ):

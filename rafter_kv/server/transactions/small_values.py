@@ -13,6 +13,7 @@ from typing import Any, Final
 from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.effects import begin_command
+from rafter_kv.data.machine.growth_bound import MAY_EXPAND, MAY_MULTIPLY
 from rafter_kv.data.machine.steps import keys_of
 from rafter_kv.data.script_requests import PEEK, PEEKED_BYTES_MAX
 from rafter_kv.data.state.keyspace import KeySpace
@@ -33,8 +34,7 @@ _PREDICTABLE: Final = frozenset(
     if spec.routing in (Routing.KEY, Routing.SPLIT_SUM)
     and spec.first_key == 1
     and spec.group not in ("server", "scripting")
-    and spec.expands_to is None
-    and not (spec.is_write and spec.multiplies)
+    and name not in MAY_EXPAND | MAY_MULTIPLY
     and name not in (b"SPOP", b"MOVE")
 )
 """Commands whose effect and result follow from the value of their key and the time."""

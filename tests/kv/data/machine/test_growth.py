@@ -1,8 +1,18 @@
-"""The estimate of what a batch adds stops large growth, and lets ordinary use pass."""
+"""The estimate of a batch stops large growth and lets ordinary use pass; the bound covers both."""
+
+import random
+from functools import partial
 
 import pytest
 
+from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.growth_rules import MEMBER_BYTES_MAX
+from rafter_kv.data.machine.growth import Growth
+from rafter_kv.data.machine.growth_bound import GrowthBound
+from tests.kv.command_templates import RELOCATING, TEMPLATES, expand, filling
 from tests.kv.data.machine.budgets import BITMAPS, LAST_BIT, refusals, repeated
+from tests.kv.random_commands import name_of
+from tests.kv.server.script_effects.kit import NOW_MS, State, within
 
 
 @pytest.mark.parametrize(
@@ -39,3 +49,26 @@ def test_growth_beyond_the_limit_is_refused(lines: str) -> None:
 )
 def test_commands_that_add_little_are_admitted(lines: str) -> None:
     assert not refusals(BITMAPS[0], *repeated(lines))
+
+
+@pytest.mark.parametrize("kind", [kind for kind in TEMPLATES if kind not in ("script", "search")])
+def test_no_write_adds_much_more_than_its_declaration_says(kind: str) -> None:
+    draw, size, state = random.Random(1), 2000, State()
+    databases = state.machine.databases
+
+    def command_of(template: str) -> list[bytes]:
+        command = expand(template, draw, [b"k", b"j"], size, NOW_MS)
+        return [name_of(tuple(command)), *command[1:]]
+
+    for template in filling(kind, size):
+        state.run(command_of(template))
+    for template in f"{TEMPLATES[kind]}; {RELOCATING}".split(";"):
+        command = command_of(template)
+        estimate, bound = Growth(databases, NOW_MS), GrowthBound(databases)
+        estimate.add(0, command)
+        bound.add(command)
+        overlay = state.overlay()
+        within(overlay, partial(overlay.execute, 0, DATA_COMMANDS[command[0]], command))
+        own_bytes = 4096 + MEMBER_BYTES_MAX * len(command) + sum(map(len, command))
+        assert overlay.grown_bytes <= own_bytes + estimate.total_bytes + bound.total_bytes, template
+        overlay.close()
