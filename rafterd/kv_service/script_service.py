@@ -1,7 +1,27 @@
 """Scripts at the leader of a group: each runs once, before the entry with its effects is proposed.
 
-An evaluation begins when no entry is in flight, so the applied state is the state that its entry
-will meet. The batches that have queued up meanwhile share one overlay.
+The service owns the group's one *evaluation*, the evaluator that read-only scripts share, the
+EXECUTE requests in progress, and the `Workspaces` of cross-group transactions. All of it lives in
+the leader's memory, and `leadership_lost` discards it. It never changes the state machine: writes
+go to overlays, and take effect only when their entry is applied.
+
+An evaluation takes the writes at the head of the queue, up to the last one with a script, and runs
+them in one overlay and one fiber. A batch that cannot run at a fixed time gets a *dry run* instead,
+which only refuses what does not fit into memory. The states are idle and evaluating:
+
+- `is_evaluating` holds exactly while there is a `_fiber`. Only `_begin` and `_end` change the two,
+  and each raises in the wrong state. Every evaluation reaches `_end`, also if it is cancelled.
+- `KvService` begins one only when no entry is in flight, and proposes nothing until it has ended.
+  So the applied state is the state that the entry will meet.
+- The overlay sees exactly the writes that the entry will execute. Those of a duplicate, or of a
+  batch behind a gap in its session, are replaced by refusals.
+- An evaluated request has the evaluation's time as its `timestamp_ms`, and is proposed next, in
+  order. The requests that an evaluation does not reach have none, and wait for the next.
+- What the overlay has added stays reserved in `MemoryClaims` until the entry is applied.
+
+A read-only script runs at its place between the entries, in a fiber of its own. An EXECUTE is
+answered once, however often its router sends it. The timer runs while anything is in progress or
+locked, so that routers get keepalives and leases expire even in a group that sleeps.
 """
 
 from __future__ import annotations
@@ -111,10 +131,10 @@ class ScriptService(ScriptHooks):
                 if requests and (len(requests) == BATCHES_MAX or not _may_follow(request)):
                     break
                 requests.append(request)
-        while not requests[-1].has_scripts:
+        while requests and not requests[-1].has_scripts:
             requests.pop()
-        self.is_evaluating = True
-        fiber = self._fiber = Fiber(self._slices)
+        assert requests, "an evaluation began without a script"
+        fiber = self._begin()
         batch = requests[0].batch
         has_no_effects = bool(step_of(batch.commands)[0]) or self.feature_level() < EFFECTS_LEVEL
         if has_no_effects and not has_scripts(batch.writes()):
@@ -125,6 +145,17 @@ class ScriptService(ScriptHooks):
             fiber.start(partial(self._evaluate, requests, now_ms, fiber))
         if not fiber.is_done:
             self._keep_ticking()
+
+    def _begin(self) -> Fiber:
+        assert self._fiber is None, "an evaluation began during another"
+        fiber = self._fiber = Fiber(self._slices)
+        self.is_evaluating = True
+        return fiber
+
+    def _end(self, fiber: Fiber, overlay: Overlay) -> None:
+        assert self._fiber is fiber, "an evaluation ended that was not in progress"
+        overlay.close()
+        self.is_evaluating, self._fiber, self._evaluating = False, None, None
 
     def _dry_run(self, request: Request, now_ms: int, fiber: Fiber) -> None:
         """Refuse what does not fit of a batch that cannot be evaluated at a fixed time."""
@@ -144,8 +175,7 @@ class ScriptService(ScriptHooks):
                 request.replace(request.batch.with_commands(commands))  # a retry may have joined
             request.start_by_ms = 0  # it has started
         finally:
-            evaluator.overlay.close()
-            self.is_evaluating, self._fiber, self._evaluating = False, None, None
+            self._end(fiber, evaluator.overlay)
         self._scheduler.mark(self._replica)
 
     def _evaluate(self, requests: list[Request], now_ms: int, fiber: Fiber) -> None:
@@ -177,8 +207,7 @@ class ScriptService(ScriptHooks):
                     request.replace(_without_writes(batch))
             self._service.claims.reserve(requests[0], overlay.grown_bytes + evaluator.reply_bytes)
         finally:
-            overlay.close()
-            self.is_evaluating, self._fiber, self._evaluating = False, None, None
+            self._end(fiber, overlay)
         self._scheduler.mark(self._replica)
 
     def _run_read_only(self, database: int, command: Arguments, now_ms: int) -> Result:
@@ -258,6 +287,7 @@ class ScriptService(ScriptHooks):
     def leadership_lost(self) -> None:
         if self._fiber is not None:
             self._fiber.cancel()
+        assert not self.is_evaluating, "an evaluation has outlived its leadership"
         self._workspaces.clear()
         self._reader = self._reader_state = None
         for request in [*self._executing.values()]:

@@ -41,6 +41,17 @@ def test_queued_scripts_and_commands_see_each_other_and_share_an_entry() -> None
     bench.check_follower()
 
 
+def test_an_evaluation_cannot_begin_during_another_or_without_a_script() -> None:
+    bench = ScriptBench()
+    with pytest.raises(AssertionError, match="without a script"):
+        bench.scripts.evaluate([], NOW_MS)
+    bench.send("a", SLOW_COUNT)
+    bench.turn()
+    with pytest.raises(AssertionError, match="during another"):
+        bench.scripts.evaluate(bench.service.pending_requests(), NOW_MS)
+    assert bench.settle() == {"a": 1}
+
+
 def test_a_script_waits_for_the_entries_in_flight() -> None:
     bench = ScriptBench()
     bench.send("a", "SET k 10")
