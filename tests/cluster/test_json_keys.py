@@ -270,6 +270,23 @@ def test_documents_are_evicted_or_refused_at_the_memory_limit(tmp_path: Path) ->
         wait_for(lambda: not is_refused(next(numbers)) and client.info()["evicted_keys"] > 3)
 
 
+def test_a_write_across_groups_that_cannot_fit_is_refused_for_memory(tmp_path: Path) -> None:
+    extra = {"node": f'maxmemory = "{8 << 20}"'}
+    with (
+        running_cluster(tmp_path, 1, groups=3, extra=extra) as cluster,
+        connect(cluster[1].client_port) as client,
+    ):
+        client.execute_command("JSON.MSET", *triples(KEYS, "$", json.dumps([0] * 200)))
+        before, words = texts(client), triples(KEYS, "$[*]", json.dumps("x" * 20_000))
+        with pytest.raises(redis.OutOfMemoryError):
+            call(client, "alone", "JSON.MSET", *words)
+        with pytest.raises(redis.exceptions.ExecAbortError, match="OOM"):
+            call(client, "transaction", "JSON.MSET", *words)
+        with pytest.raises(redis.ResponseError, match="script was stopped"):
+            call(client, "script", "JSON.MSET", *words)
+        assert texts(client) == before
+
+
 def test_all_documents_keep_one_value_while_slots_move(tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path, 1, groups=1) as cluster,

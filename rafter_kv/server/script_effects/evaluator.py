@@ -69,6 +69,9 @@ _UNCHECKED_BYTES: Final = 4 << 20
 """What may be added on a full node, by commands that are allowed there."""
 GROWN_BYTES_ASSURED: Final = 512 << 20
 """The same for the memory that they add. A short command, such as SETRANGE, can add much."""
+NO_MEMORY_LEFT: Final = stopped(
+    "its writes need more memory than the node has left; see maxmemory"
+).line
 _ONE_GROUP: Final = SlotTable(1, slot_ranges(1))
 
 Claim = Callable[[Sequence[bytes] | None], bool]
@@ -248,7 +251,7 @@ class Evaluator(ScriptData):
         unchecked_bytes = grown_bytes + wanted_bytes - self._checked_bytes
         if free_bytes and unchecked_bytes > (_UNCHECKED_BYTES if self._is_full else SMALL_BYTES):
             if free_bytes() < wanted_bytes:
-                raise stopped("its writes need more memory than the node has left; see maxmemory")
+                raise ScriptStopped(NO_MEMORY_LEFT)
             self._checked_bytes = grown_bytes
 
     def _check_replies(self) -> None:

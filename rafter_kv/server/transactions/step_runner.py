@@ -15,6 +15,7 @@ from rafter_kv.data.machine.steps import TRANSACTION
 from rafter_kv.data.script_requests import LOCKED_KEYS_MAX, RUN
 from rafter_kv.results import OK, OUT_OF_MEMORY, Result
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.server.script_effects.evaluator import NO_MEMORY_LEFT
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment, ScriptRun, killed
 from rafter_kv.server.script_effects.searches import unpack_user
 from rafter_kv.server.transactions.cluster_data import ClusterData
@@ -82,7 +83,7 @@ class StepRunner:
             data.dispatcher.flush()
         except ScriptStopped as stop:
             if len(self._stopped) == stopped_count:  # a plain command has reached a limit
-                member.outcome = Outcome(Status.REFUSED, stop.line)
+                member.outcome = _refusal(transaction, stop.line)
             raise
         member.results = results
 
@@ -129,6 +130,13 @@ class StepRunner:
         finally:
             self._running = None
             data.participants.long_kind = 0
+
+
+def _refusal(transaction: Transaction, line: str) -> Outcome:
+    """Return the outcome at a limit of a workspace, which words its errors for scripts."""
+    if line != NO_MEMORY_LEFT:
+        return Outcome(Status.REFUSED, line)
+    return _NO_MEMORY if transaction.is_atomic else Outcome(Status.REFUSED, OUT_OF_MEMORY)
 
 
 def _lack_memory(data: ClusterData, steps: list[Step]) -> bool:
