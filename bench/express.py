@@ -36,7 +36,7 @@ from rafter_storage.snapshot_store import SnapshotStore
 from rafter_transport import Hello, Limits, Registry
 from rafter_transport.counters import Counters
 from rafter_transport.express.limits import ExpressLimits
-from rafter_transport.express.send_machine import Outcome
+from rafter_transport.express.send_machine import TransferEnd
 from rafter_transport.express.service import Express
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Lane
 from rafter_transport.listener import Listener
@@ -116,7 +116,7 @@ class _End:
         self.store = _open_store(base)
         self.files = ExpressFiles(self.store)
         self.first_received: asyncio.Future[None] = loop.create_future()
-        self._outcome: asyncio.Future[Outcome] = loop.create_future()
+        self._outcome: asyncio.Future[TransferEnd] = loop.create_future()
         self.registry = Registry(node, {1: (HOST, 1), 2: (HOST, port_of_receiver)})
         self.hello = Hello(
             version_min=VERSION_MIN, version_max=VERSION_MAX, cluster_id=1, node_id=node,

@@ -169,7 +169,7 @@ SOURCE: dict[str, list[float]] = {
     "Wait for an index": [searches.POLL_SECONDS * searches.POLLS_MAX[protocol.BUILDING]],
     "Node IDs": [config.NODE_ID_MAX, config.GROUPS_MAX],
     "Members of a group": [membership.MEMBERS_MAX],
-    "Command; result": [group.COMMAND_BYTES_MAX, values.VALUE_BYTES_MAX],
+    "Command; result": [group.COMMAND_BYTES_MAX, values.PACKED_VALUE_BYTES_MAX],
     "Unread events": [events.QUEUED_MAX],
     "Connections to a node's socket": [socket_server.CONNECTIONS_MAX],
     "Key of a dict": [length_max(deadlines.Name)],

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import Final
 
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.data.state.string_limit import STRING_BYTES_MAX
 from rafter_kv.results import Arguments
 
@@ -189,7 +189,7 @@ class Stores(Expands):
         size_bytes = self._part_bytes([estimate.likely_bytes(x) for x in dict.fromkeys(keys[1:])])
         if self._part in (Part.INTERSECTION, Part.SELECTION):
             # These often store a small part of a large value, so they do not count all of it.
-            size_bytes, count = min(size_bytes, VALUE_BYTES_MAX), self._count(command)
+            size_bytes, count = min(size_bytes, LEVEL_3_VALUE_BYTES_MAX), self._count(command)
             if count > 0:
                 size_bytes = min(size_bytes, count * _SELECTED_MEMBER_BYTES)
         estimate.grow(keys[0], size_bytes)

@@ -23,7 +23,7 @@ from rafter_transport.express.messages import (
     has_valid_checksum,
     printable,
 )
-from rafter_transport.express.send_machine import Ending, Outcome
+from rafter_transport.express.send_machine import Ending, TransferEnd
 
 _WRITES_PER_WINDOW = 4
 
@@ -59,7 +59,7 @@ class ReceiveMachine:
     def __init__(self, node: int, peer: int, limits: ExpressLimits, now_seconds: float) -> None:
         """Receive on `node`, this one, from `peer`, the node that the handshake has verified."""
         self.offer: Offer | None = None
-        self.outcome: Outcome | None = None
+        self.outcome: TransferEnd | None = None
         self.is_damaged = False
         self.written = 0
         self.resumed_at = 0
@@ -267,5 +267,5 @@ class ReceiveMachine:
     def _end(self, ending: Ending, text: str) -> None:
         if self.outcome is None:
             self._state = _State.ENDED
-            self.outcome = Outcome(ending, text)
+            self.outcome = TransferEnd(ending, text)
             self._queue.clear()

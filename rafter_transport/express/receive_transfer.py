@@ -8,7 +8,7 @@ from rafter_core.log_event import LogEvent
 from rafter_transport.express.context import TransferContext
 from rafter_transport.express.messages import Chunk, ExpressError, Message, Offer, decode, encode
 from rafter_transport.express.receive_machine import ReceiveMachine, SinkTask
-from rafter_transport.express.send_machine import Ending, Outcome
+from rafter_transport.express.send_machine import Ending, TransferEnd
 from rafter_transport.express.snapshot_io import Sink, SinkError
 from rafter_transport.link import SocketLink
 
@@ -65,7 +65,7 @@ class ReceiveTransfer:
         return self._work
 
     @property
-    def outcome(self) -> Outcome | None:
+    def outcome(self) -> TransferEnd | None:
         """How the transfer has ended; None before."""
         return self.machine.outcome
 
@@ -209,7 +209,7 @@ class ReceiveTransfer:
         if message is not None:
             self.link.send(encode(message))
 
-    def _release_sink(self, outcome: Outcome) -> None:
+    def _release_sink(self, outcome: TransferEnd) -> None:
         """Release the sink once nothing uses it, and then the connection."""
         if self._work is not None or self.released.done():
             return
@@ -228,7 +228,7 @@ class ReceiveTransfer:
                 self._context.limits.linger_seconds, self.link.abort
             )
 
-    def _is_resumable(self, outcome: Outcome) -> bool:
+    def _is_resumable(self, outcome: TransferEnd) -> bool:
         """Whether another connection may continue with the written chunks."""
         if self._has_failed:
             return False

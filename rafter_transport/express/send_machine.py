@@ -32,7 +32,7 @@ class Ending(StrEnum):
     PEER_GONE = "peer gone"
 
 
-class Outcome(NamedTuple):
+class TransferEnd(NamedTuple):
     """The end of a transfer or of an attempt; `is_retried`: another attempt may succeed."""
 
     ending: Ending
@@ -71,7 +71,7 @@ class SendMachine:
         finish_seconds: float,
         now_seconds: float,
     ) -> None:
-        self.outcome: Outcome | None = None
+        self.outcome: TransferEnd | None = None
         self.acknowledged = 0
         self.resumed_at = 0
         self._offer = offer
@@ -185,4 +185,4 @@ class SendMachine:
     def _end(self, ending: Ending, text: str, is_retried: bool = False) -> None:
         if self.outcome is None:
             self._state = _State.ENDED
-            self.outcome = Outcome(ending, text, is_retried)
+            self.outcome = TransferEnd(ending, text, is_retried)

@@ -22,7 +22,7 @@ from rafter_transport.express.messages import (
     make_chunk,
     printable,
 )
-from rafter_transport.express.send_machine import Ending, Outcome, SendMachine
+from rafter_transport.express.send_machine import Ending, SendMachine, TransferEnd
 from rafter_transport.express.snapshot_io import Source, SourceError
 from rafter_transport.link import SocketLink
 
@@ -50,7 +50,7 @@ class SendAttempt:
             finish_seconds=limits.finish_seconds,
             now_seconds=context.loop.time(),
         )
-        self.done: asyncio.Future[Outcome] = context.loop.create_future()
+        self.done: asyncio.Future[TransferEnd] = context.loop.create_future()
         self.reading: asyncio.Future[bytes] | None = None
         self._link: SocketLink | None = None
         self._read_chunks: deque[bytes] = deque()
@@ -156,7 +156,7 @@ class SendAttempt:
             self._link.send(encode(message))
             self._has_sent_cancel = True
 
-    def _end(self, outcome: Outcome) -> None:
+    def _end(self, outcome: TransferEnd) -> None:
         self._read_chunks.clear()
         if self._link is not None and not self._link.is_closing:
             # A cancel message must still leave; without one, unsent chunks are of no use.
@@ -185,11 +185,11 @@ class SendTransfer:
     dial: Dial
     context: TransferContext
     generator: random.Random
-    on_outcome: Callable[["SendTransfer", Outcome], None]
+    on_outcome: Callable[["SendTransfer", TransferEnd], None]
     on_released: Callable[["SendTransfer"], None]
 
     def __post_init__(self) -> None:
-        self.outcome: Outcome | None = None
+        self.outcome: TransferEnd | None = None
         self.acknowledged = 0
         self.task: asyncio.Task[None] | None = None
         limits = self.context.limits
@@ -218,7 +218,7 @@ class SendTransfer:
 
     def cancel(self, text: str, *, tells_receiver: bool = True) -> None:
         """End the transfer. Without `tells_receiver` the receiver keeps its chunks."""
-        self._set_outcome(Outcome(Ending.CANCELLED, text))
+        self._set_outcome(TransferEnd(Ending.CANCELLED, text))
         if self._attempt is not None:
             self._attempt.cancel(text, tells_receiver=tells_receiver)
         elif self.task is None:
@@ -243,7 +243,7 @@ class SendTransfer:
             await asyncio.sleep(delay_seconds)
         self._set_outcome(outcome)
 
-    async def _prepare(self) -> Outcome | None:
+    async def _prepare(self) -> TransferEnd | None:
         """Read the manifest and complete the offer; return the outcome if that fails."""
         if self.outcome is not None:
             return self.outcome
@@ -254,19 +254,19 @@ class SendTransfer:
             manifest = await asyncio.shield(self._reading)
         except SourceError as error:
             self._reading = None
-            return Outcome(Ending.FAILED, f"cannot read: {error}")
+            return TransferEnd(Ending.FAILED, f"cannot read: {error}")
         self._reading = None
         if self.outcome is not None:
             return self.outcome
         limit = context.limits.manifest_bytes_max
         if len(manifest) > limit:
-            return Outcome(
+            return TransferEnd(
                 Ending.FAILED, f"the manifest has {len(manifest)} bytes, the limit is {limit}"
             )
         self.offer = self.offer._replace(manifest=manifest)
         return None
 
-    async def _run_attempt(self) -> Outcome:
+    async def _run_attempt(self) -> TransferEnd:
         """Make one attempt on a new connection."""
         attempt = SendAttempt(self.offer, self.source, self.context)
         try:
@@ -280,9 +280,9 @@ class SendTransfer:
                 peer=self.node, peer_shard=self.shard, error=str(error) or reason,
             )  # fmt: skip
             self.context.log.report(name, reason, event)
-            return Outcome(Ending.PEER_GONE, str(error) or reason, is_retried=True)
+            return TransferEnd(Ending.PEER_GONE, str(error) or reason, is_retried=True)
         except (LookupError, ValueError) as error:
-            return Outcome(Ending.FAILED, str(error))
+            return TransferEnd(Ending.FAILED, str(error))
         self._attempt = attempt
         attempt.begin(link)
         try:
@@ -300,7 +300,7 @@ class SendTransfer:
             self._backoff.reset()
         return outcome
 
-    async def _outcome_of(self, attempt: SendAttempt) -> Outcome:
+    async def _outcome_of(self, attempt: SendAttempt) -> TransferEnd:
         """Wait for the end of an attempt, but not for a disk that does not answer."""
         limits = self.context.limits
         while not attempt.done.done():
@@ -309,10 +309,10 @@ class SendTransfer:
             if outcome is not None and not attempt.done.done():
                 await asyncio.wait((attempt.done,), timeout=limits.progress_seconds)
                 if not attempt.done.done():
-                    return Outcome(Ending.FAILED, "the disk of the sender does not answer")
+                    return TransferEnd(Ending.FAILED, "the disk of the sender does not answer")
         return attempt.done.result()
 
-    def _set_outcome(self, outcome: Outcome) -> None:
+    def _set_outcome(self, outcome: TransferEnd) -> None:
         if self.outcome is None:
             self.outcome = outcome
             self.on_outcome(self, outcome)
@@ -323,7 +323,7 @@ class SendTransfer:
         if error is not None:
             self.context.report_error("a transfer failed", error)
         self._set_outcome(
-            Outcome(Ending.FAILED, "internal error" if error else "express is closing")
+            TransferEnd(Ending.FAILED, "internal error" if error else "express is closing")
         )
         if self._reading is None:
             self.source.close()

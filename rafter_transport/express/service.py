@@ -18,7 +18,7 @@ from rafter_transport.express.context import TransferContext
 from rafter_transport.express.limits import ExpressLimits
 from rafter_transport.express.messages import BUSY, NUMBER_MAX, Offer
 from rafter_transport.express.receive_transfer import ReceiveTransfer
-from rafter_transport.express.send_machine import Ending, Outcome
+from rafter_transport.express.send_machine import Ending, TransferEnd
 from rafter_transport.express.send_transfer import SendAttempt, SendTransfer
 from rafter_transport.express.snapshot_io import Sink, SinkError, Source
 from rafter_transport.handshake import NODE_ID_MAX, U64_MAX, Hello, Lane
@@ -29,7 +29,7 @@ from rafter_transport.tls import PeerTls
 
 _CONNECTIONS_PER_RECEIVE = 4
 
-OnSent = Callable[[int, int, Outcome], None]
+OnSent = Callable[[int, int, TransferEnd], None]
 OnReceived = Callable[[int, int, bytes], None]
 OpenSink = Callable[[int, bytes], Sink]
 
@@ -269,7 +269,7 @@ class Express:
             self._running.add(sending)
             sending.start()
 
-    def _send_ended(self, sending: SendTransfer, outcome: Outcome) -> None:
+    def _send_ended(self, sending: SendTransfer, outcome: TransferEnd) -> None:
         """Report the end of a transfer, which may still have to clean up."""
         if self._sends.get(sending.key) is sending:
             del self._sends[sending.key]

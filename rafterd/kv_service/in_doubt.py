@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final, cast
 
 from rafter_kv.data.machine.steps import FINISH, RESOLVE, TOGETHER, UNKNOWN, timing
-from rafter_kv.data.state.transactions import Outcome
+from rafter_kv.data.state.transactions import CommittedTransaction
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.server.front_end.in_flight.transaction_lanes import (
     StepResults,
@@ -126,7 +126,7 @@ class _Ending:
     def _freed(self, _group: int, _results: list[Result]) -> None:
         self._leave()
 
-    def finish(self, outcome: Outcome, timestamp_ms: int) -> None:
+    def finish(self, outcome: CommittedTransaction, timestamp_ms: int) -> None:
         """Tell the other groups that the transaction was executed, and forget it."""
         self._timestamp_ms = timestamp_ms
         self._others = [*outcome.groups]

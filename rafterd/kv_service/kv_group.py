@@ -48,7 +48,7 @@ from rafter_kv.data.script_requests import (
 from rafter_kv.data.slot_transfer.commands import prepared_handover
 from rafter_kv.data.state.databases import count_names
 from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
-from rafter_kv.data.state.transactions import Outcome, hold_seconds
+from rafter_kv.data.state.transactions import CommittedTransaction, hold_seconds
 from rafter_kv.results import CHANGED
 from rafter_kv.slot_table import MOVED
 from rafterd.counters import Counter
@@ -428,7 +428,7 @@ class KvService(GroupService):
         """Return number and coordinator group of the transactions whose leases have expired."""
         return self.locked_keys.expired(self.now_ms())
 
-    def old_outcomes(self, age_ms: int) -> list[tuple[int, Outcome]]:
+    def old_outcomes(self, age_ms: int) -> list[tuple[int, CommittedTransaction]]:
         """Return the transactions that were decided longer ago than that, and than their lease."""
         now_ms = self.now_ms()
         return [

@@ -37,8 +37,8 @@ Added: TypeAlias = frozenset[tuple[type, str]]
 EARLIER_MAX: Final = 4096
 """How many earlier forms of a type are considered, those with the fewest added fields first."""
 
-VALUE_BYTES_MAX: Final = 1 << 20
-Value: TypeAlias = Annotated[bytes, Meta(max_length=VALUE_BYTES_MAX)]
+OBJECT_VALUE_BYTES_MAX: Final = 1 << 20
+Value: TypeAlias = Annotated[bytes, Meta(max_length=OBJECT_VALUE_BYTES_MAX)]
 
 
 def _encode_model(value: Any) -> Any:
@@ -244,10 +244,10 @@ class Values(Generic[V]):
             self._shape.decode(packed)
         except CODING_ERRORS as error:
             raise InvalidArgument(f"the value does not have the declared type: {error}") from None
-        if len(packed) > VALUE_BYTES_MAX:
+        if len(packed) > OBJECT_VALUE_BYTES_MAX:
             raise InvalidArgument(
-                f"the value has {len(packed)} bytes, {VALUE_BYTES_MAX} are allowed: keep large "
-                "values elsewhere"
+                f"the value has {len(packed)} bytes, {OBJECT_VALUE_BYTES_MAX} are allowed: "
+                "keep large values elsewhere"
             )
         return packed
 

@@ -17,7 +17,7 @@ from rafter_kv.data.slot_transfer.sent_state import Handover, last_records
 from rafter_kv.data.state.image_frames import FrameKind
 from rafter_kv.data.state.snapshots import read_frames
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
-from rafter_kv.data.state.transactions import Hold, Outcome
+from rafter_kv.data.state.transactions import CommittedTransaction, Hold
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
 from rafter_storage.file_system import FileSystem
@@ -53,7 +53,7 @@ class Holding(NamedTuple):
     keys: Counter[int]
     """By slot, hidden ones too."""
     holds: Mapping[int, Hold]
-    outcomes: Mapping[int, Outcome]
+    outcomes: Mapping[int, CommittedTransaction]
     state: list[bytes]
     """The records of the group state that a migration would send to a new group."""
     timestamp_ms: int

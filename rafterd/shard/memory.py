@@ -26,7 +26,7 @@ from typing import Final
 from rafter_core.features import PACKED_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.growth_rules import UNLIMITED
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafterd.counters import Counter
 from rafterd.kv_service.feed_trimming import all_reserved_bytes
 from rafterd.kv_service.kv_group import KvService
@@ -46,7 +46,7 @@ EVICTION_PERCENT: Final = 95
 _EXHAUSTED: Final = 2
 _REPORTED_BYTES_MAX: Final = 4 << 30
 """More free memory is not reported, since no batch can add that much."""
-_OVERDRAFT_BYTES_MIN: Final = VALUE_BYTES_MAX + (1 << 20)
+_OVERDRAFT_BYTES_MIN: Final = LEVEL_3_VALUE_BYTES_MAX + (1 << 20)
 """Commands that begin below a limit may exceed it by an eighth, or by this."""
 
 

@@ -15,7 +15,7 @@ from rafter_storage.group_log import GroupLog
 from rafter_storage.snapshot_manifest import encode_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
-from rafter_transport.express.send_machine import Ending, Outcome
+from rafter_transport.express.send_machine import Ending, TransferEnd
 from rafter_transport.express.service import Transfer
 from rafter_transport.express.snapshot_io import Source
 from rafter_transport.payload import pack_item
@@ -30,7 +30,7 @@ from tests.support.waiting import until
 
 Result = TypeVar("Result")
 CHUNK_BYTES = 64
-FINISHED = Outcome(Ending.FINISHED, "")
+FINISHED = TransferEnd(Ending.FINISHED, "")
 LIMITS = SnapshotSection(log_bytes=1024, log_entries=1_000_000)
 
 
@@ -61,7 +61,7 @@ class SnapshotDisk(RealFileSystem):
 class FakeExpress:
     """The courier's `TransferService`: transfers go on until the test ends them."""
 
-    def __init__(self, on_sent: Callable[[int, int, Outcome], None]) -> None:
+    def __init__(self, on_sent: Callable[[int, int, TransferEnd], None]) -> None:
         self.on_sent = on_sent
         self.is_refusing = False
         self.sources: dict[tuple[int, int], Source] = {}
@@ -79,7 +79,7 @@ class FakeExpress:
     def cancel(self, group: int, node: int) -> bool:
         if (group, node) not in self.sources:
             return False
-        self.end(group, node, Outcome(Ending.CANCELLED, "by the sender"))
+        self.end(group, node, TransferEnd(Ending.CANCELLED, "by the sender"))
         return True
 
     def cancel_receive(self, group: int) -> bool:
@@ -89,7 +89,7 @@ class FakeExpress:
         sent = [Transfer(group, node, True, 0, 1) for group, node in self.sources]
         return sent + [Transfer(*pair, False, 0, 1) for pair in self.receiving.items()]
 
-    def end(self, group: int = 1, node: int = 2, outcome: Outcome = FINISHED) -> None:
+    def end(self, group: int = 1, node: int = 2, outcome: TransferEnd = FINISHED) -> None:
         """End a transfer."""
         self.sources.pop((group, node)).close()
         self.on_sent(group, node, outcome)

@@ -9,7 +9,7 @@ from typing import Any, Self
 from rafter_transport import Limits, Registry
 from rafter_transport.counters import Counters
 from rafter_transport.express.limits import ExpressLimits
-from rafter_transport.express.send_machine import Ending, Outcome
+from rafter_transport.express.send_machine import Ending, TransferEnd
 from rafter_transport.express.service import Express
 from rafter_transport.express.snapshot_io import Run, SinkError, SinkState, SourceError
 from rafter_transport.handshake import Hello, Lane
@@ -183,7 +183,7 @@ class Station:
     def counters(self) -> Any:
         return self.express.counters
 
-    def _on_sent(self, group: int, node: int, outcome: Outcome) -> None:
+    def _on_sent(self, group: int, node: int, outcome: TransferEnd) -> None:
         self.sent.append((group, node, outcome.ending is Ending.FINISHED, outcome.reason))
         self._changed.set()
 

@@ -28,7 +28,7 @@ from rafter_kv.data.lua_runtime.redis_api import (
 )
 from rafter_kv.data.state.databases import DATABASES
 from rafter_kv.data.state.key_walk import pick_key
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.results import (
     OK,
     OUT_OF_MEMORY,
@@ -444,7 +444,7 @@ class RedisLibrary:
         name = command[0]
         if name in _OFFSETS_PER_BYTE:
             offset = (parse_integer(command[2]) or 0) // _OFFSETS_PER_BYTE[name]
-            size += offset if 0 < offset <= VALUE_BYTES_MAX else 0
+            size += offset if 0 < offset <= LEVEL_3_VALUE_BYTES_MAX else 0
         if name in _OFFSETS_PER_BYTE or name in _OVERWRITING:
             before = self._string_bytes.get(command[1], 0)
             self._string_bytes[command[1]] = max(before, size)

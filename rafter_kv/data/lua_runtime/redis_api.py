@@ -9,7 +9,7 @@ from math import copysign, inf, isinf, isnan
 from typing import Final
 
 from rafter_kv.data.lua_runtime.conversion import LuaValue
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import STRING_TOO_LONG
 from rafter_kv.version import REDIS_VERSION
@@ -40,7 +40,7 @@ class ScriptError(Exception):
 
 
 def to_command(
-    arguments: tuple[LuaValue, ...], bytes_max: int = VALUE_BYTES_MAX
+    arguments: tuple[LuaValue, ...], bytes_max: int = LEVEL_3_VALUE_BYTES_MAX
 ) -> list[bytes] | str:
     """Convert the arguments of redis.call to a command, or return an error."""
     if not arguments:

@@ -44,7 +44,7 @@ from rafter_kv.data.state.snapshots import (
     write_image,
 )
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
-from rafter_kv.data.state.transactions import Hold, Outcome, Transactions
+from rafter_kv.data.state.transactions import CommittedTransaction, Hold, Transactions
 from rafter_kv.data.state.watched_keys import WatchedKeys
 from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.id_table import ID_MAX
@@ -346,7 +346,7 @@ class MachineState(KeyedMachine):
         return self._transactions.holds
 
     @property
-    def outcomes(self) -> Mapping[int, Outcome]:
+    def outcomes(self) -> Mapping[int, CommittedTransaction]:
         """The transactions that this group has decided, and others have yet to finish."""
         return self._transactions.outcomes
 

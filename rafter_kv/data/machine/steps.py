@@ -45,7 +45,7 @@ from rafter_kv.data.machine.effects import EFFECTS, locked_keys
 from rafter_kv.data.script_requests import PEEK, PREPARED, RUN
 from rafter_kv.data.slot_transfer.commands import HANDOVER
 from rafter_kv.data.state.databases import DATABASE_NUMBERS, Databases, split_database
-from rafter_kv.data.state.transactions import Hold, Outcome, Transactions
+from rafter_kv.data.state.transactions import CommittedTransaction, Hold, Transactions
 from rafter_kv.results import CHANGED, OK, Result
 
 if TYPE_CHECKING:
@@ -149,7 +149,7 @@ def begin_batch(
         if 0 < given_ms <= now_ms:
             return [CHANGED] * len(commands), ()
         own, of_others = _divide(following)
-        transactions.outcomes[number] = Outcome(now_ms, others, of_others)
+        transactions.outcomes[number] = CommittedTransaction(now_ms, others, of_others)
         waiting = _with_held(transactions.holds.pop(number, None), own)
     elif name == FINISH:
         hold = transactions.holds.pop(number, None)

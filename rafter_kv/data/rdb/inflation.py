@@ -45,7 +45,7 @@ _LZF_GROWTH_MAX: Final = 88
 _HEAD_BYTES: Final = 10
 _ITEM_BYTES_MAX: Final = 200
 """The most memory that a string or number of a member takes, besides twice its text."""
-_VALUE_BYTES_MAX: Final = 2000
+_VALUE_OVERHEAD_BYTES: Final = 2000
 _GROUP_GROWTH_MAX: Final = 320
 """The most memory that a byte of a stream's groups and consumers turns into."""
 _NUMBER_GROWTH_MAX: Final = 5
@@ -63,7 +63,7 @@ class Inflation:
         self._last_compressed = payload.rfind(_COMPRESSED)
         self.size_bytes = len(payload)
         """The size of the payload, with the strings seen so far decompressed."""
-        self._overhead_bytes = _VALUE_BYTES_MAX
+        self._overhead_bytes = _VALUE_OVERHEAD_BYTES
 
     @property
     def memory_bytes_max(self) -> int:

@@ -34,7 +34,7 @@ from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 Text: TypeAlias = bytes | LongString
 """A string, for commands that use only a part of it."""
 
-VALUE_BYTES_MAX: Final = 16 << 20
+LEVEL_3_VALUE_BYTES_MAX: Final = 16 << 20
 """The maximum size of a value below feature level 4. `string_limit.py` has the present one."""
 
 _READ: Final = 0

@@ -1,13 +1,13 @@
 """How long a command may make a string. All replicas must agree, so each log entry has its limit.
 
-Below feature level 4 it is `VALUE_BYTES_MAX`. From then on it is the leader's
+Below feature level 4 it is `LEVEL_3_VALUE_BYTES_MAX`. From then on it is the leader's
 `client.value_bytes_max`, but at least `STRING_BYTES_DEFAULT`.
 """
 
 from typing import Final
 
 from rafter_core.features import LARGE_REQUESTS_LEVEL
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX, KeySpace, Siblings
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX, KeySpace, Siblings
 
 STRING_BYTES_DEFAULT: Final = 64 << 20
 """Part of the state machine: the limit of entries that name none."""
@@ -28,7 +28,7 @@ class LimitedStrings(Siblings):
 def limit_at(level: int, configured_bytes: int) -> int:
     """Return the limit at a feature level, given the setting or what an entry names."""
     if level < LARGE_REQUESTS_LEVEL:
-        return VALUE_BYTES_MAX
+        return LEVEL_3_VALUE_BYTES_MAX
     return max(configured_bytes, STRING_BYTES_DEFAULT)
 
 
@@ -43,4 +43,8 @@ def write_limit(keyspace: KeySpace) -> int:
 
 def existing_limit(keyspace: KeySpace) -> int:
     """Return the length that a string may have, perhaps from a time when the setting was higher."""
-    return VALUE_BYTES_MAX if write_limit(keyspace) == VALUE_BYTES_MAX else STRING_BYTES_MAX
+    return (
+        LEVEL_3_VALUE_BYTES_MAX
+        if write_limit(keyspace) == LEVEL_3_VALUE_BYTES_MAX
+        else STRING_BYTES_MAX
+    )

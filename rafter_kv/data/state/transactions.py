@@ -60,7 +60,7 @@ class Hold:
         self.taken = taken
 
 
-class Outcome:
+class CommittedTransaction:
     """A committed transaction, and the participants that may still have to finish it.
 
     `commands` has, by group, any commands that a participant needs to finish.
@@ -83,7 +83,7 @@ class Transactions:
 
     def __init__(self) -> None:
         self.holds: dict[int, Hold] = {}
-        self.outcomes: dict[int, Outcome] = {}
+        self.outcomes: dict[int, CommittedTransaction] = {}
         self.aborted: OrderedDict[int, int] = OrderedDict()
         """By transaction, when this group aborted it as its coordinator."""
         self.timestamp_ms = 0
@@ -138,7 +138,7 @@ class Transactions:
         elif kind == _OUTCOME:
             timestamp_ms, groups, of_others = fields
             by_group = {group: [*map(tuple, commands)] for group, commands in of_others}
-            self.outcomes[number] = Outcome(timestamp_ms, groups, by_group)
+            self.outcomes[number] = CommittedTransaction(timestamp_ms, groups, by_group)
         elif kind == _ABORTED:
             (self.aborted[number],) = fields
         else:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_core.features import EFFECTS_LEVEL, LARGE_REQUESTS_LEVEL
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.server.commands.client_line import log_refusal
 from rafter_kv.server.commands.local_command import unknown_command
@@ -67,13 +67,14 @@ def refuse_large_requests(
     commands: list[list[bytes]], total_bytes: int, front_end: FrontEnd
 ) -> None:
     """Refuse the commands that are too large for older nodes, while there may be any."""
-    if total_bytes <= VALUE_BYTES_MAX or front_end.feature_level >= LARGE_REQUESTS_LEVEL:
+    if total_bytes <= LEVEL_3_VALUE_BYTES_MAX or front_end.feature_level >= LARGE_REQUESTS_LEVEL:
         return
     limit = front_end.limits.unanswered_bytes_max
     for position, command in enumerate(commands):
-        if max(map(len, command)) > VALUE_BYTES_MAX or sum(map(len, command)) > limit:
+        if max(map(len, command)) > LEVEL_3_VALUE_BYTES_MAX or sum(map(len, command)) > limit:
             commands[position] = RefusedCommand(
-                f"-ERR a value above {VALUE_BYTES_MAX} bytes or a request above {limit} bytes "
+                f"-ERR a value above {LEVEL_3_VALUE_BYTES_MAX} bytes "
+                f"or a request above {limit} bytes "
                 f"needs feature level {LARGE_REQUESTS_LEVEL}: upgrade and start all nodes, "
                 "see rafter-cli status"
             )

@@ -29,7 +29,7 @@ from rafter_kv.data.lua_runtime.runtime import (
 from rafter_kv.data.machine.effects import MESSAGES
 from rafter_kv.data.script_requests import FUNCTION_KIND, REPORTS_CALLS, REPORTS_READS, SCRIPT_KIND
 from rafter_kv.data.search.protocol import deletes_documents
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT, limit_at
 from rafter_kv.results import (
     NO_ARRAY,
@@ -480,7 +480,7 @@ class ScriptRun(ScriptCalls):
         if self._is_read_only:
             raise CommandError(_READ_ONLY)
         size_bytes = size_of(command)
-        if size_bytes > VALUE_BYTES_MAX:
+        if size_bytes > LEVEL_3_VALUE_BYTES_MAX:
             front_end = self._environment.front_end
             limit = limit_at(front_end.feature_level, front_end.limits.value_bytes_max)
             if max(map(len, command)) > limit:

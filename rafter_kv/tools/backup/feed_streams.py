@@ -15,7 +15,7 @@ from rafter_kv.data.rdb.spool import Spool, spooled
 from rafter_kv.data.rdb.values import StreamData, StreamEntry
 from rafter_kv.data.values.stream import ENTRY_BYTES
 from rafter_kv.tools.backup.eviction_check import wait_for_eviction
-from rafter_kv.tools.backup.importer import Importer, Outcome
+from rafter_kv.tools.backup.importer import ImportCounts, Importer
 from rafter_kv.tools.backup.key_copies import ask, info_fields
 
 _USABLE_SHARE: Final = 0.85
@@ -71,7 +71,7 @@ class FeedStreams:
     """A context manager that keeps streams in TMPDIR until `restore`. Raises RafterError."""
 
     def __init__(self, connect: Callable[[int], Client], *, replace: bool) -> None:
-        self.outcome = Outcome()
+        self.outcome = ImportCounts()
         self.trimmed: list[Trimmed] = []
         self._connect = connect
         self._replace = replace

@@ -51,7 +51,7 @@ _FAILURES_MAX: Final = 10
 
 
 @dataclass
-class Outcome:
+class ImportCounts:
     """The number of keys by outcome."""
 
     imported: int = 0
@@ -66,7 +66,7 @@ class Outcome:
         if len(self.failures) < _FAILURES_MAX:
             self.failures.append((key, reason))
 
-    def add(self, other: Outcome) -> None:
+    def add(self, other: ImportCounts) -> None:
         self.imported += other.imported
         self.existing += other.existing
         self.failed += other.failed
@@ -98,12 +98,12 @@ class _Sender:
         for client in self._clients.values():
             client.close()
 
-    def send(self, batch: _Batch) -> Outcome:
+    def send(self, batch: _Batch) -> ImportCounts:
         """Create the keys of a batch, retrying commands whose outcome is unknown.
 
         Raises RafterError after PATIENCE_SECONDS without progress, and for FOR_ALL_KEYS.
         """
-        outcome = Outcome()
+        outcome = ImportCounts()
         client = self.client(batch.database)
         left = list(zip(batch.keys, batch.commands, strict=True))
         end = time.monotonic() + PATIENCE_SECONDS
@@ -137,7 +137,7 @@ def is_to_be_repeated(error: RafterError) -> bool:
     return isinstance(error, Unavailable | UnknownOutcome)
 
 
-def _settle(outcome: Outcome, key: bytes, reply: object) -> None:
+def _settle(outcome: ImportCounts, key: bytes, reply: object) -> None:
     """Count a key by the reply to SET, RESTORE or RENAMENX."""
     if isinstance(reply, ServerError):
         if reply.code in FOR_ALL_KEYS:
@@ -160,15 +160,17 @@ class Importer:
     """
 
     def __init__(self, connect: Callable[[int], Client], *, replace: bool) -> None:
-        self.outcome = Outcome()
+        self.outcome = ImportCounts()
         self._replace = replace
         self._stopping = threading.Event()
         self._pool = ThreadPoolExecutor(CONNECTIONS)
         self._senders = [_Sender(connect, self._stopping) for _ in range(CONNECTIONS)]
         # Idle workers, each with the outcome of its last batch.
-        self._free: queue.SimpleQueue[tuple[_Sender, Outcome | BaseException]] = queue.SimpleQueue()
+        self._free: queue.SimpleQueue[tuple[_Sender, ImportCounts | BaseException]] = (
+            queue.SimpleQueue()
+        )
         for sender in self._senders:
-            self._free.put((sender, Outcome()))
+            self._free.put((sender, ImportCounts()))
         self._batch = _Batch(0)
 
     def __enter__(self) -> Self:
@@ -215,13 +217,13 @@ class Importer:
         """Wait for an idle sender, and count its results."""
         sender, result = self._free.get()
         if isinstance(result, BaseException):
-            self._free.put((sender, Outcome()))
+            self._free.put((sender, ImportCounts()))
             raise result
         self.outcome.add(result)
         return sender
 
     def _run(self, sender: _Sender, batch: _Batch) -> None:
-        result: Outcome | BaseException
+        result: ImportCounts | BaseException
         try:
             result = sender.send(batch)
         except BaseException as error:  # noqa: BLE001 - raised in the thread that waits for it
@@ -230,7 +232,7 @@ class Importer:
 
     def _import_parts(self, entry: Entry, database: int, parts: Iterator[Value]) -> None:
         sender = self._take_sender()
-        outcome = Outcome()
+        outcome = ImportCounts()
         try:
             reply = _build(sender.client(database), entry, parts, self._replace)
             _settle(outcome, entry.key, reply)

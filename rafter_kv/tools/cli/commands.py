@@ -56,7 +56,7 @@ EXIT_CONDITION: Final = 4
 EXIT_UNAVAILABLE: Final = 5
 EXIT_UNKNOWN: Final = 6
 
-VALUE_BYTES_MAX: Final = 512 << 20
+STDIN_BYTES_MAX: Final = 512 << 20
 """The longest string of the Redis protocol: standard input is not read beyond it."""
 
 TABLE_ROWS_MAX: Final = 1000
@@ -256,11 +256,11 @@ def _read_stdin() -> bytes:
     if sys.stdin is None:
         fail("standard input is closed")
     try:
-        value = sys.stdin.buffer.read(VALUE_BYTES_MAX + 1)
+        value = sys.stdin.buffer.read(STDIN_BYTES_MAX + 1)
     except OSError as error:
         fail(f"standard input cannot be read: {error.strerror}")
-    if len(value) > VALUE_BYTES_MAX:
-        fail(f"standard input is longer than {VALUE_BYTES_MAX} bytes, the largest value")
+    if len(value) > STDIN_BYTES_MAX:
+        fail(f"standard input is longer than {STDIN_BYTES_MAX} bytes, the largest value")
     return value
 
 

@@ -32,7 +32,7 @@ from rafter_kv.tools.backup.import_check import (
     refusal_of,
     unsupported_text,
 )
-from rafter_kv.tools.backup.importer import Importer, Outcome, load_libraries
+from rafter_kv.tools.backup.importer import ImportCounts, Importer, load_libraries
 from rafter_kv.tools.cli.import_progress import Progress, shown_progress
 from rafter_kv.tools.cli.opened_files import Location, fail, opened_input
 from rafter_kv.tools.cli.options import BYTES, ENDPOINTS, Settings, pass_settings
@@ -45,7 +45,7 @@ class _DryRun:
     """Takes entries, and only checks them."""
 
     def __init__(self) -> None:
-        self.outcome = Outcome()
+        self.outcome = ImportCounts()
 
     def __enter__(self) -> Self:
         return self
@@ -256,7 +256,7 @@ class _Report:
     """The outcome of importing a file."""
 
     name: str
-    outcome: Outcome
+    outcome: ImportCounts
     expired: int = 0
     libraries: int = 0
     passed_over: Mapping[str, int] = field(default_factory=dict)

@@ -25,11 +25,11 @@ from rafterd.library.api.errors import (
     NotExecuted,
     OutcomeUnknown,
 )
-from rafterd.library.api.values import VALUE_BYTES_MAX
+from rafterd.library.api.values import PACKED_VALUE_BYTES_MAX
 
 LINEAGES: Final = 1
 LENGTH: Final = struct.Struct("<I")
-REQUEST_BYTES_MAX: Final = VALUE_BYTES_MAX + 4096
+REQUEST_BYTES_MAX: Final = PACKED_VALUE_BYTES_MAX + 4096
 _ERRORS: Final[tuple[type[Exception], ...]] = (
     GroupFailed, NodeClosed, NotExecuted, OutcomeUnknown, GroupError, StorageError, TlsError,
     ValueError, TypeError,

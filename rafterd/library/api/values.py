@@ -10,7 +10,7 @@ from typing import Any
 
 import msgpack
 
-VALUE_BYTES_MAX = 16 << 20
+PACKED_VALUE_BYTES_MAX = 16 << 20
 
 
 class ValueRefused(ValueError):
@@ -26,8 +26,8 @@ def pack_value(value: object) -> bytes:
             f"{error}. A value consists of None, bool, int of 64 bits, float, str, bytes, and "
             "lists and dicts of these"
         ) from error
-    if len(packed) > VALUE_BYTES_MAX:
-        raise ValueRefused(f"it takes {len(packed)} bytes, {VALUE_BYTES_MAX} are allowed")
+    if len(packed) > PACKED_VALUE_BYTES_MAX:
+        raise ValueRefused(f"it takes {len(packed)} bytes, {PACKED_VALUE_BYTES_MAX} are allowed")
     return packed
 
 

@@ -26,7 +26,7 @@ from rafter_storage.errors import CorruptionError, Damage, SnapshotCorrupted, St
 from rafter_storage.group_state import GroupChange
 from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
 from rafter_storage.snapshot_store import SnapshotStore
-from rafter_transport.express.send_machine import Ending, Outcome
+from rafter_transport.express.send_machine import Ending, TransferEnd
 from rafter_transport.express.service import Transfer
 from rafter_transport.express.snapshot_io import Run, Sink, SinkError, Source
 from rafter_transport.payload import PayloadError, pack_item, unpack
@@ -155,7 +155,7 @@ class SnapshotSender(SnapshotHandler):
         found = [info for info in self.store.snapshots(group) if info.index <= index]
         return found[-1] if found else None
 
-    def sent(self, group: int, node: int, outcome: Outcome) -> None:
+    def sent(self, group: int, node: int, outcome: TransferEnd) -> None:
         """Record how a transfer has ended; express calls it once for each."""
         key = group, node
         is_ok = outcome.ending is Ending.FINISHED

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from rafter_kv.data.machine.steps import FINISH, NO_SPACE, RESOLVE, UNKNOWN
-from rafter_kv.data.state.transactions import Outcome
+from rafter_kv.data.state.transactions import CommittedTransaction
 from rafter_kv.results import OK, Result
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafterd.kv_service.in_doubt import InDoubtTransactions
@@ -23,7 +23,7 @@ class Service:
 
     def __init__(self) -> None:
         self.holds: list[tuple[int, int]] = []
-        self.outcomes: list[tuple[int, Outcome]] = []
+        self.outcomes: list[tuple[int, CommittedTransaction]] = []
         self.waiting_count = 0
 
     @property
@@ -33,7 +33,7 @@ class Service:
     def expired_locks(self) -> list[tuple[int, int]]:
         return self.holds
 
-    def old_outcomes(self, _age_ms: int) -> list[tuple[int, Outcome]]:
+    def old_outcomes(self, _age_ms: int) -> list[tuple[int, CommittedTransaction]]:
         return self.outcomes
 
 
@@ -98,7 +98,7 @@ def test_a_full_coordinator_group_is_asked_again() -> None:
 
 def test_an_outcome_is_sent_to_all_participants_and_forgotten() -> None:
     shard = Shard()
-    shard.service.outcomes = [(7, Outcome(0, [3, 4], {3: [(b"DEL", b"k")]}))]
+    shard.service.outcomes = [(7, CommittedTransaction(0, [3, 4], {3: [(b"DEL", b"k")]}))]
     shard.unfinished.poll()
     assert shard.answer(UNKNOWN) == [(4, [[FINISH, b"7", b"1"]])]
     assert shard.answer() == [(3, [[FINISH, b"7", b"1"], [b"DEL", b"k"]])]
@@ -110,7 +110,10 @@ def test_without_a_free_lane_it_is_tried_later() -> None:
     shard = Shard()
     lanes = [shard.lanes.take() for _ in range(LANES_MAX)]
     shard.service.holds = [(7, 3)]
-    shard.service.outcomes = [(8, Outcome(0, [3], {})), (9, Outcome(0, [], {}))]
+    shard.service.outcomes = [
+        (8, CommittedTransaction(0, [3], {})),
+        (9, CommittedTransaction(0, [], {})),
+    ]
     shard.unfinished.poll()
     assert not shard.steps
     assert shard.lanes.in_flight == LANES_MAX

@@ -12,7 +12,7 @@ from rafter_transport.express.messages import (
     Offer,
     Refuse,
 )
-from rafter_transport.express.send_machine import Ending, Outcome, SendMachine
+from rafter_transport.express.send_machine import Ending, SendMachine, TransferEnd
 
 OFFER = Offer(5, 7, 1, 2, 10, b"", b"")
 
@@ -62,7 +62,7 @@ def test_a_resumed_transfer_begins_where_the_receiver_is() -> None:
     whole = accepted(next_chunk=10)
     assert whole.next_to_read is None
     whole.receive(Done(5, "ok", ""), 0)
-    assert whole.outcome == Outcome(Ending.FINISHED, "")
+    assert whole.outcome == TransferEnd(Ending.FINISHED, "")
     assert whole.outcome.reason == ""
 
 
@@ -70,7 +70,7 @@ def test_an_empty_snapshot_is_done_after_the_accept() -> None:
     machine = accepted(count=0)
     assert machine.deadline_seconds == 100
     machine.receive(Done(5, "ok", ""), 1)
-    assert machine.outcome == Outcome(Ending.FINISHED, "")
+    assert machine.outcome == TransferEnd(Ending.FINISHED, "")
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_how_an_offer_may_be_answered(message: Message, ending: Ending, is_retri
 def test_an_end_other_than_ok_is_a_failure(code: str, is_retried: bool) -> None:
     machine = accepted()
     machine.receive(Done(5, code, "text"), 0)
-    assert machine.outcome == Outcome(Ending.FAILED, "text", is_retried)
+    assert machine.outcome == TransferEnd(Ending.FAILED, "text", is_retried)
     assert machine.outcome.reason == "failed: text"
 
 
@@ -143,5 +143,5 @@ def test_the_first_outcome_stays() -> None:
     machine.fail("late")
     machine.receive(Done(6, "ok", ""), 0)
     machine.expire(1e9)
-    assert machine.outcome == Outcome(Ending.CANCELLED, "enough")
+    assert machine.outcome == TransferEnd(Ending.CANCELLED, "enough")
     assert machine.next_to_read is None

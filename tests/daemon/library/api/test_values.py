@@ -7,7 +7,12 @@ from typing import Any
 
 import pytest
 
-from rafterd.library.api.values import VALUE_BYTES_MAX, ValueRefused, pack_value, unpack_value
+from rafterd.library.api.values import (
+    PACKED_VALUE_BYTES_MAX,
+    ValueRefused,
+    pack_value,
+    unpack_value,
+)
 
 
 @pytest.mark.parametrize(
@@ -33,7 +38,7 @@ def nested(depth: int) -> list[Any]:
         (2**64, "int"),
         ("\udc80", "surrogate"),
         (nested(10_000), "recursion"),
-        (bytes(VALUE_BYTES_MAX), "16777221 bytes, 16777216 are allowed"),
+        (bytes(PACKED_VALUE_BYTES_MAX), "16777221 bytes, 16777216 are allowed"),
     ],
 )
 def test_unencodable_values_are_refused_by_name(value: Any, reason: str) -> None:

@@ -15,7 +15,7 @@ from rafter_core import (
 )
 from rafter_core.conf_change import Change, ChangeKind, ConfChange
 from rafter_storage.errors import Damage
-from rafter_transport.express.send_machine import Ending, Outcome
+from rafter_transport.express.send_machine import Ending, TransferEnd
 from rafter_transport.payload import unpack
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.snapshot.sender import CATCH_UP_SECONDS_MAX, RETRY_SECONDS
@@ -244,7 +244,7 @@ def test_a_transfer_that_failed_is_tried_again_after_a_pause(
         bench = SnapshotBench(tmp_path)
         await lead_with_cut_log(bench)
         await lag(bench)
-        bench.express.end(node=3, outcome=Outcome(ending, "the reason"))
+        bench.express.end(node=3, outcome=TransferEnd(ending, "the reason"))
         text = f'snapshot transfer failed group=1 peer=3 reason="{ending.value}: the reason"'
         assert text in caplog.text
         assert bench.count(Counter.SNAPSHOTS_UNSENT_TOTAL) == 1
@@ -272,7 +272,7 @@ def test_a_failed_snapshot_transfer_is_logged_once(
         await lead_with_cut_log(bench)
         caplog.set_level("INFO", "rafter.rafterd.multiraft.snapshot.sender")
 
-        async def transfer(outcome: Outcome) -> list[str]:
+        async def transfer(outcome: TransferEnd) -> list[str]:
             bench.now_seconds += RETRY_SECONDS
             await lag(bench)
             bench.express.end(node=3, outcome=outcome)
@@ -280,8 +280,8 @@ def test_a_failed_snapshot_transfer_is_logged_once(
             caplog.clear()
             return levels
 
-        full, stuck = (Outcome(Ending.REFUSED, reason) for reason in ("disk-full", "busy"))
-        finished = Outcome(Ending.FINISHED, "")
+        full, stuck = (TransferEnd(Ending.REFUSED, reason) for reason in ("disk-full", "busy"))
+        finished = TransferEnd(Ending.FINISHED, "")
         assert await transfer(full) == ["INFO", "WARNING"]
         for _ in range(3):
             assert await transfer(full) == []

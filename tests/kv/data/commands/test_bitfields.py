@@ -5,7 +5,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from rafter_kv.data.commands.bitfields import bitfield
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.results import is_error
 from tests.differential.bitfields import COMMAND
 from tests.kv.data.state.kit import limited_to
@@ -21,8 +21,8 @@ def test_fields_answer_as_those_of_redis(pair: Pair, commands: list[tuple[bytes,
 
 
 def test_a_field_beyond_the_maximum_string_length_is_refused() -> None:
-    keyspace = limited_to(VALUE_BYTES_MAX)
-    offset = b"%d" % (8 * VALUE_BYTES_MAX - 8)
+    keyspace = limited_to(LEVEL_3_VALUE_BYTES_MAX)
+    offset = b"%d" % (8 * LEVEL_3_VALUE_BYTES_MAX - 8)
     assert bitfield(keyspace, [b"BITFIELD", b"k", b"SET", b"u8", offset, b"200"], 0) == [0]
     assert bitfield(keyspace, [b"BITFIELD", b"k", b"GET", b"u16", offset], 0) == [200 << 8]
     assert is_error(bitfield(keyspace, [b"BITFIELD", b"k", b"SET", b"u9", offset, b"1"], 0))

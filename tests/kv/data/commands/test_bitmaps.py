@@ -5,7 +5,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from rafter_kv.data.commands.bitmaps import bitcount, bitop, bitpos, getbit, setbit
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX, KeySpace
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.results import CommandError, LongCommand
 from tests.differential.bitmaps import COMMAND
@@ -47,8 +47,8 @@ def test_long_bitmaps_answer_as_those_of_redis(pair: Pair, bit: bytes) -> None:
 
 
 def test_a_bit_beyond_the_maximum_string_length_is_refused() -> None:
-    keyspace = limited_to(VALUE_BYTES_MAX)
-    last = b"%d" % (8 * VALUE_BYTES_MAX - 1)
+    keyspace = limited_to(LEVEL_3_VALUE_BYTES_MAX)
+    last = b"%d" % (8 * LEVEL_3_VALUE_BYTES_MAX - 1)
     assert setbit(keyspace, [b"SETBIT", b"k", last, b"1"], 0) == 0
     assert getbit(keyspace, [b"GETBIT", b"k", last], 0) == 1
     search = bitpos(keyspace, [b"BITPOS", b"k", b"1"], 0)
@@ -57,7 +57,7 @@ def test_a_bit_beyond_the_maximum_string_length_is_refused() -> None:
     assert isinstance(count, LongCommand)
     assert (search.whole(), count.whole()) == (int(last), 1)
     with pytest.raises(CommandError, match="bit offset is not an integer or out of range"):
-        setbit(keyspace, [b"SETBIT", b"k", b"%d" % (8 * VALUE_BYTES_MAX), b"1"], 0)
+        setbit(keyspace, [b"SETBIT", b"k", b"%d" % (8 * LEVEL_3_VALUE_BYTES_MAX), b"1"], 0)
     assert bitop(keyspace, [b"BITOP", b"NOT", b"k", b"none"], 0) == 0
     assert keyspace.key_count == 0
 

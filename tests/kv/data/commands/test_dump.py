@@ -12,7 +12,7 @@ from rafter_kv.data.commands.arguments import INTEGER_MAX
 from rafter_kv.data.commands.dump import dump_, restore
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.payload import dump
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX, KeySpace
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.results import LongCommand
@@ -67,13 +67,15 @@ def test_keys_move_in_both_directions(pair: Pair, key: bytes) -> None:
 
 def test_a_string_that_is_too_long_when_decompressed_is_refused(pair: Pair) -> None:
     pair.clear()
-    for size in (VALUE_BYTES_MAX, VALUE_BYTES_MAX + 1):
+    for size in (LEVEL_3_VALUE_BYTES_MAX, LEVEL_3_VALUE_BYTES_MAX + 1):
         pair.theirs([b"SETRANGE", b"zeros", b"%d" % (size - 1), b"\0"])
         payload = pair.theirs([b"DUMP", b"zeros"])
-        assert len(payload) < VALUE_BYTES_MAX // 50
+        assert len(payload) < LEVEL_3_VALUE_BYTES_MAX // 50
         reply = pair.ours([b"RESTORE", b"zeros", b"0", payload, b"REPLACE"])
-        assert str(reply).startswith("+OK" if size == VALUE_BYTES_MAX else "-ERR string exceeds")
-    assert pair.ours([b"STRLEN", b"zeros"]) == VALUE_BYTES_MAX
+        assert str(reply).startswith(
+            "+OK" if size == LEVEL_3_VALUE_BYTES_MAX else "-ERR string exceeds"
+        )
+    assert pair.ours([b"STRLEN", b"zeros"]) == LEVEL_3_VALUE_BYTES_MAX
 
 
 def test_a_ttl_is_relative_to_now_and_cannot_overflow(pair: Pair) -> None:

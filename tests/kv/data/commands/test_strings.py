@@ -4,7 +4,7 @@ import pytest
 
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX, KeySpace
 from rafter_kv.data.state.watched_keys import WatchedKeys
 from rafter_kv.results import NOT_AN_INTEGER, STRING_TOO_LONG, CommandError, LongCommand, Result
 from tests.kv.data.state.kit import limited_to
@@ -71,13 +71,15 @@ def test_a_key_past_its_deadline_counts_as_absent(line: bytes, result: Result) -
 
 
 def test_all_commands_that_grow_values_have_the_same_limit() -> None:
-    keyspace = limited_to(VALUE_BYTES_MAX)
-    assert VALUE_BYTES_MAX == 16 << 20
-    keyspace.put(b"k", b"x" * VALUE_BYTES_MAX)
+    keyspace = limited_to(LEVEL_3_VALUE_BYTES_MAX)
+    assert LEVEL_3_VALUE_BYTES_MAX == 16 << 20
+    keyspace.put(b"k", b"x" * LEVEL_3_VALUE_BYTES_MAX)
     assert run(keyspace, b"APPEND k y") == STRING_TOO_LONG
-    assert run(keyspace, b"SETRANGE k %d y" % VALUE_BYTES_MAX) == STRING_TOO_LONG
-    assert run(keyspace, b"SETRANGE k %d y" % (VALUE_BYTES_MAX - 1)) == VALUE_BYTES_MAX
-    assert run(keyspace, b"STRLEN k") == VALUE_BYTES_MAX
+    assert run(keyspace, b"SETRANGE k %d y" % LEVEL_3_VALUE_BYTES_MAX) == STRING_TOO_LONG
+    assert (
+        run(keyspace, b"SETRANGE k %d y" % (LEVEL_3_VALUE_BYTES_MAX - 1)) == LEVEL_3_VALUE_BYTES_MAX
+    )
+    assert run(keyspace, b"STRLEN k") == LEVEL_3_VALUE_BYTES_MAX
 
 
 def test_keepttl_keeps_the_deadline_and_a_plain_set_does_not() -> None:

@@ -3,7 +3,12 @@
 import pytest
 
 from rafter_kv.data.state import transactions
-from rafter_kv.data.state.transactions import ABORTED_MILLISECONDS, Hold, Outcome, Transactions
+from rafter_kv.data.state.transactions import (
+    ABORTED_MILLISECONDS,
+    CommittedTransaction,
+    Hold,
+    Transactions,
+)
 
 
 def test_aborted_transactions_are_remembered_for_as_long_as_late_commands_may_come() -> None:
@@ -25,7 +30,7 @@ def test_no_more_are_aborted_than_can_be_remembered(monkeypatch: pytest.MonkeyPa
 def test_an_invalid_record_is_refused() -> None:
     known = Transactions()
     known.holds[6] = Hold(2, 5, [(b"GET", b"k")], (), None)
-    known.outcomes[7] = Outcome(5, [1, 2], {2: [(b"DEL", b"k")]})
+    known.outcomes[7] = CommittedTransaction(5, [1, 2], {2: [(b"DEL", b"k")]})
     records = [*known.records()]
     copy = Transactions()
     for record in records:

@@ -15,7 +15,7 @@ from rafter_kv.client.connection import (
 from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.values import ListData
 from rafter_kv.tools.backup import importer
-from rafter_kv.tools.backup.importer import Importer, Outcome
+from rafter_kv.tools.backup.importer import ImportCounts, Importer
 from tests.kv.tools.backup.imports import entry
 
 Reply = Callable[[list[bytes]], object]
@@ -48,7 +48,7 @@ def _text(argument: bytes | str | int) -> bytes:
 
 def run(
     entries: Sequence[tuple[int, Entry]], reply: Reply, *, replace: bool = False
-) -> tuple[Outcome, list[list[bytes]]]:
+) -> tuple[ImportCounts, list[list[bytes]]]:
     """Import entries; return what became of them and the commands with their databases."""
     commands: list[list[bytes]] = []
 
@@ -76,7 +76,7 @@ def failing(errors: Sequence[object]) -> Reply:
 def test_each_key_arrives_once_in_its_database() -> None:
     entries = [(number % 3, entry(b"%d" % number)) for number in range(2000)]
     outcome, commands = run(entries, lambda _: b"OK")
-    assert outcome == Outcome(imported=2000)
+    assert outcome == ImportCounts(imported=2000)
     expected = {(b"%d" % (number % 3), b"%d" % number) for number in range(2000)}
     assert {(command[0], command[2]) for command in commands} == expected
     assert len(commands) == 2000
@@ -86,13 +86,13 @@ def test_replies_report_the_outcome_for_each_key() -> None:
     replies = [b"OK", None, ServerError("BUSYKEY Target key name already exists."), b"OK"]
     replies.append(ServerError("ERR Bad data format"))
     outcome, _ = run([(0, entry(b"%d" % at)) for at in range(5)], failing(replies))
-    assert outcome == Outcome(2, 2, 1, [(b"4", "ERR Bad data format")])
+    assert outcome == ImportCounts(2, 2, 1, [(b"4", "ERR Bad data format")])
 
 
 def test_only_unexecuted_or_uncertain_commands_are_resent() -> None:
     errors = [Unavailable("TRYAGAIN"), UnknownOutcome("TIMEOUT"), b"OK", ServerError("BUSY now")]
     outcome, commands = run([(0, entry(b"%d" % at)) for at in range(4)], failing(errors))
-    assert outcome == Outcome(imported=4)
+    assert outcome == ImportCounts(imported=4)
     assert [command[2] for command in commands] == [b"0", b"1", b"2", b"3", b"0", b"1", b"3"]
 
 
@@ -116,7 +116,7 @@ def large() -> Entry:
 
 def test_a_large_value_gets_its_name_when_it_is_whole() -> None:
     outcome, commands = run([(1, large())], lambda command: 3 * (command[0] != b"EXISTS"))
-    assert outcome == Outcome(imported=1)
+    assert outcome == ImportCounts(imported=1)
     assert commands == [
         [b"1", b"EXISTS", b"{k}"],
         [b"1", b"DEL", BESIDE],
@@ -126,7 +126,7 @@ def test_a_large_value_gets_its_name_when_it_is_whole() -> None:
         [b"1", b"RENAMENX", BESIDE, b"{k}"],
     ]
     outcome, commands = run([(1, large())], lambda _: b"OK", replace=True)
-    assert outcome == Outcome(imported=1)
+    assert outcome == ImportCounts(imported=1)
     assert commands[0] == [b"1", b"DEL", BESIDE]
     assert commands[-1] == [b"1", b"RENAME", BESIDE, b"{k}"]
 
@@ -135,7 +135,7 @@ def test_oversized_values_are_sent_in_chunks(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(importer, "ARGUMENT_BYTES_MAX", 100)
     for value in (b"x" * 101, ListData([b"x" * 101])):
         outcome, commands = run([(0, entry(b"{k}", value))], lambda _: b"OK", replace=True)
-        assert outcome == Outcome(imported=1)
+        assert outcome == ImportCounts(imported=1)
         names = [command[1] for command in commands]
         building = [b"APPEND", b"STRLEN"] if isinstance(value, bytes) else [b"RPUSH", b"LLEN"]
         assert names == [b"DEL", *building, b"RENAME"]
@@ -143,12 +143,12 @@ def test_oversized_values_are_sent_in_chunks(monkeypatch: pytest.MonkeyPatch) ->
 
 def test_a_large_value_leaves_a_key_alone_that_exists() -> None:
     outcome, commands = run([(0, large())], lambda _: 1)
-    assert outcome == Outcome(existing=1)
+    assert outcome == ImportCounts(existing=1)
     assert len(commands) == 1
     outcome, commands = run(
         [(0, large())], lambda words: 3 * (words[0] == b"LLEN")
     )  # It came meanwhile.
-    assert outcome == Outcome(existing=1)
+    assert outcome == ImportCounts(existing=1)
     assert commands[-1] == [b"0", b"DEL", BESIDE]
 
 

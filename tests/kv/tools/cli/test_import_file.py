@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.data.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from tests.kv.data.rdb import redis_values
 from tests.kv.data.rdb.kit import rdb_file
 from tests.kv.resp_server import Fault, RespServer
@@ -184,7 +184,7 @@ def test_an_unreadable_file_gives_a_one_line_error(server: RespServer, tmp_path:
 def test_a_dry_run_refuses_the_keys_that_a_cluster_refuses(
     server: RespServer, file: Path, excess: int
 ) -> None:
-    size = VALUE_BYTES_MAX + excess
+    size = LEVEL_3_VALUE_BYTES_MAX + excess
     file.write_bytes(rdb_file(b"\x00\x80" + size.to_bytes(4) + b"k" * size + b"\x01v"))
     done = run(server, "import", "--dry-run", str(file))
     assert done.returncode == done.stderr.count(b": a key of 16,777,217 bytes") == excess
