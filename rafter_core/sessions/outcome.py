@@ -24,7 +24,7 @@ class Status(Enum):
     WATCH_FAILED = auto()
 
 
-class Outcome(str):
+class RequestOutcome(str):
     """A status with the line that tells it to a client. It can stand in place of any result.
 
     No state machine returns this type, so an application's own error is never mistaken for it.
@@ -36,7 +36,7 @@ class Outcome(str):
     """The text as a plain string, for messages to other processes."""
     status: Status
 
-    def __new__(cls, status: Status, line: str) -> Outcome:  # noqa: PYI034 - it has no subclasses
+    def __new__(cls, status: Status, line: str) -> RequestOutcome:  # noqa: PYI034 - it has no subclasses
         """Make an outcome that is equal to `line`."""
         outcome = super().__new__(cls, line)
         outcome.line, outcome.status = line, status
@@ -50,4 +50,4 @@ class Outcome(str):
 
 def status_of(result: object) -> Status:
     """Return the status of a command. Any result of its own, even an error, counts as DONE."""
-    return result.status if type(result) is Outcome else Status.DONE
+    return result.status if type(result) is RequestOutcome else Status.DONE

@@ -37,7 +37,7 @@ from rafter_kv.slots import slot_of
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from rafter_core.sessions.outcome import Outcome
+    from rafter_core.sessions.outcome import RequestOutcome
     from rafter_kv.server.front_end.in_flight.transaction import TransactionRunner
     from rafter_kv.slot_table import SlotTable
     from rafterd.kv_service.kv_router import KvRouter
@@ -358,5 +358,5 @@ def _are_of_one_read(first: _Submission, later: _Submission) -> bool:
     return is_single and later.slot is first.slot and not (first.has_header or later.has_header)
 
 
-def _end_transaction(relay: _Relay, outcome: Outcome) -> None:
+def _end_transaction(relay: _Relay, outcome: RequestOutcome) -> None:
     deliver((relay,), (0,), (outcome,))

@@ -2,15 +2,15 @@
 
 from typing import Final
 
-from rafter_core.sessions.outcome import Outcome
+from rafter_core.sessions.outcome import RequestOutcome
 from rafterd.multiraft.routing import router
 
-REPLIES: Final[dict[str, Outcome]] = {}
+REPLIES: Final[dict[str, RequestOutcome]] = {}
 """By the router's own failure."""
 
 
-def _reply(code: str, failure: Outcome) -> Outcome:
-    REPLIES[failure] = Outcome(failure.status, f"-{code} {failure}")
+def _reply(code: str, failure: RequestOutcome) -> RequestOutcome:
+    REPLIES[failure] = RequestOutcome(failure.status, f"-{code} {failure}")
     return REPLIES[failure]
 
 

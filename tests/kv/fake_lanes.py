@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.batch_rules import check_commands
 from rafter_kv.data.machine.effects import pack_effects
@@ -41,7 +41,7 @@ def as_of_router(result: Result) -> Result:
     """Give the text of an outage the type that a router gives it."""
     statuses = {"-TIMEOUT": Status.UNKNOWN, "-CLUSTERDOWN": Status.UNAVAILABLE}
     status = statuses.get(str(result).partition(" ")[0])
-    return result if status is None else Outcome(status, str(result))
+    return result if status is None else RequestOutcome(status, str(result))
 
 
 class FakeLanes(TransactionLanes):

@@ -11,7 +11,7 @@ from collections import deque
 from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
@@ -20,7 +20,7 @@ from rafter_kv.server.transactions.contention import COMMIT_BYTES, size_of
 from rafter_kv.server.transactions.planner import LOGGED, plan
 from rafter_kv.server.transactions.single_group import as_block
 
-AFTER_FAILURE: Final = Outcome(
+AFTER_FAILURE: Final = RequestOutcome(
     Status.UNAVAILABLE,
     "-CLUSTERDOWN An earlier command of this connection has failed; nothing was executed",
 )
@@ -38,7 +38,7 @@ def is_ordered(connection: ClientConnection) -> bool:
 
 def has_outage(replies: list[Result]) -> bool:
     """Return whether a command has failed because its group was not available."""
-    return any(type(reply) is Outcome and reply.is_outage for reply in replies)
+    return any(type(reply) is RequestOutcome and reply.is_outage for reply in replies)
 
 
 class CommandOrder:

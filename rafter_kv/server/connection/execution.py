@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.command_spec import CommandSpec, Trait
 from rafter_kv.data.commands.rename import parse_database
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
@@ -87,7 +87,7 @@ def submit_held(connection: ClientConnection, steps: list[Step], is_tracked: boo
     connection.when_first(partial(connection.front_end.coordinator.submit, transaction))
 
 
-def _end_hold(hold: ConnectionHold, _outcome: Outcome) -> None:
+def _end_hold(hold: ConnectionHold, _outcome: RequestOutcome) -> None:
     hold.end()
 
 
@@ -254,7 +254,7 @@ class _Execution(ReplySlot):
             watch_scripts(connection, transaction, self)
         return has_reports
 
-    def end(self, outcome: Outcome) -> None:
+    def end(self, outcome: RequestOutcome) -> None:
         """Take the outcome of the transaction."""
         connection = self._client
         # Within its handler, the commands after EXEC are not set aside yet.

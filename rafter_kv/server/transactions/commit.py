@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, TypeAlias
 
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, TOGETHER, timing
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
@@ -32,7 +32,7 @@ class Answer(Replies):
         self._lane = lane
         self._then = then
         self.group = group
-        self.outcome: Outcome = DONE
+        self.outcome: RequestOutcome = DONE
         self.is_needed = False
         """See `Replies.needs_outcome`."""
 

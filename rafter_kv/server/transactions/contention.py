@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from rafter_core.sessions.outcome import Outcome
+from rafter_core.sessions.outcome import RequestOutcome
 from rafter_core.slices import Work
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.steps import TRANSACTION, keys_of
@@ -75,7 +75,7 @@ class Member:
         self.size_bytes = self.checks = self.renewals = 0
         self.is_alone = False
         # Set by an interactive commit. A member may be refused while the others commit.
-        self.outcome: Outcome = DONE
+        self.outcome: RequestOutcome = DONE
         self.results: list[Result] | None = None
         if division is None:
             self._add_first_keys()
@@ -161,7 +161,7 @@ class ContentionQueue:
         groups: Groups,
         deadlines: Deadlines,
         start: Callable[[Round], None],
-        settle: Callable[[Transaction, Outcome], None],
+        settle: Callable[[Transaction, RequestOutcome], None],
         call_later: CallLater | None,
     ) -> None:
         self._groups = groups
@@ -210,7 +210,7 @@ class ContentionQueue:
                     member.keys = [key for key in member.keys if key not in _PIPELINES]
                     self._enqueue(member)
 
-    def _checked(self, member: Member, outcome: Outcome) -> None:
+    def _checked(self, member: Member, outcome: RequestOutcome) -> None:
         if outcome is DONE:
             self._enqueue(member)
         else:

@@ -8,7 +8,7 @@ from typing import Final
 
 from rafter_core.features import LARGE_REQUESTS_LEVEL
 from rafter_core.sessions.batch import COMMANDS_MAX, COMMANDS_MAX_BELOW_LEVEL_4
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.slices import Work
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
@@ -120,7 +120,7 @@ class Coordinator:
         self._interactive.tick()
 
     def _settle(
-        self, transaction: Transaction, outcome: Outcome, results: list[Result] | None = None
+        self, transaction: Transaction, outcome: RequestOutcome, results: list[Result] | None = None
     ) -> None:
         """End a transaction, unless it was not executed and another plan may succeed."""
         if results is not None:
@@ -131,7 +131,7 @@ class Coordinator:
             transaction.is_interactive = True
             self.submit(transaction)
         elif outcome == TRANSACTION_WITHOUT_MEMORY and _is_one_command(transaction):
-            transaction.finish(Outcome(Status.REFUSED, OUT_OF_MEMORY))
+            transaction.finish(RequestOutcome(Status.REFUSED, OUT_OF_MEMORY))
         else:
             transaction.finish(outcome)
 
@@ -163,17 +163,17 @@ class Coordinator:
         if count > count_max:
             reason = f"a group has more than {count_max} commands to execute"
             line = f"-EXECABORT Transaction discarded because of: {reason}"
-            transaction.finish(Outcome(Status.REFUSED, line))
+            transaction.finish(RequestOutcome(Status.REFUSED, line))
         return count <= count_max
 
     def _tried(self, transaction: Transaction, _group: int, results: list[Result]) -> None:
         self._sent(transaction, DONE, results)
 
     def _sent(
-        self, transaction: Transaction, outcome: Outcome, results: list[Result] | None
+        self, transaction: Transaction, outcome: RequestOutcome, results: list[Result] | None
     ) -> None:
         if results is not None and CROSS_GROUP in results:
-            self._settle(transaction, Outcome(Status.CONFLICT, CROSS_GROUP))
+            self._settle(transaction, RequestOutcome(Status.CONFLICT, CROSS_GROUP))
         else:
             self._settle(transaction, outcome, results)
 
@@ -203,7 +203,11 @@ class Coordinator:
             self._queue.add(Member(transaction, division))
 
     def _part_sent(
-        self, division: Division, part: GroupPart, outcome: Outcome, results: list[Result] | None
+        self,
+        division: Division,
+        part: GroupPart,
+        outcome: RequestOutcome,
+        results: list[Result] | None,
     ) -> None:
         if results is None:
             self._settle(division.transaction, outcome)
@@ -211,7 +215,7 @@ class Coordinator:
             part.deliver(results)
             division.succeed()
 
-    def _read(self, division: Division, outcome: Outcome) -> None:
+    def _read(self, division: Division, outcome: RequestOutcome) -> None:
         if outcome is DONE:
             division.succeed()
         elif outcome.status in (Status.WATCH_FAILED, Status.UNKNOWN):
@@ -240,7 +244,7 @@ class Coordinator:
             commit.phase_seconds = max(self.deadlines.timeout_seconds, PHASE_SECONDS_MIN)
         commit.begin(min([each.transaction.deadline_seconds for each in members]))
 
-    def _ended(self, round_: Round, outcome: Outcome) -> None:
+    def _ended(self, round_: Round, outcome: RequestOutcome) -> None:
         """Answer the members of a commit. If one of several may be to blame, each tries alone."""
         self._queue.ended(round_)
         status = outcome.status
@@ -267,7 +271,7 @@ def _is_one_command(transaction: Transaction) -> bool:
     return len(transaction.steps) == 1 and not transaction.is_atomic
 
 
-def _may_run_in_part(transaction: Transaction, outcome: Outcome) -> bool:
+def _may_run_in_part(transaction: Transaction, outcome: RequestOutcome) -> bool:
     """Tell whether an interactive commit could refuse only some of a transaction's commands."""
     is_refused = outcome.status is Status.REFUSED
     return is_refused and is_pipeline(transaction) and not transaction.is_interactive

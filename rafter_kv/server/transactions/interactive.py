@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.sessions.session import kept_bytes
 from rafter_kv.data.commands.scripts import SOURCE
 from rafter_kv.data.commands.table import DATA_COMMANDS
@@ -98,7 +98,9 @@ class InteractiveCommits:
         commit.fiber.start_soon(partial(self._run, commit, partial(_report, commit, answer)))
 
 
-def _report(commit: _InteractiveCommit, answer: Callable[[Result], None], end: Outcome) -> None:
+def _report(
+    commit: _InteractiveCommit, answer: Callable[[Result], None], end: RequestOutcome
+) -> None:
     answer(commit.report if end is DONE else [end.status.name, end.line])
 
 
@@ -134,7 +136,7 @@ class _InteractiveCommit:
         self._executing: Member | None = None
         self._has_dropped_member = False
 
-    def run(self) -> Outcome:
+    def run(self) -> RequestOutcome:
         """Make attempts while members have time left. Called in `fiber`."""
         try:
             while True:
@@ -307,7 +309,7 @@ class _InteractiveCommit:
         try:
             participants.commit()
         except ScriptStopped as stop:
-            raise Failure(Outcome(Status.REFUSED, stop.line)) from None
+            raise Failure(RequestOutcome(Status.REFUSED, stop.line)) from None
         for member in members:
             if member.results is not None:
                 pairs = zip(member.transaction.steps, member.results, strict=True)
@@ -346,7 +348,7 @@ class _InteractiveCommit:
             packed = relocation.pack_round(members, self._deadlines)
             report = participants.ask(home, [EXECUTE, *[b"%d" % n for n in numbers], packed])
         if len(report) == 2:
-            raise Failure(Outcome(Status[report[0]], report[1]))
+            raise Failure(RequestOutcome(Status[report[0]], report[1]))
         if len(report) < 2:
             self._may_relocate = False
             if report:
@@ -358,7 +360,9 @@ class _InteractiveCommit:
         for member, row in zip(members, report[2], strict=True):
             if row:
                 renewals, line, member.results = row
-                member.outcome = Outcome(Status.REFUSED, line) if member.results is None else DONE
+                member.outcome = (
+                    RequestOutcome(Status.REFUSED, line) if member.results is None else DONE
+                )
                 if renewals:
                     self._renew_deadline(member)
 

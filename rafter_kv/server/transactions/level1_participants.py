@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.effects import MESSAGES
@@ -143,7 +143,7 @@ class Level1Participants(Participants):
         for group, of_group in changes.items():
             commands += [[OTHER, b"%d" % group], *of_group]
         if sum(map(size_of, commands)) > self._lanes.bytes_max:
-            raise Failure(Outcome(Status.REFUSED, TOO_LARGE))
+            raise Failure(RequestOutcome(Status.REFUSED, TOO_LARGE))
         self._decide(commands, changes)
         for name, channel, message in self._messages:
             kind = CHANNEL_KINDS[name]

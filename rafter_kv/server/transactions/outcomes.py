@@ -2,41 +2,41 @@
 
 from typing import Final
 
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.machine.steps import ABORTED, BEHIND_SCRIPT, HELD, NOT_STARTED, TOO_LATE
 from rafter_kv.data.script_requests import CROSS_GROUP, KILLED, LOST
 from rafter_kv.results import CHANGED, OK, Result
 from rafter_kv.slot_table import MOVED
 
-DONE: Final = Outcome(Status.DONE, OK)
-SLOTS_MOVED: Final = Outcome(Status.MOVED, MOVED)
-WATCH_FAILED: Final = Outcome(Status.WATCH_FAILED, CHANGED)
-EXPIRED: Final = Outcome(Status.CONFLICT, TOO_LATE)
-TOO_MANY: Final = Outcome(
+DONE: Final = RequestOutcome(Status.DONE, OK)
+SLOTS_MOVED: Final = RequestOutcome(Status.MOVED, MOVED)
+WATCH_FAILED: Final = RequestOutcome(Status.WATCH_FAILED, CHANGED)
+EXPIRED: Final = RequestOutcome(Status.CONFLICT, TOO_LATE)
+TOO_MANY: Final = RequestOutcome(
     Status.REFUSED, "-BUSY Too many transactions over several groups; nothing was executed"
 )
-NO_ANSWER: Final = Outcome(
+NO_ANSWER: Final = RequestOutcome(
     Status.UNAVAILABLE,
     "-CLUSTERDOWN No answer from the leader of a key's group; nothing was executed",
 )
 
 _CONFLICTS: Final = (ABORTED, BEHIND_SCRIPT, CROSS_GROUP, HELD, KILLED, LOST, NOT_STARTED, TOO_LATE)
 _BY_LINE: Final = {
-    **{line: Outcome(Status.CONFLICT, line) for line in _CONFLICTS},
+    **{line: RequestOutcome(Status.CONFLICT, line) for line in _CONFLICTS},
     **{each.line: each for each in (DONE, SLOTS_MOVED, WATCH_FAILED)},
     BEHIND_SCRIPT: EXPIRED,
 }
 
 
-def outcome_of(header: Result) -> Outcome:
+def outcome_of(header: Result) -> RequestOutcome:
     """Return the outcome of a request by the result of its header, which no script can set."""
     if not isinstance(header, str):
         return DONE
-    if type(header) is Outcome:
+    if type(header) is RequestOutcome:
         return header
-    return _BY_LINE.get(header) or Outcome(Status.REFUSED, header)
+    return _BY_LINE.get(header) or RequestOutcome(Status.REFUSED, header)
 
 
 def is_batch_failure(result: Result) -> bool:
     """Tell whether the result of a command other than a script stands for its whole batch."""
-    return isinstance(result, str) and (type(result) is Outcome or result in _CONFLICTS)
+    return isinstance(result, str) and (type(result) is RequestOutcome or result in _CONFLICTS)

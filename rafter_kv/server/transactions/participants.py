@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from mypy_extensions import mypyc_attr
 
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.steps import (
     HELD,
@@ -60,7 +60,7 @@ class Restart(Exception):
 class Failure(Exception):
     """The commit ends with `outcome`."""
 
-    def __init__(self, outcome: Outcome) -> None:
+    def __init__(self, outcome: RequestOutcome) -> None:
         super().__init__(outcome)
         self.outcome = outcome
 
@@ -328,13 +328,13 @@ class Participants:
             _check_outcome(answer.outcome)
 
 
-def _check_call(outcome: Outcome) -> None:
+def _check_call(outcome: RequestOutcome) -> None:
     if outcome is not DONE and outcome.status is Status.REFUSED:  # a limit of the workspace
         raise ScriptStopped(outcome.line)
     _check_outcome(outcome)
 
 
-def _check_outcome(outcome: Outcome) -> None:
+def _check_outcome(outcome: RequestOutcome) -> None:
     if outcome is not DONE:
         if outcome.status in (Status.CONFLICT, Status.MOVED):
             raise Restart(outcome.line)

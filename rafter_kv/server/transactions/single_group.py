@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeAlias
 
-from rafter_core.sessions.outcome import Outcome
+from rafter_core.sessions.outcome import RequestOutcome
 from rafter_kv.data.machine.steps import TRANSACTION
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
@@ -16,7 +16,7 @@ from rafter_kv.server.transactions.planner import LOGGED, for_leader
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import Groups
 
-Then: TypeAlias = Callable[[Outcome, list[Result] | None], None]
+Then: TypeAlias = Callable[[RequestOutcome, list[Result] | None], None]
 """Takes an outcome, and the results if that is DONE."""
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.machine.steps import HELD
 from rafter_kv.data.state.transactions import with_hold_seconds
 from rafter_kv.results import OK
@@ -141,7 +141,7 @@ class StaticCommit:
         count, is_told = len(part.commands), answer.outcome.status is Status.DONE
         part.deliver(results[len(results) - count :] if is_told else [REPLY_LOST] * count)
 
-    def _leave(self, outcome: Outcome) -> None:
+    def _leave(self, outcome: RequestOutcome) -> None:
         self._lane.deadline_seconds = 0.0
         self._commit.abort()
         self._lane.close()

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
@@ -24,7 +24,7 @@ from rafter_kv.server.transactions.cross_group import groups_of
 from rafter_kv.server.transactions.outcomes import DONE
 from rafter_kv.server.transactions.participants import Participants
 
-_NO_MEMORY: Final = Outcome(Status.REFUSED, TRANSACTION_WITHOUT_MEMORY)
+_NO_MEMORY: Final = RequestOutcome(Status.REFUSED, TRANSACTION_WITHOUT_MEMORY)
 
 
 class StepRunner:
@@ -132,11 +132,11 @@ class StepRunner:
             data.participants.long_kind = 0
 
 
-def _refusal(transaction: Transaction, line: str) -> Outcome:
+def _refusal(transaction: Transaction, line: str) -> RequestOutcome:
     """Return the outcome at a limit of a workspace, which words its errors for scripts."""
     if line != NO_MEMORY_LEFT:
-        return Outcome(Status.REFUSED, line)
-    return _NO_MEMORY if transaction.is_atomic else Outcome(Status.REFUSED, OUT_OF_MEMORY)
+        return RequestOutcome(Status.REFUSED, line)
+    return _NO_MEMORY if transaction.is_atomic else RequestOutcome(Status.REFUSED, OUT_OF_MEMORY)
 
 
 def _lack_memory(data: ClusterData, steps: list[Step]) -> bool:

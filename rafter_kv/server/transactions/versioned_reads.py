@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.slices import Work
 from rafter_kv.data.machine.steps import VERSION, keys_of
 from rafter_kv.data.state.databases import split_database, with_database
@@ -59,7 +59,7 @@ class VersionedRead:
         self._pages: list[tuple[int, int, list[bytes], list[Result]]] = []
         self._waiting = 1
         self._is_validating = False
-        self._outcome: Outcome = DONE
+        self._outcome: RequestOutcome = DONE
 
     def begin(self) -> None:
         """Send the first round."""

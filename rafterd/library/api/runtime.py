@@ -12,7 +12,7 @@ from rafter_core.features import STAMPS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.batch import CommandRules
 from rafter_core.sessions.completion import deliver
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_transport.handshake import VERSION_MAX, Hello
 from rafter_transport.tls import PeerTls
@@ -214,7 +214,7 @@ class Runtime:
             self.host.router.refuse_unsent(group)
         for call, group in self.calls.items():
             if group in groups and not call.future.done():
-                call.future.set_result(Outcome(Status.UNKNOWN, reason))
+                call.future.set_result(RequestOutcome(Status.UNKNOWN, reason))
 
     async def next_look(self) -> None:
         """Wait for the next poll. Raises NodeClosed."""

@@ -36,7 +36,7 @@ from rafter_core.features import CONFIRMATION_LEVEL, REPLY_LIMIT_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.slices import look_through_new_objects
 from rafter_transport.payload import Channel
 from rafterd.multiraft.counters import Counter
@@ -61,31 +61,31 @@ ATTEMPTS_BY_TIME: Final = 4
 LONG_REPLY_SHARE: Final = 0.1
 """A reply that streams for this fraction of the timeout is long: it delays other commands."""
 
-NO_LEADER: Final = Outcome(
+NO_LEADER: Final = RequestOutcome(
     Status.UNAVAILABLE, "No Raft leader for this key's group; nothing was executed"
 )
-DAMAGED: Final = Outcome(
+DAMAGED: Final = RequestOutcome(
     Status.UNSERVED,
     "This key's group is not served: its log on this node is damaged, see the "
     "server's own log; nothing was executed",
 )
-REMOVED: Final = Outcome(
+REMOVED: Final = RequestOutcome(
     Status.UNSERVED,
     "This node was removed from the cluster: connect to another; nothing was executed",
 )
-UNKNOWN_OUTCOME: Final = Outcome(
+UNKNOWN_OUTCOME: Final = RequestOutcome(
     Status.UNKNOWN,
     "The outcome is unknown: the command may have been executed, or may be later",
 )
-READ_LOST: Final = Outcome(
+READ_LOST: Final = RequestOutcome(
     Status.UNKNOWN,
     "The leader changed while a later write of this connection was in flight; "
     "the read was not answered",
 )
-DISK_FULL: Final = Outcome(
+DISK_FULL: Final = RequestOutcome(
     Status.REFUSED, "The disk of the group's leader is full; nothing was executed"
 )
-TOO_MANY_SESSIONS: Final = Outcome(
+TOO_MANY_SESSIONS: Final = RequestOutcome(
     Status.REFUSED, "The group has too many client sessions; nothing was executed"
 )
 
@@ -131,7 +131,7 @@ class Router:
         for group, members in routes.items():
             self.add_group(group, members)
         self._boundary: Boundary = _anywhere
-        self.errors: dict[str, Outcome] = {}
+        self.errors: dict[str, RequestOutcome] = {}
         """Set by the host: what to deliver in place of the failures above."""
         self._dirty: list[Route] = []
         # Groups with commands that wait or are in flight, and some that had them lately.

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from rafter_core.sessions.outcome import Outcome
+from rafter_core.sessions.outcome import RequestOutcome
 from rafterd.kv_service.router_errors import REPLIES
 from rafterd.multiraft.routing import router
 from tests.daemon.engine_bench import run
@@ -12,7 +12,7 @@ NOTHING = "nothing was executed"
 
 
 def test_every_failure_of_the_router_has_a_reply_with_its_status() -> None:
-    failures = {value for value in vars(router).values() if isinstance(value, Outcome)}
+    failures = {value for value in vars(router).values() if isinstance(value, RequestOutcome)}
     assert failures == REPLIES.keys()
     assert all(REPLIES[each].status is each.status and each[0] != "-" for each in failures)
 

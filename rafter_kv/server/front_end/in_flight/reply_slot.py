@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 from mypy_extensions import mypyc_attr
 
 from rafter_core.sessions.completion import Completion
-from rafter_core.sessions.outcome import Outcome, Status, status_of
+from rafter_core.sessions.outcome import RequestOutcome, Status, status_of
 from rafter_kv.data.commands.scan_walks import Slots
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import Encoder
@@ -30,7 +30,7 @@ Combine: TypeAlias = Callable[[list[Result]], Result]
 PENDING: Final[str] = b"+PENDING".decode()
 """A placeholder for a reply that is delivered later. Compared by identity: a decoded string is
 never the same object as a literal."""
-REPLY_LOST: Final = Outcome(
+REPLY_LOST: Final = RequestOutcome(
     Status.UNKNOWN, "-TIMEOUT The transaction was executed, but this reply is lost"
 )
 
@@ -327,7 +327,7 @@ def joined_error(results: list[Result], is_write: bool) -> str | None:
     are_alike = len(errors) == len(results) and unknown in (0, len(results))
     if not is_write or are_alike or errors[0] == REPLY_LOST:
         return errors[0]
-    return Outcome(
+    return RequestOutcome(
         Status.UNKNOWN,
         "-TIMEOUT The command may have been executed in part only: "
         f"of {len(results)} groups {len(results) - len(errors)} did their part, "

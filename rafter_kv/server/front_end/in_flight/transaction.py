@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol, TypeAlias
 
-from rafter_core.sessions.outcome import Outcome
+from rafter_core.sessions.outcome import RequestOutcome
 from rafter_core.slices import STEPS_PER_SLICE, Work
 from rafter_kv.results import NO_ADDRESS_SPACE, Arguments, Result
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.slots import slot_of
 
-End: TypeAlias = Callable[[Outcome], None]
+End: TypeAlias = Callable[[RequestOutcome], None]
 Watched: TypeAlias = dict[tuple[int, bytes], bytes]
 """The tokens of watched keys, by database and key."""
 
@@ -91,14 +91,14 @@ class Transaction:
             found.setdefault(group_by_slot[slot_of(key)], []).extend((b"%d" % database, key, token))
         return found
 
-    def finish(self, outcome: Outcome, results: list[Result] | None = None) -> None:
+    def finish(self, outcome: RequestOutcome, results: list[Result] | None = None) -> None:
         """Deliver the results, or else the outcome in place of each, and then call `end`."""
         for at, step in enumerate(self.steps):
             step.deliver(outcome if results is None else results[at])
         if self.end is not None:
             self.end(outcome)
 
-    def finishing(self, outcome: Outcome, results: list[Result]) -> Work:
+    def finishing(self, outcome: RequestOutcome, results: list[Result]) -> Work:
         """Like `finish`, but incremental. The steps are removed, so that they are freed too."""
         steps = self.steps
         while steps:

@@ -1,7 +1,7 @@
 import pytest
 
 from rafter_core.sessions.completion import deliver
-from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.results import Result
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import (
@@ -49,7 +49,7 @@ def test_an_error_in_one_part_is_the_result_of_all() -> None:
 
 NO_LEADER = "-CLUSTERDOWN no leader; nothing was executed"
 DISK_FULL = "-MISCONF disk full; nothing was executed"
-UNKNOWN = Outcome(Status.UNKNOWN, "-TIMEOUT The outcome is unknown")
+UNKNOWN = RequestOutcome(Status.UNKNOWN, "-TIMEOUT The outcome is unknown")
 
 
 @pytest.mark.parametrize(
