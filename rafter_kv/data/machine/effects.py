@@ -33,6 +33,7 @@ from rafter_kv.results import (
     Result,
     discard_result,
     in_parts,
+    word_at,
 )
 
 EFFECTS: Final = b"RAFTER.EFFECTS"
@@ -90,7 +91,27 @@ def replay(
     if sink is not None:
         entry_ms, sink.now_ms = sink.now_ms, now_ms
     for at in range(_FIRST_CHUNK, len(effects)):
-        yield from apply_writes(databases, _decode(effects[at]), now_ms, on_command)
+        writes: list[Arguments] = _decode(effects[at])
+        cost = 0
+        for marked in writes:
+            database, command = split_database(marked)
+            name = word_at(command, 0)
+            if name in STORE_CHANGES:
+                change_store(databases.scripts, command)
+            elif name in MESSAGES:
+                on_command(command)
+            else:
+                keyspace = databases.open(database)
+                command = unseeded(keyspace, command)
+                result = _begin_logged(keyspace, command, now_ms)
+                if isinstance(result, LongResult):
+                    yield from discard_result(result)
+                keyspace.seed = None
+                on_command(command)
+            cost += len(command)
+            if cost >= STEPS_PER_TURN:
+                yield cost
+                cost = 0
     if sink is not None:
         sink.now_ms = entry_ms
     databases.string_bytes_max = entry_bytes_max
@@ -103,45 +124,22 @@ def replay(
     return parted
 
 
-def apply_writes(
-    databases: Databases,
-    writes: list[Arguments],
-    now_ms: int,
-    on_command: Callable[[Arguments], None],
-) -> Incremental[None]:
-    """Apply the commands of one chunk of effects: see `replay`."""
-    cost = 0
-    for marked in writes:
-        database, command = split_database(marked)
-        if command[0] in STORE_CHANGES:
-            change_store(databases.scripts, command)
-        elif command[0] in MESSAGES:
-            on_command(command)
-        else:
-            keyspace = databases.open(database)
-            command = unseeded(keyspace, command)
-            if command[0] not in _OPERATIONS:
-                raise PayloadError(f"an entry holds {command[0]!r}, unknown to this version")
-            keyspace.note_command(command, now_ms)
-            result = begin_command(keyspace, command, now_ms)
-            if isinstance(result, LongResult):
-                yield from discard_result(result)
-            keyspace.seed = None
-            on_command(command)
-        cost += len(command)
-        if cost >= STEPS_PER_TURN:
-            yield cost
-            cost = 0
+def _begin_logged(keyspace: KeySpace, command: Arguments, now_ms: int) -> Result:
+    operation = _OPERATIONS.get(word_at(command, 0))
+    if operation is None:
+        raise PayloadError(f"an entry holds {command[0]!r}, unknown to this version")
+    keyspace.note_command(command, now_ms)
+    return call_metered(operation, keyspace, command, now_ms)
 
 
 def begin_command(keyspace: KeySpace, command: Arguments, now_ms: int) -> Result:
     """Run a data command; an error becomes its result, and long work is returned unfinished."""
-    return call_metered(_OPERATIONS[command[0]], keyspace, command, now_ms)
+    return call_metered(_OPERATIONS[word_at(command, 0)], keyspace, command, now_ms)
 
 
 def unseeded(keyspace: KeySpace, command: Arguments) -> Arguments:
     """Return the command inside SEEDED, and set the seed. Reset it when the command has ended."""
-    if command[0] != SEEDED:
+    if word_at(command, 0) != SEEDED:
         return command
     keyspace.seed = int(command[1])
     return command[2:]
