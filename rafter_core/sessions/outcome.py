@@ -36,7 +36,7 @@ class RequestOutcome(str):
     """The text as a plain string, for messages to other processes."""
     status: Status
 
-    def __new__(cls, status: Status, line: str) -> RequestOutcome:  # noqa: PYI034 - it has no subclasses
+    def __new__(cls, status: Status, line: str) -> RequestOutcome:  # noqa: PYI034 - no subclasses
         """Make an outcome that is equal to `line`."""
         outcome = super().__new__(cls, line)
         outcome.line, outcome.status = line, status
