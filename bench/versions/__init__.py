@@ -1,0 +1,1 @@
+"""The CPU time of versions of rafter, measured precisely enough to judge a change."""
