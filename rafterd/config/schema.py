@@ -135,7 +135,7 @@ class NodeSection(HostNode, frozen=True):
     lfu_decay_time: Annotated[int, Meta(ge=0, le=(1 << 31) - 1), Redis("lfu-decay-time")] = 1
     """Idle minutes per decrement of an LFU counter; 0 disables decay."""
     idle_time_keys_max: Annotated[int, Meta(ge=0, le=1_000_000_000)] = 100_000
-    """Under `noeviction`, groups of up to this many keys support `OBJECT IDLETIME`, at 24 bytes
+    """Under `noeviction`, groups of up to this many keys support `OBJECT IDLETIME`, at 16 bytes
     per key on the leader. The other policies always do."""
     archive_log_bytes: Annotated[int, Meta(ge=0, le=1 << 40)] = 4 << 30
     """Log that each shard keeps beyond its snapshots until it is archived. All shards together

@@ -43,7 +43,7 @@ from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.key_usage import FREQUENCY_MAX, FREQUENCY_OF_NEW
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import existing_limit, write_limit
-from rafter_kv.data.state.table.hashing import bucket_of
+from rafter_kv.data.state.table.hashing import position_of
 from rafter_kv.data.state.unpacked_keys import TINY_BYTES
 from rafter_kv.data.types.streams import plain_parts_of_stream
 from rafter_kv.data.values.collection import Value
@@ -191,7 +191,7 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     keyspace.put(key, value, b"restore")
     if keyspace.usage is not None:
         idle_ms = 1000 * min(options.get(b"IDLETIME", 0), _IDLE_SECONDS_MAX)
-        keyspace.usage.restore(bucket_of(key), key, idle_ms, options.get(b"FREQ", FREQUENCY_OF_NEW))
+        keyspace.usage.restore(position_of(key), idle_ms, options.get(b"FREQ", FREQUENCY_OF_NEW))
     if deadline_ms:
         keyspace.set_deadline(key, deadline_ms, b"")
     return OK

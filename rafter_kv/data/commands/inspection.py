@@ -9,7 +9,7 @@ from rafter_kv.data.commands.declare import READ, VARIES, data_commands
 from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.data.state.key_usage import KeyUsage
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.data.state.table.hashing import bucket_of
+from rafter_kv.data.state.table.hashing import position_of
 from rafter_kv.data.state.table.key_table import DEADLINE_BYTES, KEY_BYTES
 from rafter_kv.data.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
 from rafter_kv.data.values.expiring_hash import ExpiringHash
@@ -67,7 +67,7 @@ def frequency(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return None
     if usage is None or not usage.rules.is_by_frequency:
         return _NO_FREQUENCY
-    return usage.rules.frequency(usage.record_of(bucket_of(key), key))
+    return usage.rules.frequency(usage.record_of(position_of(key)))
 
 
 @command(b"OBJECT|IDLETIME", 3, READ, "2.2.3", "Returns the time since the last access to a key.",
@@ -82,7 +82,7 @@ def idle_time(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return None
     if usage is None:
         return _NO_IDLE_TIME if keyspace.repeats_reads else _TOO_MANY_KEYS
-    return (usage.rules.now_ms - (usage.record_of(bucket_of(key), key) >> 8)) // 1000
+    return (usage.rules.now_ms - (usage.record_of(position_of(key)) >> 8)) // 1000
 
 
 def _usage(keyspace: KeySpace) -> KeyUsage | None:

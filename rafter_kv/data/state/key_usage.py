@@ -6,19 +6,24 @@ from array import array
 from random import Random
 from typing import Any, Final
 
-from xxhash import xxh32_intdigest
+from mypy_extensions import i64
 
 from rafter_kv.data.state.removed import RemovedBuckets
+from rafter_kv.data.state.table.hashing import RANK_BITS, RANK_COUNT
 
 NO_EVICTION: Final = "noeviction"
-RECORD_BYTES: Final = 24
+RECORD_BYTES: Final = 16
 """The memory that the record of one key takes, on average."""
 FREQUENCY_OF_NEW: Final = 5
 FREQUENCY_MAX: Final = 255
 _MINUTE_MS: Final = 60_000
-_IDLE_MS_MAX: Final = 1 << 52
+_TICK_BITS: Final = 6
+"""Times are stored in ticks of 64 ms."""
+_TICK_MASK: Final = (1 << 30) - 1
+"""They wrap around after two years, as those of Redis do after 194 days."""
+_IDLE_MS_MAX: Final = 1 << 35
+_RECORD_BITS: Final = 38
 _CAPACITY_MIN: Final = 4
-_hash: Final[Any] = xxh32_intdigest
 
 
 class UsageRules:
@@ -56,10 +61,6 @@ class UsageRules:
         """Advance the clock, which must be monotonic."""
         self.now_ms = now_ms
 
-    def record(self, frequency: int) -> int:
-        """Return the record for an access at the current time."""
-        return self.now_ms << 8 | frequency
-
     def frequency(self, record: int) -> int:
         """Return the counter of a record, less its decay."""
         if not self.decay_minutes:
@@ -76,131 +77,133 @@ class UsageRules:
         return min(frequency + 1, FREQUENCY_MAX)
 
 
-class _Records:
-    """A hash table with linear probing, from fingerprints to records. 0 marks a free entry."""
-
-    __slots__ = ("count", "fingerprints", "mask", "records")
-
-    def __init__(self, capacity: int) -> None:
-        self.count = 0
-        self.mask = capacity - 1
-        self.fingerprints: Any = array("I", [0]) * capacity
-        self.records: Any = array("q", [0]) * capacity
-
-    def __len__(self) -> int:
-        return self.count
-
-    def find(self, fingerprint: int) -> int:
-        """Return the index of a fingerprint, or else the complement of its free entry."""
-        index = fingerprint & self.mask
-        while True:
-            found: int = self.fingerprints[index]
-            if found == fingerprint:
-                return index
-            if not found:
-                return ~index
-            index = index + 1 & self.mask
-
-    def add(self, fingerprint: int, record: object) -> None:
-        index = ~self.find(fingerprint)
-        self.fingerprints[index], self.records[index] = fingerprint, record
-        self.count += 1
-
-    def remove(self, gap: int) -> None:
-        """Free an entry, and move up those whose probe sequence passes it."""
-        index, mask = gap, self.mask
-        while True:
-            index = index + 1 & mask
-            found: int = self.fingerprints[index]
-            if not found:
-                break
-            if index - found & mask >= index - gap & mask:
-                self.fingerprints[gap], self.records[gap] = found, self.records[index]
-                gap = index
-        self.fingerprints[gap] = 0
-        self.count -= 1
-
-    def resized(self, capacity: int) -> _Records:
-        other = _Records(max(capacity, _CAPACITY_MIN))
-        for index, fingerprint in enumerate(self.fingerprints):
-            if fingerprint:
-                other.add(fingerprint, self.records[index])
-        return other
+def _new_table(capacity: int) -> Any:  # noqa: ANN401 - compiled code knows no array type
+    return array("q", [0]) * max(capacity, _CAPACITY_MIN)
 
 
-_NO_RECORDS: Final = _Records(1)
+def _find(table: Any, fingerprint: i64) -> i64:  # noqa: ANN401
+    """Return the index of a fingerprint, or else the complement of its free entry."""
+    mask: i64 = len(table) - 1
+    index = fingerprint & mask
+    while True:
+        entry: i64 = table[index]
+        if entry >> _RECORD_BITS == fingerprint:
+            return index
+        if not entry:
+            return ~index
+        index = index + 1 & mask
+
+
+def _remove(table: Any, gap: i64) -> None:  # noqa: ANN401
+    """Free an entry, and move up those whose probe sequence passes it."""
+    mask: i64 = len(table) - 1
+    index = gap
+    while True:
+        index = index + 1 & mask
+        entry: i64 = table[index]
+        if not entry:
+            break
+        if index - (entry >> _RECORD_BITS) & mask >= index - gap & mask:
+            table[gap] = entry
+            gap = index
+    table[gap] = 0
+
+
+def _resized(table: Any, capacity: int) -> Any:  # noqa: ANN401
+    other = _new_table(capacity)
+    for each in table:
+        entry: i64 = each
+        if entry:
+            other[~_find(other, entry >> _RECORD_BITS)] = each
+    return other
+
+
+_NO_RECORDS: Final = array("q", [0])
 
 
 class KeyUsage:
-    """The records of one key space, by bucket. A key without one is older than all others.
+    """The records of one key space. A key without one is older than all others.
 
-    It stores a 32-bit fingerprint instead of each key. The few keys of a bucket with equal
-    fingerprints share a record.
+    Keys are named by their scan position, which the key table has just computed. Each bucket is a
+    hash table with linear probing. An entry is one word, so that a use costs few cache misses: a
+    fingerprint of the key's rank, the time and the counter. 0 marks a free entry. The few keys of
+    a bucket with equal ranks share a record.
     """
 
-    __slots__ = ("_buckets", "_initial", "_seed", "count", "rules", "taken")
+    __slots__ = ("_counts", "_initial", "_seed", "_tables", "count", "rules", "taken")
 
     def __init__(self, rules: UsageRules, bucket_count: int) -> None:
         self.rules = rules
         self.count = 0
         self.taken: bytes | None = None
         """The key whose use by the present write is already counted."""
-        self._buckets = [_NO_RECORDS] * bucket_count
-        self._seed: object = rules.random.getrandbits(32)
+        self._tables: list[Any] = [_NO_RECORDS] * bucket_count
+        self._counts = [0] * bucket_count
+        self._seed: i64 = rules.random.getrandbits(RANK_BITS) | 1
         self._initial = rules.now_ms << 8 | FREQUENCY_OF_NEW
 
-    def record_of(self, number: int, key: bytes) -> int:
-        """Return the record of a key of bucket `number`."""
-        bucket = self._buckets[number]
-        index = bucket.find(self._fingerprint(key))
-        record: int = self._initial if index < 0 else bucket.records[index]
-        return record
+    def record_of(self, position: int) -> int:
+        """Return the record of a key."""
+        table = self._tables[position >> RANK_BITS]
+        index = _find(table, self._fingerprint(position))
+        if index < 0:
+            return self._initial
+        entry: int = table[index]
+        now_ticks = self.rules.now_ms >> _TICK_BITS
+        idle_ticks = now_ticks - (entry >> 8) & _TICK_MASK
+        return now_ticks - idle_ticks << _TICK_BITS + 8 | entry & FREQUENCY_MAX
 
-    def touch(self, number: int, key: bytes) -> None:
+    def touch(self, position: int) -> None:
         """Count one use of an existing key."""
         rules, frequency = self.rules, FREQUENCY_OF_NEW
         if rules.is_by_frequency:
-            frequency = rules.incremented(self.record_of(number, key))
-        self._set(number, key, rules.record(frequency))
+            frequency = rules.incremented(self.record_of(position))
+        self._set(position, rules.now_ms, frequency)
 
-    def stored(self, number: int, key: bytes, is_new: bool) -> None:
+    def stored(self, position: int, key: bytes, is_new: bool) -> None:
         """Count that a key was given a value."""
         if is_new:
-            self._set(number, key, self.rules.record(FREQUENCY_OF_NEW))
+            self._set(position, self.rules.now_ms, FREQUENCY_OF_NEW)
         elif key is not self.taken:
-            self.touch(number, key)
+            self.touch(position)
         self.taken = None
 
-    def restore(self, number: int, key: bytes, idle_ms: int, frequency: int) -> None:
+    def restore(self, position: int, idle_ms: int, frequency: int) -> None:
         """Set the record of a key, as RESTORE does."""
-        self._set(number, key, self.rules.now_ms - min(idle_ms, _IDLE_MS_MAX) << 8 | frequency)
+        self._set(position, self.rules.now_ms - min(idle_ms, _IDLE_MS_MAX), frequency)
 
-    def forget(self, number: int, key: bytes) -> None:
+    def forget(self, position: int) -> None:
         """Remove the record of a key, if it has one."""
-        bucket = self._buckets[number]
-        index = bucket.find(self._fingerprint(key))
+        number = position >> RANK_BITS
+        table = self._tables[number]
+        index = _find(table, self._fingerprint(position))
         if index >= 0:
-            bucket.remove(index)
+            _remove(table, index)
             self.count -= 1
-            if _CAPACITY_MIN + 4 * bucket.count < bucket.mask:
-                self._buckets[number] = bucket.resized((bucket.mask + 1) // 2)
+            self._counts[number] -= 1
+            if _CAPACITY_MIN + 4 * self._counts[number] < len(table) - 1:
+                self._tables[number] = _resized(table, len(table) // 2)
 
     def clear(self) -> RemovedBuckets:
         """Remove all records, and return them to be freed incrementally."""
-        buckets, self._buckets, self.count = self._buckets, [_NO_RECORDS] * len(self._buckets), 0
-        return RemovedBuckets(buckets)
+        tables, self._tables = self._tables, [_NO_RECORDS] * len(self._tables)
+        self._counts, self.count = [0] * len(tables), 0
+        return RemovedBuckets([table for table in tables if table is not _NO_RECORDS])
 
-    def _fingerprint(self, key: bytes) -> int:
-        fingerprint: int = _hash(key, self._seed)
-        return fingerprint or 1
+    def _fingerprint(self, position: i64) -> i64:
+        """Return a secret permutation of the rank, so that no client can make long probes."""
+        mixed = (position & RANK_COUNT - 1) * self._seed & RANK_COUNT - 1
+        return (mixed ^ mixed >> RANK_BITS // 2) or 1
 
-    def _set(self, number: int, key: bytes, record: int) -> None:
-        bucket, fingerprint = self._buckets[number], self._fingerprint(key)
-        index = bucket.find(fingerprint)
-        if index >= 0:
-            bucket.records[index] = record
-            return
-        if 4 * bucket.count >= 3 * bucket.mask:
-            bucket = self._buckets[number] = bucket.resized(2 * (bucket.mask + 1))
-        bucket.add(fingerprint, record)
-        self.count += 1
+    def _set(self, position: i64, used_ms: i64, frequency: i64) -> None:
+        number = position >> RANK_BITS
+        table, fingerprint = self._tables[number], self._fingerprint(position)
+        index = _find(table, fingerprint)
+        if index < 0:
+            if 4 * self._counts[number] >= 3 * (len(table) - 1):
+                table = self._tables[number] = _resized(table, 2 * len(table))
+            index = ~_find(table, fingerprint)
+            self._counts[number] += 1
+            self.count += 1
+        ticks = used_ms >> _TICK_BITS & _TICK_MASK
+        table[index] = fingerprint << _RECORD_BITS | ticks << 8 | frequency

@@ -220,13 +220,13 @@ class KeySpace(StoredKeys):
         value = self.look_at(key, now_ms)
         self.count_read(value)
         if self.usage is not None and value is not None:
-            self.usage.touch(self.table.bucket_of(key), key)
+            self.usage.touch(self.table.position_of(key))
         return value
 
     def touch(self, key: bytes) -> None:
         """Record for eviction that another replica has read a key."""
         if self.usage is not None and self.table.get(key) is not None:
-            self.usage.touch(self.table.bucket_of(key), key)
+            self.usage.touch(self.table.position_of(key))
 
     def peek(self, key: bytes, now_ms: int) -> Value | None:
         """Like `read`, for commands such as TYPE that do not protect a key from eviction."""
@@ -309,7 +309,7 @@ class KeySpace(StoredKeys):
         if self._wanted & TOUCHED and value is not None:
             self.report(TOUCHED, key)
         if self.usage is not None and value is not None:
-            self.usage.touch(self.table.bucket_of(key), key)
+            self.usage.touch(self.table.position_of(key))
             self.usage.taken = key
         if is_expired:
             is_by_fields = self.field_deadlines is not None and not self.is_due(key, now_ms)

@@ -124,7 +124,7 @@ class StoredKeys(ObservedKeys):
     def _store(self, key: bytes, value: Value, deadline_ms: int) -> None:
         old = self._put(key, value, deadline_ms)
         if self.usage is not None:
-            self.usage.stored(self.table.bucket_of(key), key, old is None)
+            self.usage.stored(self.table.position_of(key), key, old is None)
         if old is None and self.moving is not None:
             self._count_moving(self.table.bucket_of(key), key, 1)
         if self._wanted & REPLACED:
@@ -146,7 +146,7 @@ class StoredKeys(ObservedKeys):
             return False
         number = self.table.bucket_of(key)
         if self.usage is not None:
-            self.usage.forget(number, key)
+            self.usage.forget(self.table.position_of(key))
         self._count_moving(number, key, -1)
         if self._wanted & REPLACED:
             self.report(REPLACED, key)
@@ -246,7 +246,7 @@ class StoredKeys(ObservedKeys):
             for key in keys_in(page):
                 self._keep(key)
                 if self.usage is not None:
-                    self.usage.stored(number, key, True)
+                    self.usage.stored(self.table.position_of(key), key, True)
                 self.report(REPLACED, key)
         added = self.table.add_records(number, page)
         self.moving_counts[number] += added
@@ -262,7 +262,7 @@ class StoredKeys(ObservedKeys):
             for key in keys_in(b"".join(table.slot_records(number, mask))):
                 self._keep(key)
                 if self.usage is not None:
-                    self.usage.forget(number, key)
+                    self.usage.forget(self.table.position_of(key))
                 self.report(REPLACED, key)
         table.remove_slot_records(number, mask)
         self.moving_counts[number] = 0

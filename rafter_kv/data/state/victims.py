@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.data.state.key_usage import RECORD_BYTES
 from rafter_kv.data.state.key_walk import visible_count
-from rafter_kv.data.state.table.hashing import BUCKET_COUNT
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT, position_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -129,7 +129,7 @@ class Victims:
             elif is_random or usage is None:
                 rank = rules.random.getrandbits(30)
             else:
-                record = usage.record_of(number, key)
+                record = usage.record_of(position_of(key))
                 rank = record >> 8
                 if rules.is_by_frequency:
                     rank += rules.frequency(record) << 48

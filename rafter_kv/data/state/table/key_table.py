@@ -60,6 +60,7 @@ class KeyTable:
         "_object_collections",
         "_object_count",
         "_object_expiring",
+        "_position",
         "found_ms",
         "is_retired",
         "object_deadlines",
@@ -78,7 +79,7 @@ class KeyTable:
         self._object_count = self._object_expiring = self._object_collections = 0
         self._object_bytes = 0
         self._key: bytes | None = None
-        self._number = self._code = 0
+        self._position = self._number = self._code = 0
 
     @property
     def key_count(self) -> int:
@@ -106,10 +107,15 @@ class KeyTable:
     def bucket_of(self, key: bytes) -> int:
         """Return the bucket of a key. The hash is cached, since a command needs it repeatedly."""
         if key is not self._key:
-            position = position_of(key)
+            position = self._position = position_of(key)
             self._key = key
             self._number, self._code = position >> RANK_BITS, position >> CODE_SHIFT & CODES - 1
         return self._number
+
+    def position_of(self, key: bytes) -> int:
+        """Return the scan position of a key, from the same cache."""
+        self.bucket_of(key)
+        return self._position
 
     def get_object(self, key: bytes) -> Value | None:
         """Return the value of a key, unless it is a record."""
