@@ -47,6 +47,9 @@ class Config:
     followers learn it from the next append or heartbeat: half the messages, later applies on
     followers.
 
+    `thrifty_reads` confirms a read with only as many followers as a quorum needs: those that were
+    quickest before. The others are asked with the next heartbeat, or by `RawNode.poll_reads`.
+
     `step_down_on_removal` makes a leader step down when a change that removes or demotes it is
     applied. An operator should transfer leadership before that, and keep a removed node running
     until the others have applied the change: they may need its vote for that, and the last node of
@@ -86,6 +89,7 @@ class Config:
     committed_bytes_per_ready_max: int = 4 << 20
     pending_reads_max: int = 4096
     applied: int = 0
+    thrifty_reads: bool = False
 
     def validate(self) -> None:
         """Raise ConfigError, naming the field, its value and what is allowed."""

@@ -28,18 +28,21 @@ def majority_index(acknowledged: Sequence[int]) -> int:
     """
     count = len(acknowledged)
     if count == 3:
-        # The usual case, and often computed: the median of three without sorting.
-        first, second, third = acknowledged
-        if first > second:
-            first, second = second, first
-        if third >= second:
-            return second
-        return max(first, third)
+        return median_of_three(acknowledged[0], acknowledged[1], acknowledged[2])
     if count == 1:
         return acknowledged[0]
     if count == 0:
         return NUMBER_MAX
     return sorted(acknowledged)[count - (count // 2 + 1)]
+
+
+def median_of_three(first: int, second: int, third: int) -> int:
+    """Return `majority_index` for the usual three voters, without a list."""
+    if first > second:
+        first, second = second, first
+    if third >= second:
+        return second
+    return max(first, third)
 
 
 def quorum_index(halves: Sequence[Sequence[int]]) -> int:

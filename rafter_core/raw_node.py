@@ -26,7 +26,7 @@ from rafter_core.quiesce import (
     wake_up_messages,
 )
 from rafter_core.raft import Raft
-from rafter_core.reads import answer_at_once, has_quorum_with, request_read
+from rafter_core.reads import answer_at_once, has_quorum_with, poll_reads, request_read
 from rafter_core.ready import Ready, SoftState
 from rafter_core.reconfiguration import apply_change
 from rafter_core.replication import report_unreachable
@@ -191,6 +191,14 @@ class RawNode:
         raft = self._awake()
         request_read(raft, context)
         self._guard.check(raft)
+
+    def poll_reads(self) -> None:
+        """Ask all followers for a read that has waited since the previous call.
+
+        With `Config.thrifty_reads`, call it every few milliseconds while `awaits_few_followers`.
+        Otherwise a slow follower delays a read until the next heartbeat.
+        """
+        poll_reads(self._raft)
 
     def has_quorum_with(self, follower: int, term: int) -> bool:
         """Return whether reads need no round that began before `follower` was seen in `term`."""
@@ -511,6 +519,11 @@ class RawNode:
     def is_successor(self) -> bool:
         """Return whether its last election started because the leader handed over to this node."""
         return self._raft.is_successor
+
+    @property
+    def awaits_few_followers(self) -> bool:
+        """Return whether a read waits for which not all followers were asked."""
+        return self._raft.reads.awaits_few
 
     @property
     def is_quiesced(self) -> bool:

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, NamedTuple
 
+from rafter_core.progress import Progress
+
 _NO_LEASE: Final = -1
 
 
@@ -35,6 +37,8 @@ class ReadQueue:
         "counter",
         "held",
         "pending",
+        "polled_counter",
+        "quickest",
     )
 
     def __init__(self, count_max: int) -> None:
@@ -42,6 +46,9 @@ class ReadQueue:
         self.counter = 0
         self.held: deque[tuple[bytes, int]] = deque()
         self.pending: deque[PendingRead] = deque()
+        self.quickest: list[Progress] = []
+        """The followers that are asked to confirm a read, or none if all are."""
+        self.polled_counter = 0
         # (number, tick at which it was sent) of heartbeats that may still start a lease.
         self._lease_rounds: deque[tuple[int, int]] = deque()
         self._lease_start = _NO_LEASE
@@ -51,6 +58,15 @@ class ReadQueue:
     def newest_pending(self) -> int:
         """Return the number of the newest read that waits for a quorum, 0 if none does."""
         return self.pending[-1].counter if self.pending else 0
+
+    @property
+    def awaits_few(self) -> bool:
+        """Return whether a read waits for which only some followers were asked."""
+        return len(self.quickest) > 0 and len(self.pending) > 0
+
+    def forget_quickest(self) -> None:
+        """Ask all followers for the next read."""
+        self.quickest.clear()
 
     @property
     def is_empty(self) -> bool:
@@ -66,6 +82,7 @@ class ReadQueue:
         """Drop all reads at the start of a term. The counter is not reset."""
         self.held.clear()
         self.pending.clear()
+        self.forget_quickest()
         self.void_lease()
         self._is_lease_void = False
 

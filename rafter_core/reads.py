@@ -9,6 +9,10 @@ Until the leader has committed an entry of its own term it may not know the comm
 are held back. When leadership is lost they are dropped without an answer. A follower forwards reads
 to the leader. The response may get lost, so the requester must ask again after a while.
 
+Any quorum will do. So with `thrifty_reads` the followers that were first to echo a heartbeat to all
+are the only ones asked for the next reads. All are asked again with each periodic heartbeat, when a
+read arrives while another waits, and when a read is late (`poll_reads`).
+
 A follower can confirm in advance: it sends its term along with reads that have already begun. That
 says as much as the echo of a heartbeat would. If it is a quorum together with the leader, as in a
 group of three, these reads need no round (`has_quorum_with`).
@@ -30,7 +34,7 @@ leader at once. Sleep and a change of the membership void it until the next hear
 from __future__ import annotations
 
 from rafter_core.config import ReadMode
-from rafter_core.entries import NO_NODE
+from rafter_core.entries import NO_NODE, new_tuple
 from rafter_core.errors import ReadDropped, StepError
 from rafter_core.messages import READ_INDEX, READ_INDEX_RESPONSE, Message
 from rafter_core.progress import Progress
@@ -39,7 +43,7 @@ from rafter_core.raft import Raft
 from rafter_core.read_queue import PendingRead
 from rafter_core.ready import ReadState
 from rafter_core.roles import FOLLOWER, LEADER
-from rafter_core.sending import READ_CONTEXT_BYTES, broadcast_heartbeat
+from rafter_core.sending import READ_CONTEXT_BYTES, send_heartbeats
 
 
 def request_read(raft: Raft, context: bytes) -> None:
@@ -102,6 +106,20 @@ def heartbeat_counter(raft: Raft) -> int:
     return queue.newest_pending
 
 
+def ask_all(raft: Raft, counter: int) -> None:
+    """Send every follower a heartbeat with a read number, and choose the quickest anew."""
+    raft.reads.forget_quickest()
+    send_heartbeats(raft, raft.tracker.peers, counter)
+
+
+def poll_reads(raft: Raft) -> None:
+    """Ask all followers if a read has waited for a few of them since the previous call."""
+    queue = raft.reads
+    if queue.awaits_few and queue.newest_pending <= queue.polled_counter:
+        ask_all(raft, queue.newest_pending)
+    queue.polled_counter = queue.counter
+
+
 def release_held_reads(raft: Raft) -> None:
     """Start the reads that waited for the first commit of the term, with one heartbeat for all."""
     queue = raft.reads
@@ -127,7 +145,12 @@ def confirm_reads(raft: Raft, progress: Progress, counter: int) -> None:
     """Count a node's confirmation of every read up to `counter`."""
     if counter > progress.read_acknowledged:
         progress.read_acknowledged = counter
+        queue = raft.reads
+        is_open = raft.config.thrifty_reads and counter == queue.newest_pending
         _answer_confirmed(raft)
+        if is_open and not (queue.pending or queue.quickest):
+            peers = raft.tracker.peers
+            queue.quickest = [peer for peer in peers if peer.read_acknowledged >= counter]
 
 
 def _start_read(raft: Raft, context: bytes, requester: int) -> None:
@@ -150,7 +173,8 @@ def _start_read(raft: Raft, context: bytes, requester: int) -> None:
 def _enqueue(raft: Raft, context: bytes, requester: int) -> None:
     _advance_counter(raft)
     queue = raft.reads
-    queue.pending.append(PendingRead(queue.counter, raft.log.committed, context, requester))
+    fields = queue.counter, raft.log.committed, context, requester
+    queue.pending.append(new_tuple(PendingRead, fields))
 
 
 def _advance_counter(raft: Raft) -> None:
@@ -161,8 +185,11 @@ def _advance_counter(raft: Raft) -> None:
 def _request_confirmation(raft: Raft) -> None:
     """Send heartbeats to confirm the reads that wait. A single voter needs none: it is a quorum."""
     _answer_confirmed(raft)
-    if raft.reads.pending:
-        broadcast_heartbeat(raft, raft.reads.newest_pending)
+    queue = raft.reads
+    if queue.quickest and len(queue.pending) == 1:
+        send_heartbeats(raft, queue.quickest, queue.newest_pending)
+    elif queue.pending:
+        ask_all(raft, queue.newest_pending)
 
 
 def _answer_confirmed(raft: Raft) -> None:
@@ -177,7 +204,7 @@ def _answer_confirmed(raft: Raft) -> None:
 
 def _answer(raft: Raft, read_index: int, context: bytes, requester: int) -> None:
     if requester == raft.node_id:
-        raft.read_states.append(ReadState(read_index, context))
+        raft.read_states.append(new_tuple(ReadState, (read_index, context)))
         return
     raft.messages.append(
         Message(

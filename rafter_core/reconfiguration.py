@@ -115,6 +115,7 @@ def _after_switch(raft: Raft) -> None:
         return
     # The lease was confirmed by a quorum of the old membership, which may be none of the new one.
     raft.reads.void_lease()
+    raft.reads.forget_quickest()
     if maybe_commit(raft):
         # The quorum became smaller, so more entries are committed.
         release_held_reads(raft)

@@ -9,9 +9,15 @@ from rafter_core.errors import StepError
 from rafter_core.messages import APPEND_RESPONSE, Message
 from rafter_core.progress import PROBE, REPLICATE, Progress
 from rafter_core.raft import Raft
-from rafter_core.reads import confirm_reads, echoed_counter, heartbeat_counter, release_held_reads
+from rafter_core.reads import (
+    ask_all,
+    confirm_reads,
+    echoed_counter,
+    heartbeat_counter,
+    release_held_reads,
+)
 from rafter_core.roles import LEADER
-from rafter_core.sending import broadcast_append, broadcast_heartbeat, send_append
+from rafter_core.sending import broadcast_append, send_append
 from rafter_core.transfer import continue_transfer
 
 
@@ -35,7 +41,7 @@ def append_entries(raft: Raft, items: Sequence[tuple[EntryKind, bytes]]) -> int:
 
 def send_periodic_heartbeat(raft: Raft) -> None:
     """Send the periodic heartbeat. It repeats the newest unconfirmed read, in case one was lost."""
-    broadcast_heartbeat(raft, heartbeat_counter(raft))
+    ask_all(raft, heartbeat_counter(raft))
 
 
 def handle_append_response(raft: Raft, message: Message) -> None:

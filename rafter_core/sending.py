@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from rafter_core.entries import Entry, EntryKind, payloads_bytes
@@ -69,15 +70,15 @@ def send_append(raft: Raft, progress: Progress, *, is_empty_allowed: bool) -> bo
     return True
 
 
-def broadcast_heartbeat(raft: Raft, read_counter: int) -> None:
-    """Send a heartbeat to every follower, with the number of the newest unconfirmed read (0: none).
+def send_heartbeats(raft: Raft, peers: Sequence[Progress], read_counter: int) -> None:
+    """Send some followers a heartbeat, with the number of the newest unconfirmed read (0: none).
 
     Its commit index is at most `match` of the follower: nothing in a heartbeat shows whether later
     entries are the same there.
     """
     context = read_counter.to_bytes(READ_CONTEXT_BYTES, "little") if read_counter else b""
     committed = raft.log.committed
-    for progress in raft.tracker.peers:
+    for progress in peers:
         commit = min(progress.match, committed)
         raft.messages.append(
             Message(

@@ -7,7 +7,7 @@ from rafter_core.errors import InvariantError
 from rafter_core.inflights import Inflights
 from rafter_core.membership import Membership
 from rafter_core.progress import Progress
-from rafter_core.quorum import VoteResult, quorum_index, quorum_vote
+from rafter_core.quorum import VoteResult, median_of_three, quorum_index, quorum_vote
 
 
 class ProgressTracker:
@@ -86,16 +86,17 @@ class ProgressTracker:
         half = self._single_half
         if half is not None and len(half) == 3:
             # The same as `quorum_index`, without lists: this runs for every acknowledgement.
-            first, second, third = half[0].match, half[1].match, half[2].match
-            if first > second:
-                first, second = second, first
-            if third >= second:
-                return second
-            return max(first, third)
+            return median_of_three(half[0].match, half[1].match, half[2].match)
         return quorum_index([[item.match for item in half] for half in self._halves])
 
     def confirmed_read(self) -> int:
         """Return the newest read counter that a quorum has confirmed."""
+        half = self._single_half
+        if half is not None and len(half) == 3:
+            first, second, third = half[0], half[1], half[2]
+            return median_of_three(
+                first.read_acknowledged, second.read_acknowledged, third.read_acknowledged
+            )
         return quorum_index([[item.read_acknowledged for item in half] for half in self._halves])
 
     def is_quorum_active(self) -> bool:

@@ -384,3 +384,60 @@ def test_a_follower_learns_a_commit_only_of_an_entry_from_its_leader(
     node.step(Message(kind=MessageKind.APPEND, to=1, sender=2, term=2, entries=entries))
     node.learn_commit(index, term)
     assert node.commit == commit
+
+
+# ---- asking only as many followers as needed ---------------------------------------------------
+
+
+def asked(driven: Driven) -> dict[int, bytes]:
+    return {m.to: m.context for m in of_kind(driven.pump(), HEARTBEAT)}
+
+
+def echo(driven: Driven, sender: int, context: bytes) -> None:
+    node = driven.node
+    node.step(
+        Message(
+            kind=HEARTBEAT_RESPONSE, to=node.node_id, sender=sender, term=node.term, context=context
+        )
+    )
+
+
+def thrifty_leader(count: int, quickest: list[int]) -> Driven:
+    """Return a leader whose first read these followers have confirmed before the others."""
+    driven = leader(count, thrifty_reads=True)
+    counter = ask(driven, b"first")
+    for sender in (*quickest, *range(2, count + 1)):
+        echo(driven, sender, counter)
+    driven.pump()
+    return driven
+
+
+@pytest.mark.parametrize(("count", "quickest"), [(3, [2]), (3, [3]), (5, [3, 5])])
+def test_a_thrifty_read_asks_only_the_quickest_quorum(count: int, quickest: list[int]) -> None:
+    driven = thrifty_leader(count, quickest)
+    driven.node.read_index(b"a")
+    beats = asked(driven)
+    assert [*beats] == quickest
+    for sender, context in beats.items():
+        assert not driven.node.has_ready()
+        echo(driven, sender, context)
+    assert [state.context for state in driven.node.ready().read_states] == [b"a"]
+
+
+@pytest.mark.parametrize("cause", ["poll", "heartbeat", "read"])
+def test_the_other_followers_take_over_a_read_from_a_silent_one(cause: str) -> None:
+    driven = thrifty_leader(3, [2])
+    node = driven.node
+    node.read_index(b"late")
+    assert [*asked(driven)] == [2]
+    node.poll_reads()
+    assert node.awaits_few_followers
+    assert not asked(driven)
+    {"poll": node.poll_reads, "heartbeat": node.tick, "read": lambda: node.read_index(b"b")}[
+        cause
+    ]()
+    assert not node.awaits_few_followers
+    echo(driven, 3, asked(driven)[3])
+    assert driven.node.ready().read_states[0].context == b"late"
+    node.read_index(b"next")
+    assert [message.to for message in node.ready().messages] == [3]

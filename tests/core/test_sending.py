@@ -8,7 +8,7 @@ from rafter_core import (
     Snapshot,
     SnapshotUnavailable,
 )
-from rafter_core.sending import broadcast_append, broadcast_heartbeat, send_append
+from rafter_core.sending import broadcast_append, send_append, send_heartbeats
 from tests.core.support import THREE, Driven
 
 
@@ -37,8 +37,8 @@ def test_a_paused_follower_is_sent_nothing() -> None:
 
 def test_heartbeats_carry_the_read_counter_in_eight_bytes() -> None:
     raft = leader().node._raft
-    broadcast_heartbeat(raft, 258)
-    broadcast_heartbeat(raft, 0)
+    send_heartbeats(raft, raft.tracker.peers, 258)
+    send_heartbeats(raft, raft.tracker.peers, 0)
     assert [message.context for message in raft.messages] == [b"\x02\x01" + bytes(6)] * 2 + [
         b""
     ] * 2
@@ -111,6 +111,6 @@ def test_heartbeats_carry_the_commit_index_capped_at_match() -> None:
     driven.lead()
     raft = driven.node._raft
     raft.tracker.progress[3].match = 1
-    broadcast_heartbeat(raft, 0)
+    send_heartbeats(raft, raft.tracker.peers, 0)
     assert [(m.to, m.commit, m.context) for m in raft.messages] == [(2, 0, b""), (3, 1, b"")]
     assert [raft.tracker.progress[node].sent_commit for node in (2, 3)] == [0, 1]

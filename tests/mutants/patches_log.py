@@ -70,7 +70,7 @@ MUTANTS = (
         "a heartbeat commits what the follower may not hold",
         (
             Change(
-                "rafter_core.sending:broadcast_heartbeat",
+                "rafter_core.sending:send_heartbeats",
                 "min(progress.match, committed)",
                 "committed",
             ),

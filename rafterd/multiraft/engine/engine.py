@@ -77,6 +77,8 @@ leave at different times, each with frames and syncs of its own: see
 """
 REST_SECONDS_MAX: Final = 0.02
 """A time limit for that wait, since rounds also send heartbeats."""
+READ_POLL_SECONDS: Final = 0.003
+"""A read waits for the quickest followers for this long, or up to twice that. Then all are asked."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -136,6 +138,8 @@ class Engine(RoundScheduler):
         # Durable Readys that wait for a snapshot to be installed, by group.
         self._held: dict[int, list[PendingReady]] = {}
         self._is_flush_ahead = False  # a round runs, and has not sent anything yet
+        self._is_round_ahead = False  # a round is about to advance the dirty replicas
+        self._reading: dict[Replica, None] = {}  # those whose reads a timer is going to poll
 
     # Input ------------------------------------------------------------------------------------
 
@@ -177,7 +181,8 @@ class Engine(RoundScheduler):
             if not replica.is_active:
                 replica.is_active = True
                 self.active.append(replica)
-            self.schedule()
+            if not self._is_round_ahead:
+                self.schedule()
 
     def schedule(self) -> None:
         """Run a round soon; calling it again before then changes nothing."""
@@ -387,9 +392,10 @@ class Engine(RoundScheduler):
     def _round(self) -> None:
         if self._is_stopped:
             return
-        self._is_flush_ahead = True
+        self._is_flush_ahead = self._is_round_ahead = True
         try:
             self._owner.begin_round()
+            self._is_round_ahead = False
             self.slices.give_time(0.0 if self._buggify("engine.no_time") else APPLY_SECONDS)
             dirty = self._dirty
             self._dirty = []
@@ -445,6 +451,8 @@ class Engine(RoundScheduler):
         ready = replica.take_ready()
         if ready.messages:
             self._sender.send(replica.group, ready.messages)
+            if node.awaits_few_followers:
+                self._poll_reads_later(replica)
         if ready.snapshot is not None:
             # They describe the old log, and would corrupt the log after the snapshot.
             self._log.drop_changes(replica.group)
@@ -473,6 +481,21 @@ class Engine(RoundScheduler):
                 self.slices.begin(work)
         if node.has_ready():
             self.mark(replica)
+
+    def _poll_reads_later(self, replica: Replica) -> None:
+        if not self._reading:
+            self._loop.call_later(READ_POLL_SECONDS, self._poll_reads)
+        self._reading[replica] = None
+
+    def _poll_reads(self) -> None:
+        reading, self._reading = self._reading, {}
+        for replica in reading:
+            if self.replicas.get(replica.group) is replica and not self._is_stopped:
+                replica.node.poll_reads()
+                if replica.node.has_ready():
+                    self.mark(replica)
+                if replica.node.awaits_few_followers:
+                    self._poll_reads_later(replica)
 
     def _is_overrun(self, replica: Replica) -> bool:
         return not replica.is_leader and self._log.is_overrun(len(self.replicas))
@@ -541,12 +564,13 @@ class Engine(RoundScheduler):
     def _write_ended(self, job: Job, error: Exception | None) -> None:
         if self._is_stopped:
             return
+        self._is_round_ahead = not self._rest
         try:
             self._release(self._log.complete(job, error))
         except Exception as failure:  # noqa: BLE001 - no ack may follow a failed write
             self._stop_for(failure)
             return
-        if not self._rest:  # or else a round is scheduled
+        if self._is_round_ahead:  # or else a round is scheduled
             # Run now, so that the work that the sync released is not delayed.
             self._round()
 

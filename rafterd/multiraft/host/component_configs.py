@@ -48,6 +48,7 @@ def core_config(
         read_mode=ReadMode(raft.read_mode),
         lease_ticks_max=lease_ticks(raft.election_timeout_ticks),
         eager_commit=eager_commit,
+        thrifty_reads=True,
         # Routers know the leaders, and retry dropped proposals under a session.
         forward_proposals=False,
         message_bytes_max=raft.message_bytes_max,
