@@ -20,7 +20,7 @@ LONG_BYTES_MIN: Final = 1 << 16
 STRING_CHUNK_BYTES: Final = 256 << 10
 """How much of a long byte string is copied in a turn of the event loop."""
 
-_FIXED_ARRAY: Final = 0x90
+_SHORT_ARRAYS: Final = [bytes((0x90 | count,)) for count in range(16)]
 _ARRAY_16: Final = struct.Struct(">BH")
 _HEADER_32: Final = struct.Struct(">BI")
 _allocate: Final[Callable[[None, int], bytes]] = ctypes.PYFUNCTYPE(
@@ -127,7 +127,7 @@ def bytes_header(length: int) -> bytes:
 def array_header(count: int) -> bytes:
     """Return the msgpack header of an array of `count` items."""
     if count < 16:
-        return bytes((_FIXED_ARRAY | count,))
+        return _SHORT_ARRAYS[count]
     if count < 1 << 16:
         return _ARRAY_16.pack(0xDC, count)
     return _HEADER_32.pack(0xDD, count)

@@ -15,6 +15,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+from mypy_extensions import mypyc_attr
+
 import rafter_storage.portable as portable
 
 DIRECTORY_MODE = 0o700
@@ -39,6 +41,7 @@ class FileStatus(NamedTuple):
     size: int
 
 
+@mypyc_attr(native_class=False)
 class FileSystem(Protocol):
     """The operations of a file system."""
 
@@ -112,6 +115,7 @@ class FileSystem(Protocol):
         """Return how many bytes can still be written to the disk under `path`."""
 
 
+@mypyc_attr(native_class=False)
 class RealFileSystem:
     """`FileSystem` on the real file system."""
 
@@ -267,7 +271,7 @@ def write_exactly(
     pending = list(buffers)
     while pending:
         chunk = pending[:_BUFFERS_MAX]
-        expected = sum(map(len, chunk))
+        expected = len(chunk[0]) if len(chunk) == 1 else sum(map(len, chunk))
         written = call(descriptor, chunk, offset)
         if written == expected:
             del pending[:_BUFFERS_MAX]

@@ -5,6 +5,8 @@ import struct
 from dataclasses import asdict, dataclass
 from typing import NamedTuple
 
+from mypy_extensions import mypyc_attr
+
 _TCP_INFO_BYTES = 104
 # struct tcp_info of linux/tcp.h: eight bytes of states, then words of 32 bits, the 16th of which is
 # the smoothed round-trip time in microseconds.
@@ -12,6 +14,7 @@ _ROUND_TRIP = struct.Struct("=I")
 _ROUND_TRIP_OFFSET = 68
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 @dataclass(eq=False, slots=True)
 class Counters:
     """Totals since the start of this shard's transport. Written on its loop only.
@@ -47,6 +50,7 @@ class Counters:
         return asdict(self)
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 @dataclass(eq=False, slots=True)
 class PeerCounters:
     """Totals of one node since the start of this shard's exchanger. Written on its loop only.

@@ -424,11 +424,13 @@ class Exchanger:
 
     def _receive(self, link: ShardLink, node: int, shard: int, payload: bytes) -> None:
         """Deliver the items of one frame; close the link if they are invalid."""
-        if self._is_closed:
+        if self._is_closed or payload == KEEPALIVE:
             return
-        for counters in (self.counters, self._counters_of(node)):
-            counters.frames_received_total += 1
-            counters.bytes_received_total += HEADER_BYTES + len(payload)
+        counters, peer = self.counters, self._counters_of(node)
+        counters.frames_received_total += 1
+        peer.frames_received_total += 1
+        counters.bytes_received_total += HEADER_BYTES + len(payload)
+        peer.bytes_received_total += HEADER_BYTES + len(payload)
         try:
             arriving = self._arriving.get(link) if self._arriving else None
             if arriving is None:

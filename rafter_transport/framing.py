@@ -66,7 +66,8 @@ class FrameDecoder:
         position = self._resume(data, frames) if self._partial else 0
         end = len(data)
         while end - position >= HEADER_BYTES:
-            (length,) = _unpack_length(data, position)
+            length = data[position] | data[position + 1] << 8 | data[position + 2] << 16
+            length |= data[position + 3] << 24
             if length > self.frame_bytes_max:
                 raise self._too_long(length)
             begin = position + HEADER_BYTES

@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Protocol, cast
 
 from rafter_core.log_event import LogEvent, logfmt
@@ -22,7 +23,7 @@ from rafter_transport.handshake import (
 )
 from rafter_transport.limits import HANDSHAKE_BYTES_MAX, Limits
 from rafter_transport.link import SocketLink
-from rafter_transport.liveness import KEEPALIVE, IdleError, Liveness
+from rafter_transport.liveness import IdleError, Liveness
 from rafter_transport.peer_log import PeerLog
 from rafter_transport.registry import Registry
 from rafter_transport.tls import PeerTls, TlsRefusedError
@@ -56,11 +57,11 @@ OpenLane = Callable[[SocketLink, Hello], AcceptedLaneHandler]
 class Listener:
     """One shard's peer port.
 
-    `receive(link, node, shard, payload)` is called for each frame after the handshake, and
-    `on_hello` with each hello that has passed all checks. At most one connection per (node, shard)
-    is kept: a second one means that the peer has given up the first before this side noticed. If
-    the hello of a node contradicts that of an older connection, the node has restarted, and the
-    older connection is closed.
+    `receive(link, node, shard, payload)` is called for each frame after the handshake, keepalives
+    included, and `on_hello` with each hello that has passed all checks. At most one connection per
+    (node, shard) is kept: a second one means that the peer has given up the first before this side
+    noticed. If the hello of a node contradicts that of an older connection, the node has restarted,
+    and the older connection is closed.
 
     This is true for the lane of the exchanger. `lanes` has a function for each further lane, which
     gets the lane's connections; a peer may have several. A hello for any other lane is refused.
@@ -281,7 +282,7 @@ class AcceptedConnection:
         self.remote = remote
         self.node = remote.node_id
         self.shard = remote.shard
-        self.link.on_frame = self._frame_received
+        self.link.on_frame = partial(listener.receive, self.link, self.node, self.shard)
         self.link.set_frame_bytes_max(listener.limits.frame_bytes_max)
         self.link.share(listener.budget(self.node))
         self.link.send(encode_accepted(listener.hello))
@@ -322,11 +323,6 @@ class AcceptedConnection:
         listener.log.report(logfmt(facts), refusal.code, event)
         self.link.send(encode_refused(refusal))
         self.link.close()
-
-    def _frame_received(self, payload: bytes) -> None:
-        if payload == KEEPALIVE:
-            return
-        self._listener.receive(self.link, self.node, self.shard, payload)
 
     def _lost(self, link: SocketLink) -> None:
         if self._deadline is not None:

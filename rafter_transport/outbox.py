@@ -147,9 +147,10 @@ class Outbox:
         for frame in frames:
             self.link.send(frame)
             sent_bytes += HEADER_BYTES + len(frame)
-        for counters in (self._counters, self._peer):
-            counters.frames_sent_total += len(frames)
-            counters.bytes_sent_total += sent_bytes
+        self._counters.frames_sent_total += len(frames)
+        self._peer.frames_sent_total += len(frames)
+        self._counters.bytes_sent_total += sent_bytes
+        self._peer.bytes_sent_total += sent_bytes
 
     def clear(self) -> None:
         """Drop everything: the link is lost."""

@@ -39,7 +39,7 @@ CHANNEL_OVERHEAD_BYTES: Final = 1 + 1 + 5
 ITEM_OVERHEAD_BYTES: Final = PAYLOAD_OVERHEAD_BYTES + CHANNEL_OVERHEAD_BYTES
 """The overhead of a frame with a single item."""
 
-_FIXED_ARRAY: Final = 0x90
+_CHANNEL_HEADERS: Final = [array_header(2) + bytes((channel,)) for channel in range(128)]
 
 ExtHook = Callable[[int, bytes], Any]
 
@@ -65,7 +65,7 @@ def join_payload(channels: dict[int, list[bytes]]) -> bytes:
     """Join packed items into one payload; channels and items stay in their order."""
     parts = [array_header(len(channels))]
     for channel, items in channels.items():
-        parts.append(bytes((_FIXED_ARRAY | 2, channel)))
+        parts.append(_CHANNEL_HEADERS[channel])
         parts.append(array_header(len(items)))
         parts += items
     return b"".join(parts)

@@ -9,6 +9,8 @@ names are not resolved here, but for each connection.
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
+from mypy_extensions import mypyc_attr
+
 from rafter_transport.handshake import NODE_ID_MAX, PORT_MAX, SHARDS_MAX, Hello, Refusal
 
 GIVEN_UP = "given-up"
@@ -77,6 +79,7 @@ class _NodeRecord:
         return list(dict.fromkeys(found))
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class Registry:
     """The nodes of the cluster as one shard knows them. Used on that shard's loop only.
 

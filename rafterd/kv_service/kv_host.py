@@ -17,6 +17,7 @@ from rafterd.kv_service.feed_trimming import FeedTrimming
 from rafterd.kv_service.follower_reads import FollowerReads
 from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.kv_rounds import KvRounds
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.lanes import RouterLanes
 from rafterd.kv_service.rerouter import Rerouter
@@ -39,6 +40,8 @@ class KvHost(GroupHost):
     """Runs the key-value groups of one shard; see `GroupHost`."""
 
     router: KvRouter
+    rounds: KvRounds
+    rounds_type = KvRounds
 
     def __init__(
         self,
@@ -65,6 +68,8 @@ class KvHost(GroupHost):
         self._reads = FollowerReads(self.services, self.engine, self._loop.time, self.buggify)
         self.router.follower_reads = self._reads
         self.router.errors = REPLIES
+        rounds = self.rounds
+        rounds.router, rounds.rerouter, rounds.reads = self.router, self.rerouter, self._reads
         self._in_doubt = InDoubtTransactions(self.lanes, self.services)
         self._feeds = FeedDelivery(self.lanes, self.rerouter, self.services)
         self._trimming = FeedTrimming(self.lanes, self.services)
@@ -136,17 +141,6 @@ class KvHost(GroupHost):
         self._counters[Counter.CLIENTS_BLOCKED] = len(self.key_waits)
         self._counters[Counter.TRANSACTIONS] = self.lanes.in_flight
         super().publish()
-
-    def begin_round(self) -> None:
-        """Install a new slot table before the router forms its batches."""
-        self.rerouter.advance()
-        GroupHost.begin_round(self)  # cheaper than super()
-
-    def end_round(self) -> None:
-        """Evaluate follower reads before the replies are sent."""
-        if self._reads.waiting:
-            self._reads.poll(self.router.end_local_read)
-        GroupHost.end_round(self)
 
     def _link_changed(self, node: int, shard: int, is_up: bool) -> None:
         super()._link_changed(node, shard, is_up)

@@ -51,9 +51,7 @@ class _Subscribers(CacheOwners):
     def __init__(self, send: Callable[[Peer, list[object]], bool]) -> None:
         self._send = send
         self.by_peer: dict[Peer, _Subscription] = {}
-
-    def are_there(self) -> bool:
-        return bool(self.by_peer)
+        super().__init__(self.by_peer)
 
     def forget(self, keys: list[bytes] | None, writer: bytes = b"") -> None:
         for first in range(0, 1 if keys is None else len(keys), _KEYS_PER_ITEM_MAX):

@@ -89,7 +89,7 @@ class DataGroups:
         self._watches[group] = KeyWatch(self._events, self.messages.caches.owners_of(group))
         machine.watch_with(self._watches[group])
         count = self.config.cluster.groups
-        machine.feature_level = lambda: self.shared.feature_level
+        machine.feature_level = partial(getattr, self.shared, "feature_level")  # no Python frame
         connect_scripts(machine.scripts, group, count, self.messages.tell)
         machine.publish = self._publish
         machine.mark_with(partial(self.on_mark, group))

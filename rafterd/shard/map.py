@@ -360,6 +360,11 @@ class ShardMap:
         """Return the replacements in this shard's copy of the map."""
         return self._distribution.publication.replacements
 
+    @property
+    def is_established(self) -> bool:
+        """Whether `takes_part` stays true until the next `tick`."""
+        return self._was_in_map and not self.is_shut_out
+
     def takes_part(self) -> bool:
         """Whether the groups may act and vote. Quick for a node that is in the map.
 

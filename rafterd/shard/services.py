@@ -131,6 +131,7 @@ class ShardServices:
         self.checker = Checker(boot, self.host, self.repairs.rebuild, environment.files, loop)
         self.backups = ShardBackups(boot, self.host, self.checker, environment.files, loop)
         self.front = self._make_front(slices)
+        self.host.rounds.flush_replies = self.front.flush_replies
         self._activity = Activity(shared, self.front.clients)
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._status.sharding_decisions = self._sharding.decisions
@@ -518,10 +519,6 @@ class ShardServices:
         else:
             self._data_groups.forget(replica)
 
-    def round_ended(self) -> None:
-        """Send all complete replies, with one write for each connection."""
-        self.front.flush_replies()
-
     def show_life(self) -> None:
         """Show the supervisor that this shard is alive during a long start."""
         self._counters[Counter.HEARTBEAT] += 1
@@ -532,6 +529,7 @@ class ShardServices:
         """Advance raft and the retries of the router by one tick."""
         try:
             self._map.tick()
+            self.host.rounds.is_established = self._map.is_established
             self._settings.follow()
             clients, has_map = self.front.clients, self._map.publication().version > 0
             clients.is_shut_out = not has_map and (clients.is_shut_out or self._map.is_shut_out)

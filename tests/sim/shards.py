@@ -16,6 +16,7 @@ from rafter_transport.handshake import LEVEL_VERSION
 from rafterd.boot import ShardBoot
 from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
+from rafterd.kv_service.kv_rounds import KvRounds
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.replica import Replica
@@ -131,8 +132,23 @@ class SimGroups(Groups):
         return recovered
 
 
+class SimRounds(KvRounds):
+    """Tells the checks of follower reads."""
+
+    checks: Checks
+    counters: memoryview
+
+    def end_round(self) -> None:
+        before = self.counters[Counter.FOLLOWER_READS_TOTAL]
+        super().end_round()
+        if count := self.counters[Counter.FOLLOWER_READS_TOTAL] - before:
+            self.checks.saw_follower_reads(count)
+
+
 class SimHost(KvHost):
-    """The real host of groups, with the engine and the groups above."""
+    """The real host of groups, with the engine, the groups and the rounds above."""
+
+    rounds_type = SimRounds
 
     def __init__(
         self,
@@ -150,13 +166,8 @@ class SimHost(KvHost):
             hello = surroundings.hello._replace(version_max=LEVEL_VERSION - 1, feature_level=0)
             surroundings = surroundings._replace(hello=hello)
         super().__init__(surroundings, *rest, **more)
+        self.rounds.checks, self.rounds.counters = checks, self._counters
         self.rerouter.listeners.append(functools.partial(checks.ownership.routes_by, self._node))
-
-    def end_round(self) -> None:
-        before = self._counters[Counter.FOLLOWER_READS_TOTAL]
-        super().end_round()
-        if count := self._counters[Counter.FOLLOWER_READS_TOTAL] - before:
-            self._checks.saw_follower_reads(count)
 
     def _receive_replies(self, node: int, shard: int, items: list[Any]) -> None:
         if node == self._node or not self._faults.loses_reply():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -25,11 +25,14 @@ Publish = Callable[[bytes, bytes], None]
 class CacheOwners:
     """The clients whose caches this replica invalidates."""
 
-    __slots__ = ()
+    __slots__ = ("_subscribers",)
+
+    def __init__(self, subscribers: Sized = ()) -> None:
+        self._subscribers = subscribers
 
     def are_there(self) -> bool:
         """Return whether there are any. Called for each entry."""
-        raise NotImplementedError
+        return len(self._subscribers) > 0
 
     def forget(self, keys: list[bytes] | None, writer: bytes = b"") -> None:
         """Invalidate keys, or all with None. `writer` identifies a NOLOOP client."""

@@ -120,6 +120,7 @@ class Runtime:
         self.host = host = _Host(
             surroundings, self, members={}, neighbours={}, rules=CommandRules(check_commands)
         )
+        host.rounds.is_established = True
         self.gossip = gossip = Gossip(host, hello, storage.directory, storage.catalog, self.review)
         self.replicas = Replicas(
             host,
@@ -363,9 +364,6 @@ class Runtime:
         if isinstance(event, MembershipChanged):
             event = MembershipChanged(group, by_node(event.members))
         self._notices.tell(event)
-
-    def round_ended(self) -> None:
-        """Do nothing: results have gone to their futures."""
 
     def show_life(self) -> None:
         """Do nothing: there is no watchdog."""

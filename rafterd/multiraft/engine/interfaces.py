@@ -47,7 +47,7 @@ class RoundScheduler:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class EngineOwner:
-    """Takes part in the rounds of an engine; implemented by `GroupHost`."""
+    """Takes part in the rounds of an engine; implemented by `Rounds`."""
 
     def begin_round(self) -> None:
         """Submit the accumulated commands, before the groups are advanced."""

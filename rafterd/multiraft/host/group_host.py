@@ -10,24 +10,22 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from rafter_core import DecodeError, InvariantError
 from rafter_core.features import DELAYS_LEVEL
 from rafter_core.sessions.batch import CommandRules
 from rafter_core.sessions.served_machine import ServedMachine
-from rafter_storage.errors import CorruptionError
 from rafter_transport.exchanger import Exchanger
-from rafter_transport.payload import Channel, PayloadError
+from rafter_transport.payload import Channel
 from rafter_transport.registry import Registry
 from rafterd.multiraft.admin import AdminTable
 from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.engine import Engine
-from rafterd.multiraft.engine.interfaces import EngineOwner
 from rafterd.multiraft.engine.leases import LeaseGuard
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.component_configs import link_limits
 from rafterd.multiraft.host.groups import Groups
 from rafterd.multiraft.host.interfaces import HostOwner, Surroundings
+from rafterd.multiraft.host.rounds import Rounds
 from rafterd.multiraft.host.run_exchange import RunExchange
 from rafterd.multiraft.leaders.first_election import FirstElection
 from rafterd.multiraft.leaders.leadership import Leadership
@@ -51,7 +49,7 @@ from rafterd.multiraft.snapshot.service import SnapshotService, open_snapshots
 Service = TypeVar("Service", bound=GroupService)
 
 
-class GroupHost(EngineOwner):
+class GroupHost:
     """Runs the groups of one shard. Created and used on its loop.
 
     `members` has, for each group that commands may be sent to, the nodes that it was bootstrapped
@@ -59,6 +57,8 @@ class GroupHost(EngineOwner):
     `groups` opens them, and further ones that come later. `rules` says which commands the state
     machines accept from other nodes.
     """
+
+    rounds_type = Rounds
 
     def __init__(
         self,
@@ -76,12 +76,12 @@ class GroupHost(EngineOwner):
         self.on_fatal = surroundings.on_fatal
         self.store = surroundings.store
         self._config = config = surroundings.config
-        self._loop = loop = surroundings.loop
+        self._loop = surroundings.loop
         self._shared = surroundings.shared
         self._shard = surroundings.hello.shard
         self._counters = self._shared.counter_words(self._shard)
         environment = surroundings.environment
-        self._has_leases = config.raft.read_mode == "lease"
+        self.rounds = self.rounds_type(owner.takes_part, self.on_fatal)
         self._lease_guard = LeaseGuard(
             config.raft.election_timeout_ticks,
             config.raft.tick_milliseconds / 1000,
@@ -114,8 +114,8 @@ class GroupHost(EngineOwner):
             self.engine, self.registry, self._counters, self._tell_delays
         )
         self.first_election = self._make_first_election()
-        self._waves = Waves(self.router, self.engine, loop.time)
         self.groups = self._make_groups()
+        self._connect_rounds()
         services = self._times, self._runs, self.leadership, self._progress
         self.admin.add(*(service.handlers for service in services))
 
@@ -130,7 +130,7 @@ class GroupHost(EngineOwner):
             registry=self.registry,
             limits=self._link_limits,
             handlers={
-                Channel.RAFT: self._receive_raft,
+                Channel.RAFT: self.rounds.receive_raft,
                 Channel.REQUEST: self._receive_requests,
                 Channel.REPLY: self._receive_replies,
                 Channel.ADMIN: self.admin.receive,
@@ -145,7 +145,7 @@ class GroupHost(EngineOwner):
     def _make_engine(self, engine_type: type[Engine] = Engine) -> Engine:
         return engine_type(
             loop=self._loop,
-            owner=self,
+            owner=self.rounds,
             store=self.store,
             links=self.exchanger,
             shard_counts=self.registry,
@@ -252,6 +252,14 @@ class GroupHost(EngineOwner):
             serve=self._serve,
         )
 
+    def _connect_rounds(self) -> None:
+        rounds = self.rounds
+        rounds.engine, rounds.replies = self.engine, self._reply_sender
+        rounds.waves = Waves(self.router, self.engine, self._loop.time)
+        rounds.on_condemned = self.groups.condemned
+        if self._config.raft.read_mode == "lease":
+            rounds.lease_guard = self._lease_guard
+
     # Groups -----------------------------------------------------------------------------------
 
     def _serve(self, replica: Replica, machine: ServedMachine) -> GroupService:
@@ -269,10 +277,6 @@ class GroupHost(EngineOwner):
             self._reply_sender,
             self.buggify,
         )
-
-    def group_condemned(self, replica: Replica, error: CorruptionError) -> None:
-        """Record a replica that is out of service."""
-        self.groups.condemned(replica, error)
 
     # Time -------------------------------------------------------------------------------------
 
@@ -349,31 +353,7 @@ class GroupHost(EngineOwner):
         self.groups.poll()
         self.leadership.poll()
 
-    def begin_round(self) -> None:
-        """Let the router form its batches, unless a wave of them is in flight."""
-        self._waves.begin_round()
-        # Behind all commands that this round may answer: see rafterd/multiraft/engine/leases.py.
-        if self._has_leases and self._lease_guard.has_missed_ticks():
-            self.engine.for_each_active(_void_lease)
-
-    def end_round(self) -> None:
-        """Send client replies, and pending items for other shards."""
-        self._owner.round_ended()
-        self._waves.end_round()
-        if self._reply_sender.send_waiting():
-            self.engine.schedule()
-
     # Between shards ---------------------------------------------------------------------------
-
-    def _receive_raft(self, node: int, shard: int, items: list[Any]) -> None:
-        if not self._owner.takes_part():
-            return
-        try:
-            self.engine.receive(node, shard, items)
-        except DecodeError as error:
-            raise PayloadError(str(error)) from error
-        except InvariantError as error:
-            self.on_fatal(error)
 
     def _receive_requests(self, node: int, shard: int, items: list[Any]) -> None:
         self.inbound.receive(node, shard, items)
@@ -418,7 +398,3 @@ class GroupHost(EngineOwner):
         await self._runs.close()
         await self.groups.close_machines()
         self.store.close()
-
-
-def _void_lease(replica: Replica) -> None:
-    replica.node.void_lease()

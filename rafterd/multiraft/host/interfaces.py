@@ -53,8 +53,5 @@ class HostOwner(Protocol):
     def tell(self, event: GroupEvent) -> None:
         """Handle an event of a group."""
 
-    def round_ended(self) -> None:
-        """Send the replies to commands that the round has answered."""
-
     def show_life(self) -> None:
         """Report progress during a long startup. May run on another thread."""

@@ -72,7 +72,7 @@ class KeySampler:
         self._left -= 1
         if self._left > 0:
             return False
-        self._left = 1 + self._random.randrange(2 * self._gap - 1)
+        self._left = 1 + int(self._random.random() * (2 * self._gap - 1))
         return True
 
     def keep(self, sample: Sample) -> None:
