@@ -73,6 +73,8 @@ def entry_bytes(entry: Entry) -> int:
 
 def entries_bytes(entries: Sequence[Entry]) -> int:
     """Return the sum of `entry_bytes`; fast when the payloads are of similar size."""
+    if len(entries) == 1:
+        return entry_bytes(entries[0])
     if len(entries) < 4:
         return sum(map(entry_bytes, entries))
     first, last = entries[0], entries[-1]

@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from rafter_core.entries import NUMBER_MAX, Entry, EntryKind
 from rafter_core.errors import DecodeError, InvariantError
@@ -48,6 +48,10 @@ from rafter_core.serializer import (
 
 _PARTS: Final = 5
 _HEADER: Final = struct.Struct("<BB7q")
+_HEADER_BYTES: Final[int] = _HEADER.size
+_pack_header: Final[Any] = _HEADER.pack
+_unpack_header: Final[Any] = _HEADER.unpack_from
+_Fields: TypeAlias = tuple[int, int, int, int, int, int, int, int, int]
 _REJECT: Final = 1
 _CONTEXT: Final = 2
 _KIND_BY_BYTE: Final = tuple(
@@ -77,7 +81,6 @@ def messages_to_wire(messages: Sequence[tuple[int, Message]]) -> list[object]:
     headers: list[bytes] = []
     extras: list[object] = []
     entries: list[Entry] = []
-    pack = _HEADER.pack
     for group, message in messages:
         if message.to != to or message.sender != sender:
             raise InvariantError(f"{message} of group {group} cannot go from {sender} to {to}")
@@ -98,7 +101,7 @@ def messages_to_wire(messages: Sequence[tuple[int, Message]]) -> list[object]:
         elif _HAS_BODY[kind]:
             body = _body(message, extras)
         try:
-            header = pack(
+            header = _pack_header(
                 kind, flags, group, message.term, message.log_term, message.index, message.commit,
                 message.reject_hint, body,
             )  # fmt: skip
@@ -140,9 +143,9 @@ def messages_from_wire(item: object) -> list[tuple[int, Message]]:
     extras = iter(extra_items)
     position = 0
     messages: list[tuple[int, Message]] = []
-    for number, flags, group, term, log_term, index, commit, hint, body in _HEADER.iter_unpack(
-        headers
-    ):
+    for at in range(len(headers) // _HEADER_BYTES):
+        fields: _Fields = _unpack_header(headers, at * _HEADER_BYTES)
+        number, flags, group, term, log_term, index, commit, hint, body = fields
         # One comparison for all: the result is negative if one of them is.
         if (group | term | log_term | index | commit | hint | body) < 0:
             raise DecodeError("a number in a message is out of range")
@@ -180,9 +183,9 @@ def _parts(item: object) -> tuple[int, int, bytes, list[Any], list[Any]]:
     to, sender, headers, extras, entries = item
     if type(to) is not int or type(sender) is not int or not 0 <= (to | sender) <= NUMBER_MAX:
         raise DecodeError("messages go from no node, or to none")
-    if type(headers) is not bytes or not headers or len(headers) % _HEADER.size:
-        raise DecodeError(f"the headers of messages are not {_HEADER.size} bytes for each")
-    if len(headers) > MESSAGES_MAX * _HEADER.size:
+    if type(headers) is not bytes or not headers or len(headers) % _HEADER_BYTES:
+        raise DecodeError(f"the headers of messages are not {_HEADER_BYTES} bytes for each")
+    if len(headers) > MESSAGES_MAX * _HEADER_BYTES:
         raise DecodeError(f"an item has more than {MESSAGES_MAX} messages")
     if type(extras) is not list:
         raise DecodeError(f"the extras of messages are {type(extras).__name__}, not an array")

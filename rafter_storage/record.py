@@ -22,7 +22,7 @@ The version of the format is in the segment's header.
 
 import struct
 from enum import IntEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from xxhash import xxh3_64, xxh3_64_intdigest
 
@@ -41,6 +41,10 @@ _MAGIC: Final = int.from_bytes(b"RfLr", "little")
 _MAGIC_MASK: Final = (1 << 32) - 1
 _FIELDS: Final = struct.Struct("<4I9Q")
 _CHECKSUM: Final = struct.Struct("<Q")
+# Compiled code would look up an imported name or a method at each call.
+_pack_fields: Final[Any] = _FIELDS.pack
+_pack_checksum: Final[Any] = _CHECKSUM.pack
+_digest: Final[Any] = xxh3_64_intdigest
 _FIELDS_BYTES: Final = _FIELDS.size
 assert _FIELDS_BYTES + _CHECKSUM.size == PREFIX_BYTES
 
@@ -119,7 +123,7 @@ def encode_prefix(
     checksum_seed = seed + offset
     term, vote, commit = hard_state
     first_index, last_index, entries_term = entries_range
-    fields = _FIELDS.pack(
+    fields: bytes = _pack_fields(
         (seed ^ _MAGIC) & _MAGIC_MASK,
         kind,
         PREFIX_BYTES + len(body),
@@ -134,13 +138,14 @@ def encode_prefix(
         chain,
         _body_checksum(body, checksum_seed),
     )
-    checksum: int = xxh3_64_intdigest(fields, checksum_seed)
-    return fields + _CHECKSUM.pack(checksum), checksum
+    checksum: int = _digest(fields, checksum_seed)
+    packed: bytes = _pack_checksum(checksum)
+    return fields + packed, checksum
 
 
 def _body_checksum(body: Body, seed: int) -> int:
     if not isinstance(body, LongBytes):
-        return int(xxh3_64_intdigest(body, seed))
+        return int(_digest(body, seed))
     digest = xxh3_64(seed=seed)
     for chunk in body.chunks:
         digest.update(chunk)

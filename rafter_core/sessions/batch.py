@@ -31,6 +31,7 @@ COMMANDS_MAX: Final = 1 << 20
 COMMANDS_MAX_BELOW_LEVEL_4: Final = 1 << 17
 _DEFAULT_TRAILER: Final[list[Any]] = [1 << 61, (), 0, 0, (), 0]
 _TRAILER_TYPES: Final = [int, list, int, int, list, int]
+_unpackb: Final[Any] = msgpack.unpackb
 _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
 
@@ -225,7 +226,8 @@ def blob_of(commands: list[Any], encode: Encode = _encode) -> bytes | LongBytes:
     """Pack the commands of a batch, without a copy of long arguments."""
     for command in commands:
         if isinstance(command, list):  # as clients send them; lists are looked through fastest
-            for argument in command:
+            arguments: list[bytes] = command
+            for argument in arguments:
                 if len(argument) >= LONG_BYTES_MIN:
                     return pack_array(commands, encode)
     return encode(commands)
@@ -239,7 +241,7 @@ def unpack_commands(blob: object) -> list[tuple[bytes, ...]]:
     if type(blob) is not bytes:
         raise BatchError("a blob is bytes")
     try:
-        commands = msgpack.unpackb(blob, use_list=False)
+        commands = _unpackb(blob, use_list=False)
     except (ValueError, msgpack.UnpackException) as error:
         raise BatchError(f"a blob is not msgpack: {error}") from error
     if type(commands) is not tuple:
@@ -283,10 +285,10 @@ def pack_after_chunks(timestamp_ms: int, batch: Batch) -> bytes:
     return _encode([timestamp_ms, [batch.session, batch.sequence, batch.acknowledged_below, None]])
 
 
-def with_trailer(payload: bytes, fields: list[object]) -> bytes:
+def with_trailer(payload: bytes, fields: list[object], encode: Encode = _encode) -> bytes:
     """Return a payload of two fields with the optional fields of `Payload` after them, in order."""
-    header = array_header(2 + len(fields))
-    return b"".join((header, memoryview(payload)[1:], _encode(fields)[1:]))
+    rest = memoryview(payload)[1:] if len(payload) >= LONG_BYTES_MIN else payload[1:]
+    return b"".join([array_header(2 + len(fields)), rest, encode(fields)[1:]])
 
 
 def is_chunked(items: list[Any]) -> bool:
@@ -318,18 +320,22 @@ def gather_chunks(chunks: list[bytes], items: list[Any]) -> list[Any]:
 def unpack_payload(payload: bytes) -> Payload:
     """Read the payload of a committed entry. Raises PayloadError: then the replica must stop."""
     try:
-        timestamp_ms, items, *rest = msgpack.unpackb(payload)
+        decoded = _unpackb(payload)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise PayloadError(f"an entry of {len(payload)} bytes is unreadable: {error}") from error
-    if type(timestamp_ms) is not int or type(items) is not list or len(items) % 4:
+    fields: list[Any] = decoded if type(decoded) is list else []
+    if len(fields) < 2:
+        raise PayloadError(f"an entry of {len(payload)} bytes is unreadable: it lacks fields")
+    if type(fields[0]) is not int or type(fields[1]) is not list or len(fields[1]) % 4:
         raise PayloadError("an entry must hold a timestamp and batches")
-    if [type(field) for field in rest] != _TRAILER_TYPES[: len(rest)]:
-        raise PayloadError("an entry has unknown fields after its batches")
-    trailer = rest + _DEFAULT_TRAILER[len(rest) :]
-    level = trailer[2]
+    for at in range(len(fields) - 2):
+        if at >= len(_TRAILER_TYPES) or type(fields[2 + at]) is not _TRAILER_TYPES[at]:
+            raise PayloadError("an entry has unknown fields after its batches")
+    fields += _DEFAULT_TRAILER[len(fields) - 2 :]
+    level: int = fields[4]
     if level > FEATURE_LEVEL:
         raise PayloadError(f"an entry needs feature level {level}: use a newer version")
-    return new_tuple(Payload, (timestamp_ms, items, *trailer))
+    return new_tuple(Payload, fields)
 
 
 def _interleave(

@@ -28,8 +28,12 @@ class Completion:
 
 def deliver(slots: Sequence[Completion], positions: Sequence[int], results: Sequence[Any]) -> None:
     """Put each result at its position of its slot, and complete the slots that are full then."""
-    for slot, position, result in zip(slots, positions, results, strict=True):
-        slot.replies[position] = result
+    # Compiled code is much faster for lists than for any sequence.
+    own_slots, own_positions, own_results = [*slots], [*positions], [*results]
+    if not len(own_slots) == len(own_positions) == len(own_results):
+        raise ValueError(f"{len(own_results)} results for {len(own_slots)} commands")
+    for at, slot in enumerate(own_slots):
+        slot.replies[own_positions[at]] = own_results[at]
         slot.waiting -= 1
         if not slot.waiting:
             slot.complete()

@@ -292,12 +292,12 @@ class CommandDispatcher:
                 return position, answered
             if connection.tracking is not None and not track(connection, route, command):
                 return position or submit_scripts(connection, slot, 0), answered
-            if route is None or not route[1] <= len(command) <= route[2]:
+            if route is None or not route.accepts(command):
                 if not self._refuse(connection, route, slot, position):
                     return position, answered
                 answered += 1
                 continue
-            name, _, _, key_position, is_write, spec, _ = route
+            name, key_position, spec = route.name, route.key_position, route.spec
             command[0] = name
             if key_position and (len(command) <= ARGUMENTS_PER_PART_MAX or spec.division is None):
                 sample_command(sampler, connection, command, commands)
@@ -307,7 +307,7 @@ class CommandDispatcher:
                     order.add(command, slot_of(command[key_position]), slot, position)
                 else:
                     group = only_group or group_by_slot[slot_of(command[key_position])]
-                    submit(group, command, is_write, slot, position)
+                    submit(group, command, route.is_write, slot, position)
                 continue
             ahead = position - answered if order is None else 0
             if position and (
@@ -341,8 +341,8 @@ class CommandDispatcher:
         if route is None:
             error = answer_unroutable(slot.requests[position])
         else:
-            self._statistics.reject(route[0])
-            error = wrong_arity(route[0])
+            self._statistics.reject(route.name)
+            error = wrong_arity(route.name)
         if error is None:
             _end_http(connection, slot)
             return False
@@ -361,13 +361,13 @@ class CommandDispatcher:
         """Run a server command; return 1 if it is answered, 0 if its reply is pending."""
         slots = self._replies.slots
         slot.note(position, counted_name(route, command))
-        if route[5].name in MESSAGES and (self._messages or follows_others(slots)):
+        if route.spec.name in MESSAGES and (self._messages or follows_others(slots)):
             self._messages = self._messages or DeferredMessages(connection, slots)
             self._messages.add(slot, position)
             return 1
-        result = run_handler(connection, route[5], command, slot, position)
+        result = run_handler(connection, route.spec, command, slot, position)
         if result is PENDING:
-            if route[5].name in MESSAGES:
+            if route.spec.name in MESSAGES:
                 _wait_for_backlog(connection)
             return 0
         slot.protocol = connection.protocol
@@ -376,8 +376,8 @@ class CommandDispatcher:
 
 
 def _may_reply_much(route: Route, command: list[bytes]) -> bool:
-    if route[6] or len(command) < 4 or route[0] != b"SET":
-        return route[6]
+    if route.may_reply_much or len(command) < 4 or route.name != b"SET":
+        return route.may_reply_much
     for at in range(3, len(command)):
         if len(command[at]) == 3 and command[at].upper() == b"GET":
             return True
@@ -517,11 +517,13 @@ def submit_scripts(connection: ClientConnection, slot: ReplySlot, first: int) ->
         route = valid_route(commands[at])
         if route is None:
             break
-        if route[0] in RUNNING_SCRIPTS or (joins_writes and route[3] and route[4]):
+        if route.name in RUNNING_SCRIPTS or (
+            joins_writes and route.key_position and route.is_write
+        ):
             end = at + 1
-        elif not route[3]:
+        elif not route.key_position:
             break
-        commands[at][0] = route[0]
+        commands[at][0] = route.name
     steps = [Step(connection.database, commands[at], slot, at) for at in range(first, end)]
     for step in steps:
         slot.note(step.position, step.command[0])

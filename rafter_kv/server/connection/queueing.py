@@ -44,8 +44,8 @@ def queue_commands(connection: ClientConnection, commands: list[list[bytes]], fi
         if route is None:
             queued.refuse()
             continue
-        name, least, most, key_position, _, spec, _ = route
-        if not least <= len(command) <= most:
+        name, key_position, spec = route.name, route.key_position, route.spec
+        if not route.accepts(command):
             queued.refuse()
             if name == b"EXEC":
                 connection.discard()

@@ -59,7 +59,7 @@ def refuse_long_keys(commands: list[list[bytes]], limit: int) -> None:
         return
     for position, command in enumerate(commands):
         route = valid_route(command)
-        if route is not None and any(len(key) > limit for key in route[5].keys(command)):
+        if route is not None and any(len(key) > limit for key in route.spec.keys(command)):
             commands[position] = RefusedCommand(f"-ERR key exceeds the limit of {limit} bytes")
 
 
@@ -94,12 +94,12 @@ def refuse_above_level(
     clients = front_end.clients
     for position, command in enumerate(commands):
         route = valid_route(command)
-        if (clients.is_shut_out or clients.awaits_users) and route and _needs_cluster(route[5]):
+        if (clients.is_shut_out or clients.awaits_users) and route and _needs_cluster(route.spec):
             if may_wait and not clients.is_shut_out:
                 return _take_from(commands, position)
             commands[position] = _SHUT_OUT if clients.is_shut_out else _NO_USERS
             continue
-        level = 0 if route is None else route[5].needed_level(command)
+        level = 0 if route is None else route.spec.needed_level(command)
         if level <= front_end.feature_level:
             continue
         if may_wait and not front_end.nodes_below(level):
@@ -116,8 +116,8 @@ def _take_from(commands: list[list[bytes]], position: int) -> list[list[bytes]]:
     """
     for before in reversed(range(position)):
         route = valid_route(commands[before])
-        if route is not None and route[0] in _TRANSACTION_MARKS:
-            if route[0] != b"MULTI":
+        if route is not None and route.name in _TRANSACTION_MARKS:
+            if route.name != b"MULTI":
                 break
             position = before
     taken = commands[position:]
@@ -155,23 +155,23 @@ def refuse_forbidden(
         route = valid_route(command)
         if route is None:
             continue
-        if is_transaction and route[0] in _LOGINS:
+        if is_transaction and route.name in _LOGINS:
             commands[position] = _NO_LOGIN
             continue
-        if is_transaction and route[0] == b"EXEC":
+        if is_transaction and route.name == b"EXEC":
             is_transaction = False
             continue  # see `execute_queued`: a forbidden EXEC discards the transaction
-        forbidden = why_forbidden(user, route[5], command)
+        forbidden = why_forbidden(user, route.spec, command)
         if forbidden is not None:
             commands[position] = RefusedCommand(f"-NOPERM {forbidden.text}")
             context = b"multi" if is_transaction else b"toplevel"
             log_refusal(connection, forbidden.reason, forbidden.about, user.name, context)
-        elif route[0] in RUNNING_SCRIPTS and connection.front_end.feature_level < EFFECTS_LEVEL:
+        elif route.name in RUNNING_SCRIPTS and connection.front_end.feature_level < EFFECTS_LEVEL:
             commands[position] = _NO_SCRIPTS
-        elif route[0] in _LOGINS or route[0] == b"RESET":
+        elif route.name in _LOGINS or route.name == b"RESET":
             return position + 1
-        elif route[0] in _TRANSACTION_MARKS:
-            is_transaction = route[0] == b"MULTI"
+        elif route.name in _TRANSACTION_MARKS:
+            is_transaction = route.name == b"MULTI"
     return len(commands)
 
 
@@ -180,7 +180,10 @@ def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[by
     for position, command in enumerate(commands):
         route = valid_route(command)
         if route is not None and (
-            pause.holds_all or route[4] or "write" in route[5].flags or route[0] in _REPLICATED
+            pause.holds_all
+            or route.is_write
+            or "write" in route.spec.flags
+            or route.name in _REPLICATED
         ):
             return _take_from(commands, position)
     return []
@@ -189,4 +192,4 @@ def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[by
 def valid_route(command: list[bytes]) -> Route | None:
     """Return the route of a command that exists and has a right number of arguments."""
     route = find_route(command[0])
-    return route if route is not None and route[1] <= len(command) <= route[2] else None
+    return route if route is not None and route.accepts(command) else None

@@ -56,10 +56,7 @@ class ReplyQueue:
     @property
     def is_ready(self) -> bool:
         """Whether a reply can be sent."""
-        slots = self.slots
-        return len(slots) > 0 and (
-            not slots[0].waiting or slots[0].ready_count > slots[0].replies_sent
-        )
+        return len(self.slots) > 0 and self.slots[0].is_ready
 
     def push_queue(self) -> PushQueue:
         """Return `pushes`, which is created when it is first needed."""
@@ -115,7 +112,8 @@ class ReplyQueue:
             slot = silent_slot(connection, count, request_bytes)
         else:
             slot = ReplySlot(connection, count, request_bytes)
-        slot.replies = [PENDING] * count
+        for position in range(count):
+            slot.replies[position] = PENDING
         slot.requests = requests
         slot.began_seconds = connection.last_seconds
         slot.database = connection.database
@@ -142,8 +140,10 @@ class ReplyQueue:
             pushes.take(parts)
         now_seconds = monotonic()
         budget_bytes = CHUNK_BYTES
-        while budget_bytes > 0 and self.is_ready:
+        while budget_bytes > 0 and len(slots) > 0:
             slot = slots[0]
+            if not slot.is_ready:
+                break
             if pushes is not None and not slot.is_half_sent() and pushes.precede(slot):
                 break
             replies, errors_before, bytes_before = slot.replies, ERRORS.total, budget_bytes

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Container
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, final
 
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.server.commands.local_command import Handler, find_subcommand
@@ -14,23 +13,35 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
     from rafter_kv.server.front_end.front_end import ClientConnection
 
-Route: TypeAlias = tuple[bytes, int, int, int, bool, CommandSpec, bool]
-"""(name, least and most arguments with the name, position of the one key or 0, is_write, spec,
-whether its reply may be large)."""
-
 _RETURNS_DATA: Final = Trait.DROPPABLE_REPLY | Trait.TAKES_VALUE | Trait.MULTI_POP | Trait.LIST_MOVE
+_ANY_COUNT: Final = 1 << 60
+
+
+@final
+class Route:
+    """What a connection needs to know of a command to dispatch it."""
+
+    __slots__ = ("_least", "_most", "is_write", "key_position", "may_reply_much", "name", "spec")
+
+    def __init__(self, spec: CommandSpec, refusal: CommandSpec | None = None) -> None:
+        """With `refusal`, that answers the command instead."""
+        self.name = spec.name
+        self._least = abs(spec.arity)
+        self._most = spec.arity if spec.arity > 0 else _ANY_COUNT
+        self.spec = refusal or spec
+        self.key_position = spec.first_key if refusal is None and spec.routing is Routing.KEY else 0
+        """The position of the one key, or 0."""
+        self.is_write = refusal is None and spec.is_write
+        self.may_reply_much = refusal is None and _may_reply_much(spec)
+
+    def accepts(self, command: list[bytes]) -> bool:
+        """Return whether a command has a valid number of arguments."""
+        return self._least <= len(command) <= self._most
 
 
 def find_route(name: bytes) -> Route | None:
     """Return the route of a name in any case; `ROUTES` holds the usual ones."""
     return ROUTES.get(name.upper())
-
-
-def _route(spec: CommandSpec) -> Route:
-    least = abs(spec.arity)
-    most = least if spec.arity > 0 else sys.maxsize
-    key_position = spec.first_key if spec.routing is Routing.KEY else 0
-    return spec.name, least, most, key_position, spec.is_write, spec, _may_reply_much(spec)
 
 
 def _may_reply_much(spec: CommandSpec) -> bool:
@@ -43,9 +54,9 @@ def _may_reply_much(spec: CommandSpec) -> bool:
 
 
 ROUTES: Final[dict[bytes, Route]] = {
-    name: _route(spec)
-    for spec in COMMANDS.values()
-    for name in (spec.name, spec.name.lower(), spec.name.capitalize())
+    name: route
+    for route in [Route(spec) for spec in COMMANDS.values()]
+    for name in (route.name, route.name.lower(), route.name.capitalize())
 }
 
 
@@ -53,10 +64,8 @@ def _restricted(allowed: Container[bytes], refuse: Handler) -> dict[bytes, Route
     """Return routes by canonical name, where `refuse` answers all but the allowed commands."""
     refusal = CommandSpec(name=b"", arity=-1, handler=refuse)
     return {
-        name: ROUTES[name]
-        if name in allowed
-        else (name, *ROUTES[name][1:3], 0, False, refusal, False)
-        for name in COMMANDS
+        name: ROUTES[name] if name in allowed else Route(spec, refusal)
+        for name, spec in COMMANDS.items()
     }
 
 
@@ -105,7 +114,7 @@ def find_route_while_subscribed(name: bytes) -> Route | None:
 
 def counted_name(route: Route, command: list[bytes]) -> bytes:
     """Return a command's name for the statistics, including its subcommand."""
-    name, subcommands = route[0], route[5].subcommands
+    name, subcommands = route.name, route.spec.subcommands
     if not subcommands or len(command) == 1:
         return name
     full_name = name + b"|" + command[1].upper()

@@ -64,11 +64,11 @@ def _first_keys(read: list[list[bytes]], count: int) -> list[bytes]:
     keys: list[bytes] = []
     for command in read[:: 1 + len(read) // (count + 1)][:count]:
         route = (ROUTES.get(command[0]) or find_route(command[0])) if command else None
-        if route is not None and route[1] <= len(command) <= route[2]:
-            if route[3]:
-                keys.append(command[route[3]])
-            elif route[5].handler is None and len(command) <= KEYS_MAX:
-                keys += [command[at] for at in route[5].key_positions(command)[:1]]
+        if route is not None and route.accepts(command):
+            if route.key_position:
+                keys.append(command[route.key_position])
+            elif route.spec.handler is None and len(command) <= KEYS_MAX:
+                keys += [command[at] for at in route.spec.key_positions(command)[:1]]
     return keys
 
 

@@ -69,12 +69,12 @@ def is_barrier(connection: ClientConnection, command: list[bytes]) -> bool:
     This applies to all but connection commands and those that fit a run (see `command_order`).
     """
     route = ROUTES.get(command[0]) or find_route(command[0])
-    if route is None or not route[1] <= len(command) <= route[2]:
+    if route is None or not route.accepts(command):
         return False
     if needs_transaction(connection, command):
         return True
-    spec = route[5]
-    if route[3]:
+    spec = route.spec
+    if route.key_position:
         return len(command) > ARGUMENTS_PER_PART_MAX and spec.division is not None
     if spec.name == b"EXEC":
         queued = connection.queued
@@ -98,5 +98,7 @@ def refuse_writes(connection: ClientConnection, commands: list[list[bytes]]) -> 
         connection.queued.refuse()
     for position, command in enumerate(commands):
         route = find_route(command[0])
-        if route is not None and (route[4] or route[0] in MESSAGES or route[0] in RUNNING_SCRIPTS):
+        if route is not None and (
+            route.is_write or route.name in MESSAGES or route.name in RUNNING_SCRIPTS
+        ):
             commands[position] = RefusedCommand(AFTER_FAILURE)

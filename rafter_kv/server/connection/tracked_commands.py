@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 def valid_spec(command: list[bytes]) -> CommandSpec | None:
     """Return the declaration of a command or subcommand, if its arity is right."""
     route = valid_route(command)
-    found = None if route is None else find_subcommand(route[5], command)
+    found = None if route is None else find_subcommand(route.spec, command)
     return None if isinstance(found, str) else found
 
 

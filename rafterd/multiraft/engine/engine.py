@@ -78,7 +78,7 @@ leave at different times, each with frames and syncs of its own: see
 REST_SECONDS_MAX: Final = 0.02
 """A time limit for that wait, since rounds also send heartbeats."""
 READ_POLL_SECONDS: Final = 0.003
-"""A read waits for the quickest followers for this long, or up to twice that. Then all are asked."""
+"""A read waits for the quickest followers for once to twice this time. Then all are asked."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

@@ -75,20 +75,20 @@ class RaftSender:
         self._links = links
         self._shard_counts = shard_counts
         # The messages of this round by sender and receiver, which an item has in common.
-        self._gathered: defaultdict[tuple[int, int], list[GroupMessage]] = defaultdict(list)
+        self._gathered: dict[tuple[int, int], list[GroupMessage]] = {}
 
-    def send(self, group: int, messages: Iterable[Message]) -> None:
+    def send(self, group: int, messages: list[Message]) -> None:
         """Gather messages of one group; they leave with the next `flush`, as they are then."""
         for message in messages:
             if message.kind is SNAPSHOT:
                 self._on_snapshot(group, message)
             else:
-                self._gathered[message.to, message.sender].append((group, message))
+                self._gathered.setdefault((message.to, message.sender), []).append((group, message))
 
     def flush(self) -> None:
         """Send all gathered messages and posted items: one frame to each destination."""
         if self._gathered:
-            gathered, self._gathered = self._gathered, defaultdict(list)
+            gathered, self._gathered = self._gathered, {}
             for (to, _), pairs in gathered.items():
                 self._post_to(node_of(to), pairs)
         self._links.flush()
@@ -96,6 +96,10 @@ class RaftSender:
     def _post_to(self, node: int, pairs: list[GroupMessage]) -> None:
         shards = self._shard_counts.shard_count(node)
         if shards is None:
+            return
+        if len(pairs) == 1:
+            shard = shard_of_group(pairs[0][0], shards)
+            self._links.post_joined(node, shard, Channel.RAFT, pairs, messages_to_wire)
             return
         for shard, shard_pairs in _by_shard(pairs, shards):
             for begin in range(0, len(shard_pairs), MESSAGES_MAX):

@@ -206,6 +206,11 @@ class ReplySlot(Replies):
         self.window_count = 0
         """How many of its commands may have large replies."""
 
+    @property
+    def is_ready(self) -> bool:
+        """Whether it has a reply that can be sent."""
+        return not self.waiting or self.ready_count > self.replies_sent
+
     def note(self, position: int, command: bytes) -> None:
         """Remember the name of a command; needless while it is the one in `command`."""
         if self.commands is not None:

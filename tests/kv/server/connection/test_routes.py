@@ -24,7 +24,7 @@ def test_names_are_canonical_and_unique() -> None:
 def test_a_route_is_found_by_a_name_in_any_case() -> None:
     for name in (b"get", b"GET", b"Get", b"gEt"):
         assert find_route(name) == ROUTES[b"GET"]
-    assert ROUTES[b"GET"][0] == b"GET"
+    assert ROUTES[b"GET"].name == b"GET"
     assert find_route(b"nosuch") is None
     assert find_route(b"") is None
 
