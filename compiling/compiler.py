@@ -5,6 +5,7 @@
 Each module becomes one C file. The files are compiled in parallel, with a precompiled header, and
 their objects are cached by content. mypyc also needs a small extension module for each module,
 which forwards its import to the library; those of a package are linked into one file.
+`compiling.profiling` then optimizes the functions that run often.
 """
 
 from __future__ import annotations
@@ -16,24 +17,31 @@ import importlib.metadata
 import importlib.util
 import json
 import os
-import shlex
 import shutil
-import subprocess
 import sys
 import sysconfig
 import time
 import tomllib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 from typing import NamedTuple
 
+from compiling import profiling
 from compiling.imports import with_imports
 from compiling.literals import name_literals, without_size
+from compiling.toolchain import (
+    C_OPTIONS,
+    GROUP,
+    HEADERS,
+    LIBRARY,
+    NotCompiled,
+    Say,
+    c_compiler,
+    include_options,
+    run,
+)
 
-GROUP = "rafter"
-LIBRARY = f"{GROUP}__mypyc"
-"""The name by which the compiled modules import what they have in common."""
 OUTPUT = Path("build", "compiled")
 TRANSLATED = OUTPUT / "c" / "key"
 """The cache key of the sources of the C files, once these are complete."""
@@ -46,14 +54,8 @@ MYPY_OPTIONS = (
     "--ignore-missing-imports",
     "--follow-imports=silent",
 )
-# -O2 takes half as long again to compile, and no command gets faster.
-# Contracted, a product and a sum would have other last digits on some machines than on others.
-C_OPTIONS = (
-    *("-O1", "-g0", "-DNDEBUG", "-fPIC", "-fwrapv", "-fvisibility=hidden", "-w"),
-    "-ffp-contract=off",
-    "-fno-plt",  # most of the code is calls into Python: each saves a jump
-)
-LINES_OF_AN_ERROR = 30
+KINDS = PLAIN, PROFILED, PROFILE_FAILED = "plain", "profiled", "profile-failed"
+"""How a build has ended."""
 FILES_PER_PROGRESS_LINE = 25
 TRANSLATE = """
 import gc, json, os, sys
@@ -70,12 +72,6 @@ os._exit(0)
 
 Garbage collection, which mypy would turn on again, takes a third of the time and frees little.
 """
-
-Say = Callable[[str], None]
-
-
-class NotCompiled(Exception):
-    """The packages cannot be compiled here; the text says why."""
 
 
 class Compiled(NamedTuple):
@@ -100,7 +96,7 @@ def missing_tool() -> str:
     """Return the name of a missing build tool, or an empty string."""
     if sys.platform != "linux":
         return "modules are compiled only on Linux"
-    compiler = _compiler()[0]
+    compiler = c_compiler()[0]
     if not shutil.which(compiler):
         return f"there is no C compiler '{compiler}'"
     if not Path(sysconfig.get_path("include"), "Python.h").is_file():
@@ -132,7 +128,10 @@ def compile_packages(root: Path, say: Say) -> Compiled:
 def _compile(root: Path, say: Say) -> Compiled:
     """Do the steps that an earlier, perhaps interrupted, build has not finished."""
     compiled, sources, key = _plan(root)
-    if _is_made(compiled, key):
+    obstacle, must_profile = profiling.obstacle(root), os.environ.get(profiling.VARIABLE) == "1"
+    if obstacle and must_profile:
+        raise NotCompiled(f"no profile can be made: {obstacle}")
+    if _is_made(compiled, key, [PROFILED] if must_profile else _enough(obstacle)):
         say(f"all {len(_paths(compiled.modules))} modules are compiled")
         return compiled
     stamp, translated = _stamp(compiled), root / TRANSLATED
@@ -142,12 +141,28 @@ def _compile(root: Path, say: Say) -> Compiled:
         translated.write_text(key)
     output = compiled.library.parent
     objects = _compile_files(output / "c", output / "objects", say)
-    _run([*_compiler(), "-shared", "-s", *objects, "-o", compiled.library])
     for package, paths in by_package(compiled.modules).items():
         _make_entries(output / "c", package, paths, compiled.entries[package])
     compiled.sources.write_text(sources, "utf-8")
-    stamp.write_text(key)
+    kind = PLAIN if obstacle else PROFILED
+    if not obstacle:
+        try:
+            others = [*compiled.entries.values(), compiled.sources]
+            profiling.link_with_profile(root, compiled.library, objects, others, say)
+        except NotCompiled as error:
+            if must_profile:
+                raise
+            kind, obstacle = PROFILE_FAILED, str(error)
+    if obstacle:
+        say(f"linking without a profile, so rafter needs about a tenth more CPU: {obstacle}")
+        run([*c_compiler(), "-shared", "-s", *objects, "-o", compiled.library])
+    stamp.write_text(f"{key} {kind}")
     return compiled
+
+
+def _enough(obstacle: str) -> Sequence[str]:
+    """Return the kinds of an earlier build that make a new one pointless."""
+    return KINDS if obstacle else (PROFILED, PROFILE_FAILED)
 
 
 def _plan(root: Path) -> tuple[Compiled, str, str]:
@@ -162,7 +177,7 @@ def _plan(root: Path) -> tuple[Compiled, str, str]:
         sources=output / "sources",
     )
     sources = _describe_sources(root, _paths(chosen))
-    key = _hash(sources, repr((MYPY_OPTIONS, C_OPTIONS)), _run([*_compiler(), "--version"]), suffix)
+    key = _hash(sources, repr((MYPY_OPTIONS, C_OPTIONS)), run([*c_compiler(), "--version"]), suffix)
     return compiled, sources, key
 
 
@@ -170,9 +185,10 @@ def _stamp(compiled: Compiled) -> Path:
     return compiled.library.with_name("key")
 
 
-def _is_made(compiled: Compiled, key: str) -> bool:
+def _is_made(compiled: Compiled, key: str, kinds: Sequence[str] = KINDS) -> bool:
     stamp = _stamp(compiled)
-    return stamp.exists() and stamp.read_text() == key and all(map(Path.exists, compiled.files()))
+    is_current = stamp.exists() and stamp.read_text() in [f"{key} {kind}" for kind in kinds]
+    return is_current and all(map(Path.exists, compiled.files()))
 
 
 def check(root: Path, say: Say) -> None:
@@ -196,7 +212,7 @@ def translate(root: Path, say: Say) -> None:
     (root / TRANSLATED).unlink(missing_ok=True)
     command: list[str | Path] = [sys.executable, "-c", TRANSLATE, target, GROUP]
     command += [*MYPY_OPTIONS, *modules]
-    _run(command, directory=root)
+    run(command, directory=root)
 
 
 def _paths(chosen: Mapping[str, Iterable[str]]) -> list[Path]:
@@ -237,7 +253,7 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
     kept.mkdir(exist_ok=True)
     headers = "".join(without_size(path.read_text()) for path in sorted(c_files.glob("*.h")))
     common = _hash(
-        repr((_compiler(), C_OPTIONS)), _run([*_compiler(), "--version"]), headers,
+        repr((c_compiler(), C_OPTIONS)), run([*c_compiler(), "--version"]), headers,
         importlib.metadata.version("mypy"), sysconfig.get_config_var("EXT_SUFFIX"),
     )  # fmt: skip
     script = ""
@@ -252,7 +268,7 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
     missing = [path for path in texts if not path.exists()]
     # The longest first, so that no processor is left with one at the end.
     missing.sort(key=lambda path: len(texts[path]), reverse=True)
-    options = [*C_OPTIONS, f"-I{sysconfig.get_path('include')}", *(f"-I{path}" for path in include)]
+    options = [*C_OPTIONS, *include_options(include)]
     headers_first: list[str | Path] = []
     if missing:
         headers_first = ["-include", _precompile_headers(kept, options)]
@@ -261,7 +277,7 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
         source, unfinished = path.with_suffix(".c"), path.with_suffix(".tmp")
         source.write_text(texts[path])
         begin = headers_first if path.name.startswith("__native_") else []
-        _run([*_compiler(), *options, *begin, "-c", source, "-o", unfinished])
+        run([*c_compiler(), *options, *begin, "-c", source, "-o", unfinished])
         unfinished.rename(path)
 
     done = len(texts) - len(missing)
@@ -285,8 +301,8 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
 def _precompile_headers(directory: Path, options: Sequence[str]) -> Path:
     """Have the compiler read once what each file of a module includes. Returns what to include."""
     header = directory / "headers.h"
-    header.write_text(f'#include "__native_{GROUP}.h"\n#include "__native_internal_{GROUP}.h"\n')
-    _run([*_compiler(), *options, "-x", "c-header", header, "-o", header.with_suffix(".h.gch")])
+    header.write_text(HEADERS)
+    run([*c_compiler(), *options, "-x", "c-header", header, "-o", header.with_suffix(".h.gch")])
     return header
 
 
@@ -301,12 +317,8 @@ def _make_entries(c_files: Path, package: str, modules: Iterable[Path], library:
             for module in modules
         )
     )
-    options = ["-Os", "-g0", "-fPIC", "-w", f"-I{sysconfig.get_path('include')}", "-shared", "-s"]
-    _run([*_compiler(), *options, entries, "-o", library])
-
-
-def _compiler() -> list[str]:
-    return shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
+    options = ["-Os", "-g0", "-fPIC", "-w", *include_options(()), "-shared", "-s"]
+    run([*c_compiler(), *options, entries, "-o", library])
 
 
 def _hash(*parts: str | bytes) -> str:
@@ -315,14 +327,6 @@ def _hash(*parts: str | bytes) -> str:
         data = part.encode() if isinstance(part, str) else part
         total.update(b"%d " % len(data) + data)
     return total.hexdigest()[:32]
-
-
-def _run(command: Sequence[str | Path], directory: Path | None = None) -> bytes:
-    done = subprocess.run(command, cwd=directory, capture_output=True, check=False)
-    if done.returncode:
-        lines = (done.stdout + done.stderr).decode(errors="replace").strip().splitlines()
-        raise NotCompiled("\n".join(lines[-LINES_OF_AN_ERROR:]))
-    return done.stdout
 
 
 def main() -> None:

@@ -15,7 +15,8 @@ cd "$work"
 for python in "$@"; do
   rm -rf venv raw wheel data
   "$python" -m venv venv
-  RAFTER_COMPILE=1 venv/bin/pip wheel --quiet --no-cache-dir --no-deps --wheel-dir raw "$root"/dist/*.tar.gz
+  RAFTER_COMPILE=1 RAFTER_PROFILE=1 venv/bin/pip wheel --quiet --no-cache-dir --no-deps \
+    --wheel-dir raw "$root"/dist/*.tar.gz
   # No library has to be bundled, so patchelf is not needed.
   tools/bin/auditwheel repair --patcher none --wheel-dir wheel raw/*.whl
 

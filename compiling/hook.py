@@ -15,7 +15,9 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
-from compiling.compiler import Compiled, NotCompiled, by_package, compile_packages, missing_tool
+from compiling import profiling
+from compiling.compiler import Compiled, by_package, compile_packages, missing_tool
+from compiling.toolchain import NotCompiled
 
 VARIABLE = "RAFTER_COMPILE"
 REQUIREMENTS = ["mypy[mypyc]>=2.5,<2.6", "setuptools"]
@@ -27,7 +29,10 @@ class CompilingHook(BuildHookInterface[Any]):
 
     def dependencies(self) -> list[str]:
         """Return what pip has to install for this build."""
-        return [] if _reason() else REQUIREMENTS
+        if _reason():
+            return []
+        must_profile = os.environ.get(profiling.VARIABLE) == "1"
+        return REQUIREMENTS + (profiling.requirements(Path(self.root)) if must_profile else [])
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Compile, and add what comes of it."""

@@ -13,6 +13,8 @@ RUN apt-get update \
 COPY . /source
 # 0 builds much sooner, and runs interpreted.
 ARG RAFTER_COMPILE=1
+# 0 skips the training of the profile-guided build.
+ARG RAFTER_PROFILE=1
 RUN /opt/rafter/bin/pip install --no-cache-dir '/source[server,s3]'
 
 FROM runtime

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from compiling import compiler
-from compiling.compiler import NotCompiled
+from compiling.toolchain import NotCompiled
 from tests.compiling.project import ROOT, Project
 
 NEEDED_BY_NO_COMMAND = {"__init__", "log_event", "memory_storage", "trace", "sessions.__init__"}

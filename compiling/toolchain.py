@@ -1,0 +1,49 @@
+"""The C compiler, its options, and how the build runs programs."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import sysconfig
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+GROUP = "rafter"
+LIBRARY = f"{GROUP}__mypyc"
+"""The name by which the compiled modules import what they have in common."""
+HEADERS = f'#include "__native_{GROUP}.h"\n#include "__native_internal_{GROUP}.h"\n'
+"""How the C file of each module begins."""
+# Without a profile, -O2 takes half as long again to compile, and no command gets faster.
+# Contracted, a product and a sum would have other last digits on some machines than on others.
+C_OPTIONS = (
+    *("-O1", "-g0", "-DNDEBUG", "-fPIC", "-fwrapv", "-fvisibility=hidden", "-w"),
+    "-ffp-contract=off",
+    "-fno-plt",  # most of the code is calls into Python: each saves a jump
+)
+LINES_OF_AN_ERROR = 30
+
+Say = Callable[[str], None]
+
+
+class NotCompiled(Exception):
+    """The packages cannot be compiled here; the text says why."""
+
+
+def c_compiler() -> list[str]:
+    """Return the command that compiles and links."""
+    return shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
+
+
+def include_options(directories: Sequence[str]) -> list[str]:
+    """Return the options for the headers of Python, and those in some directories."""
+    return [f"-I{path}" for path in (sysconfig.get_path("include"), *directories)]
+
+
+def run(command: Sequence[str | Path], directory: Path | None = None) -> bytes:
+    """Return the output of a program. Raises NotCompiled with its last lines if it fails."""
+    done = subprocess.run(command, cwd=directory, capture_output=True, check=False)
+    if done.returncode:
+        lines = (done.stdout + done.stderr).decode(errors="replace").strip().splitlines()
+        raise NotCompiled("\n".join(lines[-LINES_OF_AN_ERROR:]))
+    return done.stdout

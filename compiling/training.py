@@ -1,0 +1,233 @@
+"""The workload of the profile-guided build: short-lived clusters on loopback, and their clients.
+
+It resembles applications, not benchmarks: caches, counters, queues, scripts, transactions and
+messages, from one client and many, with and without pipelines, at the leader and at other nodes.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import hiredis
+
+from compiling.trainee import COMMAND
+
+SECONDS_MAX = 300
+"""For a start, a stop or a reply: a build may have a small share of a busy machine."""
+KEYS = 5000
+JOB = """
+local job = KEYS[1] .. ':' .. redis.call('INCR', KEYS[1] .. ':id')
+redis.call('HSET', job, 'name', 'mail', 'data', ARGV[1], 'attempts', 0)
+redis.call('LPUSH', KEYS[1] .. ':wait', job)
+redis.call('XADD', KEYS[1] .. ':events', 'MAXLEN', '~', 100, '*', 'event', 'added', 'job', job)
+if redis.call('EXISTS', KEYS[1] .. ':paused') == 1 then return false end
+redis.call('ZRANGEBYSCORE', KEYS[1] .. ':delayed', 0, 1000, 'LIMIT', 0, 10)
+job = redis.call('RPOPLPUSH', KEYS[1] .. ':wait', KEYS[1] .. ':active')
+redis.call('SET', job .. ':lock', 'token', 'PX', 30000)
+redis.call('HINCRBY', job, 'attempts', 1)
+redis.call('HMGET', job, 'name', 'delay')
+redis.call('LREM', KEYS[1] .. ':active', -1, job)
+redis.call('SREM', KEYS[1] .. ':stalled', job)
+redis.call('ZADD', KEYS[1] .. ':done', redis.call('LLEN', KEYS[1] .. ':wait'), job)
+redis.call('DEL', job .. ':lock')
+return redis.call('HGETALL', job)
+"""
+WRITES = ("SET string:K V", "SET fixed:K F")
+READS = ("GET string:K", "GET fixed:K")
+MIXED = (
+    *WRITES,
+    *READS,
+    "SET session:K V EX 60; GET session:K; EXPIRE session:K 90; TTL session:K",
+    "SET lock:K token NX PX 50; EXISTS lock:K; DEL lock:K",
+    "INCR count:K; PEXPIRE count:K 100; INCRBY total N",
+    "MGET string:K fixed:K string:K; MSET string:K V fixed:K F",
+    "HSET hash:N K V; HGET hash:N K; HINCRBY hash:N visits 1; HGETALL user:K; HSET user:K name F",
+    "RPUSH list:N V; LRANGE list:N 0 9; LLEN list:N; BRPOP list:N 1",
+    "SADD set:N K; SISMEMBER set:N K; SCARD set:N; SREM set:N K",
+    "ZADD scores:N K K; ZSCORE scores:N K; ZRANGE scores:N 0 9 WITHSCORES; ZREM scores:N K",
+    "XADD stream:N MAXLEN ~ 50 * field V; XRANGE stream:N - + COUNT 5",
+    "MULTI; INCR count:K; HSET user:K seen N; EXEC",
+    'JSON.SET document:N $ {"a":[1,2],"b":"text"}; JSON.GET document:N',
+    "PUBLISH channel V; PING",
+    "EVAL JOB 1 {queue} V",
+)
+"""Commands that are sent together. K, N, V and F are a key's number, a digit, and two values."""
+PHASES = (
+    # operations, clients, operations in a request, rounds
+    (WRITES, 1, 1, 200),
+    (READS, 1, 1, 200),
+    (WRITES, 32, 1, 20),
+    (READS, 32, 1, 20),
+    (WRITES, 24, 24, 8),
+    (READS, 24, 24, 8),
+    (MIXED, 1, 1, 150),
+    (MIXED, 16, 2, 25),
+    (MIXED[-1:], 8, 1, 25),
+)
+CONFIG = """
+[node]
+id = {node}
+data_dir = {data}
+shards = {shards}
+watchdog_seconds = {seconds}
+drain_seconds = {seconds}
+[client]
+listen = "{host}:{port}"
+request_timeout_seconds = {seconds}
+script_cpu_seconds = 60
+[peer]
+listen = "{host}:{peer_port}"
+[http]
+listen = "{host}:{http_port}"
+[cluster]
+groups = {shards}
+replication = {nodes}
+initial = {initial}
+[raft]
+election_timeout_ticks = 60
+[storage]
+segment_bytes = "16MiB"
+sync = "{sync}"
+"""
+
+Address = tuple[str, int]
+
+
+class Client:
+    """A connection whose replies are read and forgotten."""
+
+    def __init__(self, address: Address) -> None:
+        self.socket = socket.create_connection(address, SECONDS_MAX)
+        self._reader = hiredis.Reader()
+        self._unanswered = 0
+
+    def send(self, commands: Sequence[Sequence[str]]) -> None:
+        """Send a pipeline."""
+        self._unanswered += len(commands)
+        self.socket.sendall(b"".join(hiredis.pack_command(tuple(each)) for each in commands))
+
+    def errors(self) -> list[Exception]:
+        """Wait for all replies, and return those that are errors."""
+        replies = []
+        while len(replies) < self._unanswered:
+            if (reply := self._reader.gets()) is not False:
+                replies.append(reply)
+            elif data := self.socket.recv(1 << 16):
+                self._reader.feed(data)
+            else:
+                raise ConnectionError("a node has closed the connection")
+        self._unanswered = 0
+        return [reply for reply in replies if isinstance(reply, Exception)]
+
+
+def _commands(operation: str, generator: random.Random) -> list[list[str]]:
+    key, digit = str(generator.randrange(KEYS)), str(generator.randrange(10))
+    values = {"K": key, "N": digit, "V": "v" * generator.randrange(200), "F": "f" * 64, "JOB": JOB}
+    text = operation.replace(":K", f":{key}").replace(":N", f":{digit}")
+    return [[values.get(word, word) for word in line.split()] for line in text.split(";")]
+
+
+def train(addresses: Sequence[Address], share: float) -> None:
+    """Run a share of each phase. Raises RuntimeError if more than a few commands fail."""
+    generator = random.Random(0)
+    errors: list[Exception] = []
+    for operations, count, depth, rounds in PHASES:
+        with ExitStack() as stack:
+            clients = [Client(addresses[at % len(addresses)]) for at in range(count)]
+            for client in clients:
+                stack.enter_context(client.socket)
+            for _ in range(int(rounds * share)):
+                for client in clients:
+                    chosen = generator.choices(operations, k=depth)
+                    client.send([each for text in chosen for each in _commands(text, generator)])
+                errors += [error for client in clients for error in client.errors()]
+    if len(errors) > KEYS // 100:
+        raise RuntimeError(f"{len(errors)} commands have failed, the last with: {errors[-1]}")
+
+
+@contextmanager
+def cluster(directory: Path, nodes: int, shards: int, sync: str) -> Iterator[list[Address]]:
+    """Run nodes on addresses that nothing else is likely to use; the first leads group 1."""
+    network, port = f"127.{random.randrange(1, 255)}.{random.randrange(256)}", _free_ports()
+    hosts = [f"{network}.{node}" for node in range(1, nodes + 1)]
+    initial = [f"{node}@{host}:{port + 10}" for node, host in enumerate(hosts, 1)]
+    # The user's settings, such as a data directory, are not for these nodes.
+    environment = {
+        name: value
+        for name, value in os.environ.items()
+        if name.startswith(("PYTHON", "LD_")) or name == "PATH"
+    }
+    with ExitStack() as stack:
+        processes = []
+        for node, host in enumerate(hosts, 1):
+            path = directory / f"{nodes}-{node}.toml"
+            text = CONFIG.format(
+                node=node, nodes=nodes, shards=shards, host=host, port=port, peer_port=port + 10,
+                http_port=port + 19, data=json.dumps(str(path.with_suffix("")), ensure_ascii=False),
+                initial=json.dumps(initial), seconds=SECONDS_MAX, sync=sync,
+            )  # fmt: skip
+            path.write_text(text, "utf-8")
+            command = [*COMMAND, "rafterd", "--config", str(path), "--log-level", "warning"]
+            processes.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, env=environment))
+            stack.callback(_stop, processes[-1])
+        for host in hosts:
+            _wait_until_serving((host, port), processes)
+        yield [(host, port) for host in hosts]
+        for process in processes:
+            process.terminate()
+
+
+def _free_ports() -> int:
+    """Return the first of twenty ports on which nothing listens for all addresses."""
+    for first in random.sample(range(4000, 6000, 20), 100):
+        with suppress(OSError):
+            for port in range(first, first + 20):
+                socket.create_server(("127.255.255.254", port)).close()
+            return first
+    raise RuntimeError("there are no free ports between 4000 and 6000")
+
+
+def _wait_until_serving(address: Address, processes: Sequence[subprocess.Popen[bytes]]) -> None:
+    deadline = time.monotonic() + SECONDS_MAX
+    while time.monotonic() < deadline and all(each.poll() is None for each in processes):
+        with suppress(OSError):
+            client = Client(address)
+            with client.socket:
+                client.send([["JSON.SET", "ready", "$", "1"]])  # needs the newest feature level
+                if not client.errors():
+                    return
+        time.sleep(0.2)
+    raise RuntimeError(f"the node at {address[0]}:{address[1]} does not serve")
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    try:
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(1)
+        process.terminate()
+        process.wait(SECONDS_MAX)
+    finally:
+        process.kill()
+
+
+def main() -> None:
+    """Train three nodes with one group, and one node with two shards and groups."""
+    with tempfile.TemporaryDirectory(dir=COMMAND[-1]) as directory:
+        with cluster(Path(directory), 3, 1, "inline") as addresses:
+            train(addresses[:1], 1)
+            train(addresses[1:], 0.25)
+        with cluster(Path(directory), 1, 2, "auto") as addresses:
+            train(addresses, 0.25)
+
+
+if __name__ == "__main__":
+    main()
