@@ -99,7 +99,7 @@ def link_with_profile(
     work.mkdir()
     files, include = json.loads((library.parent / "c" / "files.json").read_bytes())
     training = _project(root)["tool"]["rafter"]["training"]
-    train: list[str | Path] = [sys.executable, "-m", "compiling.trainee", work, training]
+    train: list[str | Path] = [sys.executable, "-m", "compiling.trainee", work, training, work]
 
     say("training, to find the frequent functions")
     run(train, root)

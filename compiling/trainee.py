@@ -20,9 +20,6 @@ from types import CodeType
 
 from compiling.finder import VARIABLE, CompiledFinder
 
-COMMAND = [sys.executable, "-m", "compiling.trainee", *sys.argv[1:2]]
-"""In a trainee: followed by a module, it starts another."""
-
 
 def _count_calls(directory: Path) -> cProfile.Profile:
     profile, exit_now = cProfile.Profile(), os._exit

@@ -2,6 +2,7 @@
 
 It resembles applications, not benchmarks: caches, counters, queues, scripts, transactions and
 messages, from one client and many, with and without pipelines, at the leader and at other nodes.
+Its argument is the directory for `compiling.trainee`.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import os
 import random
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -18,8 +20,6 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import hiredis
-
-from compiling.trainee import COMMAND
 
 SECONDS_MAX = 300
 """For a start, a stop or a reply: a build may have a small share of a busy machine."""
@@ -176,7 +176,8 @@ def cluster(directory: Path, nodes: int, shards: int, sync: str) -> Iterator[lis
                 initial=json.dumps(initial), seconds=SECONDS_MAX, sync=sync,
             )  # fmt: skip
             path.write_text(text, "utf-8")
-            command = [*COMMAND, "rafterd", "--config", str(path), "--log-level", "warning"]
+            command = [sys.executable, "-m", "compiling.trainee", str(directory.parent), "rafterd"]
+            command += ["--config", str(path), "--log-level", "warning"]
             processes.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, env=environment))
             stack.callback(_stop, processes[-1])
         for host in hosts:
@@ -221,7 +222,7 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
 
 def main() -> None:
     """Train three nodes with one group, and one node with two shards and groups."""
-    with tempfile.TemporaryDirectory(dir=COMMAND[-1]) as directory:
+    with tempfile.TemporaryDirectory(dir=sys.argv[1]) as directory:
         with cluster(Path(directory), 3, 1, "inline") as addresses:
             train(addresses[:1], 1)
             train(addresses[1:], 0.25)
