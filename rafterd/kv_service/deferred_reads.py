@@ -11,6 +11,7 @@ exempts a read that a write follows, and no later batch overtakes a read that ma
 from collections.abc import Iterable
 from typing import Any, Final, cast
 
+from rafter_core.entries import new_tuple
 from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.server.front_end.client_memory import WINDOW_BYTES, ClientMemory, MemoryHolder
 from rafterd.multiraft.engine.interfaces import Buggify
@@ -104,7 +105,7 @@ class DeferredReads:
             total_bytes = size_bytes if outbound.is_unit else BATCH_REPLY_BYTES
             if self._buggify("router.small_replies"):
                 size_bytes = 1
-            outbound.limit = ReplyLimit(size_bytes, total_bytes, final + granted)
+            outbound.limit = new_tuple(ReplyLimit, (size_bytes, total_bytes, final + granted))
             outbound.final_positions = set(final) if final else ()
 
     def requeue(self, outbound: OutboundBatch, results: list[Any], now_seconds: float) -> set[int]:

@@ -51,6 +51,7 @@ from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
 from rafter_kv.data.state.transactions import CommittedTransaction, hold_seconds
 from rafter_kv.results import CHANGED
 from rafter_kv.slot_table import MOVED
+from rafter_transport.payload import pack_item
 from rafterd.counters import Counter
 from rafterd.kv_service import long_answers
 from rafterd.kv_service.blocked_at_leader import CallWaiter, WaiterId, WaitingList
@@ -665,7 +666,7 @@ class KvService(GroupService):
                 trailer += (resumed, self.machine.value_bytes_max)
             elif resumed:
                 trailer.append(resumed)
-            payload = with_trailer(payload, trailer)
+            payload = with_trailer(payload, trailer, pack_item)
         elif paused:
             payload = with_trailer(payload, [entry.expiry_ms, paused])
         elif entry.expiry_ms < now_ms:

@@ -105,6 +105,7 @@ class GroupHost:
         self.inbound = InboundRequests(
             self._submit, self.engine.slices, rules, config.peer.node_bytes_max
         )
+        self.exchanger.serve_channel(Channel.REQUEST, self.inbound.receive)
         self.leadership = self._make_leadership()
         self.snapshots = self._make_snapshots(self._shared.capacity + 1)
         self.router = self._make_router(members)
@@ -131,7 +132,6 @@ class GroupHost:
             limits=self._link_limits,
             handlers={
                 Channel.RAFT: self.rounds.receive_raft,
-                Channel.REQUEST: self._receive_requests,
                 Channel.REPLY: self._receive_replies,
                 Channel.ADMIN: self.admin.receive,
                 Channel.CLUSTER_MAP: self._owner.receive_map,
@@ -354,9 +354,6 @@ class GroupHost:
         self.leadership.poll()
 
     # Between shards ---------------------------------------------------------------------------
-
-    def _receive_requests(self, node: int, shard: int, items: list[Any]) -> None:
-        self.inbound.receive(node, shard, items)
 
     def _submit(self, request: Request) -> None:
         service = self._services.get(request.batch.group)

@@ -1,7 +1,6 @@
 """Chooses which waiting commands form a batch."""
 
 from collections.abc import Callable
-from itertools import chain
 from typing import Final
 
 from rafter_core.errors import InvariantError
@@ -45,7 +44,7 @@ def form_batch(route: Route, ticket: int, count_max: int, boundary: Boundary) ->
             blob = NO_WRITES
         size_bytes = len(blob)
         if write_positions is not None and count > READS_UNWEIGHED_MAX and not is_unit:
-            size_bytes = sum(map(len, chain.from_iterable(commands[:count])))
+            size_bytes = _bytes_of(commands[:count])
         if size_bytes <= BATCH_BYTES_MAX or is_unit:
             break
         smaller = boundary(commands, (count + 1) // 2)
@@ -65,6 +64,14 @@ def form_batch(route: Route, ticket: int, count_max: int, boundary: Boundary) ->
     outbound = OutboundBatch(route, ticket, batch, slots, positions, deadline_seconds)
     outbound.is_unit = is_unit
     return outbound
+
+
+def _bytes_of(commands: list[list[bytes]]) -> int:
+    size_bytes = 0
+    for command in commands:
+        for argument in command:
+            size_bytes += len(argument)
+    return size_bytes
 
 
 def split_off_reads(outbound: OutboundBatch, chosen: list[bool], ticket: int) -> OutboundBatch:

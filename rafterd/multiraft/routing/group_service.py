@@ -509,7 +509,9 @@ class GroupService(ReplicaListener):
     def _add_round(self, requests: list[Request]) -> bytes:
         """Keep reads until `read_confirmed` is called with the result."""
         self._round_number += 1
-        self._read_rounds[self._round_number] = _ReadRound(requests, tuple(self.in_flight))
+        self._read_rounds[self._round_number] = new_tuple(
+            _ReadRound, (requests, tuple(self.in_flight))
+        )
         return self._round_number.to_bytes(8, "little")
 
     def _start_read_round(self, requests: list[Request]) -> None:
@@ -551,7 +553,9 @@ class GroupService(ReplicaListener):
 
     def answer_writes(self, requests: list[Request], outcomes: list[Any]) -> None:
         """Answer the requests of an entry that was just applied."""
-        for request, outcome in zip(requests, outcomes, strict=True):
+        assert len(requests) == len(outcomes), "each batch has one outcome"
+        for at, request in enumerate(requests):
+            outcome = outcomes[at]
             self.answer(request, STATUS_OF_OUTCOME[outcome.status], outcome.results)
 
     def with_keepalives(
