@@ -48,7 +48,7 @@ def main() -> None:
     if (directory / "sources").exists():
         sys.meta_path.insert(0, CompiledFinder(str(directory)))
         # Shards end with `os._exit`, but only C's `exit` writes the counters.
-        os._exit = ctypes.PyDLL(None).exit  # type: ignore[assignment]  # it does not return either
+        os._exit = ctypes.PyDLL(None).exit
     else:
         _count_calls(directory).enable()
     runpy.run_module(module, run_name="__main__", alter_sys=True)

@@ -102,6 +102,10 @@ sync = "{sync}"
 Address = tuple[str, int]
 
 
+def _request(words: Sequence[str]) -> bytes:
+    return (f"*{len(words)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in words)).encode("ascii")
+
+
 class Client:
     """A connection whose replies are read and forgotten."""
 
@@ -113,11 +117,11 @@ class Client:
     def send(self, commands: Sequence[Sequence[str]]) -> None:
         """Send a pipeline."""
         self._unanswered += len(commands)
-        self.socket.sendall(b"".join(hiredis.pack_command(tuple(each)) for each in commands))
+        self.socket.sendall(b"".join(map(_request, commands)))
 
     def errors(self) -> list[Exception]:
         """Wait for all replies, and return those that are errors."""
-        replies = []
+        replies: list[object] = []
         while len(replies) < self._unanswered:
             if (reply := self._reader.gets()) is not False:
                 replies.append(reply)

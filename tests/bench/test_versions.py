@@ -1,25 +1,31 @@
-"""The comparison of two versions tells which one takes more CPU."""
+"""The comparison of versions tells which one takes more CPU."""
 
-from __future__ import annotations
-
+import os
 from pathlib import Path
 
 import pytest
 
-from bench import versions
-from bench.compare.rafter_members import SEVERAL_GROUPS, running_rafter
+from bench.versions import __main__ as versions
+from bench.versions.loads import LOADS
+from tests.support.raw_client import RawClient
+
+
+def test_a_gain_divides_the_time_of_the_first_version_by_that_of_another():
+    starts = [[[6.0, 6.0, 60.0], [3.0, 3.0, 3.0]], [[6.0, 6.0, 6.0], [2.0, 2.0, 9.0]]]
+    time, gain = versions.figures("load", starts)
+    assert (time.value, gain.value, gain.unit) == (6.0, 2.5, "gain ± 0.500")
 
 
 @pytest.mark.long
-def test_the_ratio_divides_the_cpu_of_the_second_version_by_the_first(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with (
-        running_rafter(tmp_path / "one", SEVERAL_GROUPS, nodes=1) as one,
-        running_rafter(tmp_path / "other", SEVERAL_GROUPS, nodes=1) as other,
-    ):
-        seconds = {one.pids()[0]: iter(range(0, 99, 2)), other.pids()[0]: iter(range(0, 99, 3))}
-        monkeypatch.setattr(versions, "cpu_time", lambda pids: next(seconds[pids[0]]))
-        assert versions.ratio(one, other, versions.COMMANDS["HSET"], size=2, turns=3) == 1.5
-        with pytest.raises(ValueError, match="WRONGTYPE"):
-            versions.ratio(one, other, (b"GET", b"hash:%d"), size=1, turns=1)
+def test_every_load_is_measured_and_a_wrong_reply_is_noticed():
+    cores = os.sched_getaffinity(0)
+    with versions.running(Path(__file__).parents[2], 1) as cluster:
+        with versions.on_one_core(versions.shards(cluster)):
+            for load in LOADS.values():
+                ((time,),) = versions.measure([cluster], load, 1)
+                assert time > 0
+        assert os.sched_getaffinity(0) == cores
+        with RawClient(cluster[1].client_port) as client:
+            client.command(b"FLUSHALL")
+        with pytest.raises(ValueError, match=r"but received b'\$-1"):
+            versions.measure([cluster], LOADS["get-1"], 1)

@@ -148,6 +148,7 @@ class SimRounds(KvRounds):
 class SimHost(KvHost):
     """The real host of groups, with the engine, the groups and the rounds above."""
 
+    rounds: SimRounds
     rounds_type = SimRounds
 
     def __init__(
