@@ -32,7 +32,7 @@ def machine() -> str:
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     return (
         f"{len(os.sched_getaffinity(0))} cores ({model[1] if model else platform.machine()}), "
-        f"{'compiled' if is_compiled() else 'interpreted'}"
+        f"Python {platform.python_version()}, {'compiled' if is_compiled() else 'interpreted'}"
     )
 
 

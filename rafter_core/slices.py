@@ -20,8 +20,6 @@ STEPS_PER_SLICE: Final = 128
 TURN_SECONDS: Final = 0.0005
 WAITING: Final = -(1 << 30)
 """Work yields this to be suspended until `Slices.wake`."""
-_TURNS_PER_COLLECTION: Final = 8
-"""See `look_through_new_objects`. Shorter work, such as a pipeline, leaves no backlog."""
 
 
 def _no_time() -> float:
@@ -48,7 +46,7 @@ class Slices:
         self._is_scheduled = False
         self._is_running = False
         self._is_closed = False
-        self._long_turns = 0  # how many in a row have left work
+        self._is_long = False  # whether the last turn has left work
 
     def begin(self, work: Work) -> None:
         """Start a job, and finish it at once if this iteration's budget allows."""
@@ -100,10 +98,10 @@ class Slices:
         self._is_scheduled = False
         self._steps_left = STEPS_PER_TURN
         self.give_time()
-        if self._long_turns and self._long_turns % _TURNS_PER_COLLECTION == 0:
+        if self._is_long:
             look_through_new_objects()
         self._run()
-        self._long_turns = self._long_turns + 1 if self._works else 0
+        self._is_long = bool(self._works)
 
     def _run(self) -> None:
         works = self._works

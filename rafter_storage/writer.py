@@ -130,8 +130,8 @@ class SegmentWriter:
                 return False
             self._has_unsynced = True
             raise self._failed("write and sync", error) from error
-        except BaseException as error:
-            raise self._failed("write and sync", error) from error
+        except BaseException as interruption:
+            raise self._failed("write and sync", interruption) from interruption
         self._takes_synced_writes = True
         return True
 
@@ -186,8 +186,8 @@ class SegmentWriter:
             if error.errno in _FULL and self._files.status(path) is None:
                 raise DiskFull(f"no space for another segment in {self._directory}") from error
             raise self._poisoned("roll to the segment after", error) from error
-        except BaseException as error:
-            raise self._poisoned("roll to the segment after", error) from error
+        except BaseException as interruption:
+            raise self._poisoned("roll to the segment after", interruption) from interruption
 
     def close(self) -> None:
         """Close the file, without syncing it. May be called again."""

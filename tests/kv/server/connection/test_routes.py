@@ -1,5 +1,3 @@
-import sys
-
 from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.command_spec import Routing
 from rafter_kv.server.commands.table import COMMANDS
@@ -34,14 +32,13 @@ def test_no_command_needs_a_level_that_this_version_does_not_know() -> None:
 
 
 def test_routes_say_what_the_specs_say() -> None:
-    for name, least, most, key_position, is_write, spec, _ in ROUTES.values():
-        assert name == spec.name
-        assert spec.accepts(least)
-        assert not spec.accepts(least - 1)
-        assert spec.accepts(most)
-        assert most == sys.maxsize or not spec.accepts(most + 1)
-        assert is_write == spec.is_write
-        assert bool(key_position) == (spec.routing is Routing.KEY)
+    for route in ROUTES.values():
+        spec = route.spec
+        assert route.name == spec.name
+        for count in (*range(1, 20), 1000):
+            assert route.accepts([b""] * count) == spec.accepts(count)
+        assert route.is_write == spec.is_write
+        assert bool(route.key_position) == (spec.routing is Routing.KEY)
 
 
 def test_commands_with_keys_are_routed_by_them() -> None:
