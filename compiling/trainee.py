@@ -13,12 +13,15 @@ import ctypes
 import json
 import os
 import runpy
+import signal
 import sys
 from collections import Counter
 from pathlib import Path
 from types import CodeType
 
 from compiling.finder import VARIABLE, CompiledFinder
+
+_PR_SET_PDEATHSIG = 1
 
 
 def _count_calls(directory: Path) -> cProfile.Profile:
@@ -39,7 +42,9 @@ def _count_calls(directory: Path) -> cProfile.Profile:
 
 
 def main() -> None:
-    """Run the module as `python -m` does."""
+    """Run the module as `python -m` does, until it ends or the parent process does."""
+    # Otherwise nodes would outlive a build that is killed, or whose terminal hangs up.
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
     directory, module = Path(sys.argv[1]), sys.argv[2]
     del sys.argv[:2]
     # An editable install has a finder for the previous build.

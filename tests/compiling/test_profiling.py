@@ -1,12 +1,15 @@
 """The profile-guided build of a small project, and what happens if it is impossible."""
 
+import os
 import shutil
+import subprocess
+import sys
 
 import pytest
 
 from compiling import compiler, profiling
 from compiling.toolchain import NotCompiled
-from tests.compiling.project import COMPILED, PYPROJECT, Project, show
+from tests.compiling.project import COMPILED, PYPROJECT, ROOT, Project, show
 
 TRAINING = (
     "from rafterd.sums.numbers import second\nfor number in range(1000):\n    second(number)\n"
@@ -63,3 +66,18 @@ def test_a_missing_package_of_the_training_is_named(tmp_path, monkeypatch):
     )
     with pytest.raises(NotCompiled, match="the training needs no-such;"):
         project.compile()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="modules are compiled only on Linux")
+def test_a_process_of_the_training_ends_with_its_parent(tmp_path):
+    (tmp_path / "node.py").write_text("print('started', flush=True)\ninput()\nprint('alive')\n")
+    trainee = [sys.executable, "-m", "compiling.trainee", str(tmp_path), "node"]
+    with subprocess.Popen(
+        [sys.executable, "-c", f"import subprocess; subprocess.run({trainee!r})"],
+        cwd=ROOT, env=os.environ | {"PYTHONPATH": str(tmp_path), "PYTHONUNBUFFERED": "1"},
+        stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+    ) as parent:  # fmt: skip
+        assert parent.stdout.readline() == b"started\n"
+        parent.kill()
+        parent.wait()
+        assert parent.communicate(b"\n")[0] == b""
