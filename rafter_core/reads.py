@@ -11,7 +11,7 @@ to the leader. The response may get lost, so the requester must ask again after 
 
 Any quorum will do. So with `thrifty_reads` the followers that were first to echo a heartbeat to all
 are the only ones asked for the next reads. All are asked again with each periodic heartbeat, when a
-read arrives while another waits, and when a read is late (`poll_reads`).
+read arrives while another waits or from a follower, and when a read is late (`poll_reads`).
 
 A follower can confirm in advance: it sends its term along with reads that have already begun. That
 says as much as the echo of a heartbeat would. If it is a quorum together with the leader, as in a
@@ -166,6 +166,8 @@ def _start_read(raft: Raft, context: bytes, requester: int) -> None:
         if queue.has_lease(raft.ticks, length_ticks):
             _answer(raft, raft.log.committed, context, requester)
             return
+    if requester != raft.node_id:
+        queue.forget_quickest()  # the requester needs the commit index of a heartbeat
     _enqueue(raft, context, requester)
     _request_confirmation(raft)
 

@@ -441,3 +441,10 @@ def test_the_other_followers_take_over_a_read_from_a_silent_one(cause: str) -> N
     assert driven.node.ready().read_states[0].context == b"late"
     node.read_index(b"next")
     assert [message.to for message in node.ready().messages] == [3]
+
+
+def test_a_follower_that_reads_learns_the_commit_although_it_is_not_the_quickest() -> None:
+    driven = thrifty_leader(3, [2])
+    driven.node.step(Message(kind=READ_INDEX, to=1, sender=3, context=b"a"))
+    commits = {message.to: message.commit for message in of_kind(driven.pump(), HEARTBEAT)}
+    assert commits.get(3) == driven.node.commit
