@@ -140,7 +140,7 @@ class KeyUsage:
         self._tables: list[Any] = [_NO_RECORDS] * bucket_count
         self._counts = [0] * bucket_count
         self._seed: i64 = rules.random.getrandbits(RANK_BITS) | 1
-        self._initial = rules.now_ms << 8 | FREQUENCY_OF_NEW
+        self._initial = rules.now_ms >> _TICK_BITS << _TICK_BITS + 8 | FREQUENCY_OF_NEW
 
     def record_of(self, position: int) -> int:
         """Return the record of a key."""

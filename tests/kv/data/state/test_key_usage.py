@@ -1,5 +1,6 @@
 import pytest
 
+from rafter_kv.data.state.key_usage import KeyUsage, UsageRules
 from tests.kv.data.slot_transfer.kit import Cache
 
 IDLE, FREQUENCY = "OBJECT|IDLETIME IDLETIME k", "OBJECT|FREQ FREQ k"
@@ -48,3 +49,11 @@ def test_a_record_uses_memory_until_its_key_is_removed(line: str) -> None:
     cache.now_ms += 1
     cache.run("DBSIZE")
     assert cache.machine.used_bytes == 0
+
+
+def test_a_key_that_is_used_as_tracking_begins_is_not_older_than_the_unused_ones() -> None:
+    rules = UsageRules()
+    rules.set_time(1000)
+    usage = KeyUsage(rules, 1)
+    usage.touch(1)
+    assert usage.record_of(1) >= usage.record_of(2)
