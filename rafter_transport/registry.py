@@ -44,6 +44,7 @@ class NodeInfo(NamedTuple):
         return self.host, self.base_port
 
 
+@mypyc_attr(serializable=True)
 class _NodeRecord:
     """One node: the current facts, and the last information of each source."""
 
@@ -79,6 +80,10 @@ class _NodeRecord:
         return list(dict.fromkeys(found))
 
 
+def _accept(_hello: Hello) -> Refusal | None:
+    return None
+
+
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Registry:
     """The nodes of the cluster as one shard knows them. Used on that shard's loop only.
@@ -105,7 +110,7 @@ class Registry:
                 raise ValueError(f"node {node}: peer port {base_port} must be from 1 to {PORT_MAX}")
         self.local_node = local_node
         self.feature_level = 0
-        self.check_runs: Callable[[Hello], Refusal | None] = lambda _: None
+        self.check_runs: Callable[[Hello], Refusal | None] = _accept
         self._nodes = {
             node: _NodeRecord(NodeInfo(node, host, base_port), (host, base_port))
             for node, (host, base_port) in sorted(static.items())

@@ -1,5 +1,7 @@
 """The registry: addresses, what hellos and the map teach it, and the nodes it refuses."""
 
+import copy
+import pickle
 from typing import Any
 
 import pytest
@@ -207,3 +209,9 @@ def test_impossible_configurations_are_refused(
 ) -> None:
     with pytest.raises(ValueError, match=complaint):
         Registry(1, nodes)
+
+
+def test_a_registry_can_be_copied_and_pickled() -> None:
+    registry = Registry(1, {1: ("one", 1), 2: ("two", 2)})
+    for other in (copy.deepcopy(registry), pickle.loads(pickle.dumps(registry))):
+        assert other.peer_address(2, 0) == ("two", 2)
