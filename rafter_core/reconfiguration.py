@@ -103,6 +103,7 @@ def _after_switch(raft: Raft) -> None:
     """As the leader: act on a membership that has just taken effect."""
     if raft.role is not LEADER:
         return
+    raft.reads.forget_quickest()
     membership = raft.tracker.membership
     if raft.node_id not in raft.tracker.progress or raft.node_id in membership.learners:
         # It goes on as leader, without a vote of its own, unless it is configured to step down.
@@ -115,7 +116,6 @@ def _after_switch(raft: Raft) -> None:
         return
     # The lease was confirmed by a quorum of the old membership, which may be none of the new one.
     raft.reads.void_lease()
-    raft.reads.forget_quickest()
     if maybe_commit(raft):
         # The quorum became smaller, so more entries are committed.
         release_held_reads(raft)
