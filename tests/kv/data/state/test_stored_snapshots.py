@@ -16,3 +16,15 @@ def test_a_stored_snapshot_loads_whole(level: int) -> None:
     assert (machine.hash(), machine.key_count) == (17382576875267261541, 15)
     reads = (b"PTTL expiring", b"HGET hash:large 77", b"ZRANK zset:large 1", b"LLEN list:small")
     assert machine.lookup(([each.split() for each in reads], 0)) == [5000, b"v", 700, 3]
+
+
+def test_stored_documents_and_index_definitions_load_whole() -> None:
+    machine, path = KeyValueMachine(), Path(__file__).with_name("snapshot-level-5-documents.xz")
+    machine.recover_from_snapshot([lzma.decompress(path.read_bytes())])
+    assert (machine.hash(), machine.key_count) == (11138699292923417315, 2)
+    reads = (b"JSON.GET d:1", b"JSON.GET d:2 $.n", b"JSON.ARRLEN d:2 .list")
+    results = machine.lookup(([each.split() for each in reads], 0))
+    assert results == [b'{"tag":"a","z":null,"a":[true]}', b"[9007199254740993]", 3000]
+    index = tuple(b"ON JSON PREFIX 1 d: SCHEMA $.tag AS tag TAG".split())
+    definitions = {"indexes": {b"i": index}, "aliases": {b"alias": (b"i",)}}
+    assert machine.databases.first.definitions == definitions
