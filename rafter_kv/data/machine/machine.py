@@ -69,7 +69,6 @@ from rafter_kv.data.state.databases import Databases, count_names, split_databas
 from rafter_kv.data.state.event_sink import EventSink
 from rafter_kv.data.state.expired_fields import remove_expired_fields
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.data.state.prefetch import PREFETCHED_COMMANDS, prefetch
 from rafter_kv.data.state.string_limit import STRING_BYTES_MAX, limit_at
 from rafter_kv.results import (
     OK,
@@ -448,13 +447,10 @@ class KeyValueMachine(MachineState):
         Returns False if it has stopped: after a `LongResult`, or because the time is over.
         """
         databases, now_ms = self._databases, self._transactions.timestamp_ms or self._timestamp_ms
-        begin = len(results)
-        for marked in commands[begin:end]:
+        for marked in commands[len(results) : end]:
             if not self._append_to_feeds(marked):
                 return False
             keyspace = databases.first
-            if not (len(results) - begin) % PREFETCHED_COMMANDS:
-                prefetch(keyspace, commands, len(results), end)
             if _set_plainly(keyspace, marked, now_ms):
                 results.append(OK)
                 continue

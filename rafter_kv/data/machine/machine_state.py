@@ -33,7 +33,6 @@ from rafter_kv.data.state.image_frames import body_of, checksum
 from rafter_kv.data.state.key_changes import COLLECTION
 from rafter_kv.data.state.key_usage import RECORD_BYTES
 from rafter_kv.data.state.keyspace import KeySpace, type_name
-from rafter_kv.data.state.prefetch import PREFETCHED_COMMANDS, prefetch
 from rafter_kv.data.state.removed import free
 from rafter_kv.data.state.slot_state import SlotState
 from rafter_kv.data.state.snapshots import (
@@ -300,8 +299,6 @@ class MachineState(KeyedMachine):
         results: list[Result] = []
         for marked in commands:
             command, keyspace = marked, self._databases.first
-            if not len(results) % PREFETCHED_COMMANDS:
-                prefetch(keyspace, commands, len(results), len(commands))
             name = word_at(marked, 0)
             if name.startswith(b"@"):
                 database, command = split_database(marked)

@@ -153,12 +153,6 @@ class KeyUsage:
         idle_ticks = now_ticks - (entry >> 8) & _TICK_MASK
         return now_ticks - idle_ticks << _TICK_BITS + 8 | entry & FREQUENCY_MAX
 
-    def prefetch(self, positions: list[int]) -> None:
-        """Read the entries of some keys into the CPU's cache."""
-        tables = [self._tables[position >> RANK_BITS] for position in positions]
-        for at, table in enumerate(tables):
-            table[self._fingerprint(positions[at]) & len(table) - 1]
-
     def touch(self, position: int) -> None:
         """Count one use of an existing key."""
         rules, frequency = self.rules, FREQUENCY_OF_NEW

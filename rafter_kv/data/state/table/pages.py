@@ -9,9 +9,7 @@ from __future__ import annotations
 from collections.abc import Sized
 from typing import Final
 
-from mypy_extensions import i64
-
-from rafter_kv.data.state.table.hashing import BUCKET_COUNT, CODE_SHIFT, RANK_BITS
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.data.state.table.min_tree import MinTree
 from rafter_kv.data.state.table.records import (
     CODES,
@@ -36,7 +34,6 @@ PAGE_BYTES_MAX: Final = 16 << 10
 """No write makes a page larger, even if hashes collide."""
 BLOCK_BITS: Final = 5
 """Keys are also counted per 32 buckets, so that a search can skip them together."""
-_CACHE_LINE_BYTES: Final = 64
 _PAGE_LOAD: Final = 2048
 _RECORD_LOAD: Final = 128
 """The load of a record is this plus its size. A page splits when the average exceeds _PAGE_LOAD."""
@@ -198,20 +195,6 @@ class PageTable:
         self.page = bucket.pages[self._index]
         self.at = find(self.page, code, key)
         return self.at >= 0
-
-    def prefetch(self, positions: list[int]) -> int:
-        """Read the pages of some scan positions into the CPU's cache. The result means nothing."""
-        pages: list[bytes] = []
-        for position in positions:
-            bucket, code = self.buckets[position >> RANK_BITS], position >> CODE_SHIFT & CODES - 1
-            pages.append(bucket.pages[page_index(code, bucket.mask, len(bucket.pages))])
-        total: i64 = 0
-        for page in pages:
-            at: i64 = 0
-            while at < len(page):
-                total += page[at]
-                at += _CACHE_LINE_BYTES
-        return total
 
     def replace(self, record: bytes) -> bool:
         """Give the key at the cursor a record, or none for b"". This invalidates the cursor.
