@@ -67,9 +67,10 @@ def slow_readers(node: Node) -> Iterator[bytes]:
 
 
 def feeds(_node: Node) -> Iterator[bytes]:
+    """The stream must reach its limit well within the first half of the rounds."""
     yield request(b"RAFTER.FEED", b"CREATE", b"changes", b"VALUES")
     for number in range(ROUNDS):
-        values = [b"".join(names(number * ITEMS + at, 200)) for at in range(ITEMS)]
+        values = [b"".join(names(number * ITEMS + at, 400)) for at in range(ITEMS)]
         yield b"".join(request(b"SET", b"key", value) for value in values)
 
 
