@@ -62,6 +62,8 @@ class SimClient(asyncio.Protocol):
     ) -> None:
         self.history = History()
         self.is_over = False
+        self.was_busy = False
+        """Whether it has ever got -BUSY."""
         self.succeeded: set[str] = set()
         """The keys of commands that were answered."""
         self.answered: dict[tuple[bytes, ...], Any] = {}
@@ -218,6 +220,7 @@ class SimClient(asyncio.Protocol):
                 self.database = int(call.intent.command[1])
         if isinstance(reply, hiredis.ReplyError):
             text = str(reply).encode()
+            self.was_busy |= text.startswith(b"BUSY")
             is_too_new = call.is_early and b"Unknown Redis command" in text
             is_of_script = b"user_script" in text and not is_too_new
             is_internal = is_of_script or text.startswith((b"RAFTER.", b"NOSCRIPT"))

@@ -396,7 +396,9 @@ class Cluster:
             # It takes no part before it has its place again.
             prober.move_on()
         elif left:
-            prober.ask([probe for probe in self.workload.probes() if probe.key in left])
+            # Together they are one transaction, which may keep losing to those of other clients.
+            probes = [probe for probe in self.workload.probes() if probe.key in left]
+            prober.ask(probes[:1] if prober.was_busy else probes)
         return not left
 
     def _lost_nodes(self) -> set[int]:
