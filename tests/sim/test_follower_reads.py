@@ -98,11 +98,16 @@ def test_a_lagging_follower_forwards_until_it_has_caught_up(group: Group) -> Non
     assert (group.at_follower(READ), group.follower_reads) == (["1"], 1)
 
 
-def test_a_later_write_of_the_connection_does_not_overtake_a_follower_read(group: Group) -> None:
-    group.cluster.nodes[group.follower].shards[0].services.host.router._batches_outstanding_max = 2
+@pytest.mark.parametrize("gap_seconds", [0.005, 0.0], ids=["sent later", "left in the queue"])
+def test_a_later_write_of_the_connection_does_not_overtake_a_follower_read(
+    group: Group, gap_seconds: float
+) -> None:
+    router = group.cluster.nodes[group.follower].shards[0].services.host.router
+    router._batches_outstanding_max = 2
+    router._buggify = "router.small_batch".__eq__  # one command in each batch
     del group.replicas[1]
     group.at_leader("SET other v")
-    replies = send(group.cluster, group.follower, READ, "SET k v", READ, gap_seconds=0.005)()
+    replies = send(group.cluster, group.follower, READ, "SET k v", READ, gap_seconds=gap_seconds)()
     assert (replies[0], replies[-1]) == ("0", "1")
 
 
