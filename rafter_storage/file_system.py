@@ -115,7 +115,7 @@ class FileSystem(Protocol):
         """Return how many bytes can still be written to the disk under `path`."""
 
 
-@mypyc_attr(native_class=False)
+@mypyc_attr(allow_interpreted_subclasses=True)
 class RealFileSystem:
     """`FileSystem` on the real file system."""
 

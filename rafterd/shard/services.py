@@ -131,7 +131,6 @@ class ShardServices:
         self.checker = Checker(boot, self.host, self.repairs.rebuild, environment.files, loop)
         self.backups = ShardBackups(boot, self.host, self.checker, environment.files, loop)
         self.front = self._make_front(slices)
-        self.host.rounds.flush_replies = self.front.flush_replies
         self._activity = Activity(shared, self.front.clients)
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._status.sharding_decisions = self._sharding.decisions
@@ -323,6 +322,7 @@ class ShardServices:
             call_later=self._loop.call_later,
         )
         front.limits = front.limits._replace(fits=self._address_space.may_receive)
+        host.rounds.flush_replies = front.flush_replies
         return front
 
     def _make_data_groups(self) -> DataGroups:
