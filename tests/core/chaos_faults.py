@@ -115,7 +115,7 @@ class Traits(NamedTuple):
             pre_vote=self.pre_vote,
             check_quorum=self.check_quorum,
             eager_commit=self.eager_commit,
-            thrifty_reads=node % 2 == 1,
+            thrifty_reads=node_id % 2 == 1,
             quiesce_after_ticks=self.quiesce_after_ticks,
             priority=self.priority,
             async_storage_writes=self.mode != "synchronous",
