@@ -209,7 +209,8 @@ class ShardMemory:
             if is_pinned or any(used >= top for used, top in self._limits(is_configured_too=False)):
                 full.add(self.node)
                 self._exhausted.add(self.node)
-            elif total(Counter.MEMORY_USED_BYTES) - self._trimmable_bytes() >= self._bytes_max:
+            elif self._needed_bytes() - self._trimmable_bytes() >= self._bytes_max:
+                # Without caches, which other shards may not yet have fitted to a lower limit.
                 full.add(self.node)
         if full or self._full_nodes:
             self._full_nodes = frozenset(full)

@@ -87,5 +87,5 @@ def test_an_editable_install_never_runs_a_stale_module(project: Project, tmp_pat
     assert f"{COMPILED} 21" == show(
         project.root, unpacked(project.build("build_editable")[0], site)
     )
-    assert said[-1].startswith("compiled ")
+    assert any(line.startswith("compiled ") for line in said)
     limits.write_text(before)

@@ -88,7 +88,10 @@ def test_a_feed_that_is_not_renewed_ends_with_its_stream():
 
 @pytest.mark.parametrize("shards", [1, 2])
 @pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
-def test_a_much_lower_limit_trims_the_stream_and_neither_evicts_nor_refuses(policy, shards):
+@pytest.mark.parametrize("rest_seconds", [1.5, 1.6, 1.7])  # each shard may measure first
+def test_a_much_lower_limit_trims_the_stream_and_neither_evicts_nor_refuses(
+    policy, shards, rest_seconds
+):
     keys = [f"k{number}" for number in range(200)]
     with scripted(nodes=1, shards=shards, groups=shards) as cluster:
         setup = f"CONFIG SET maxmemory 1gb maxmemory-policy {policy}"
@@ -96,7 +99,7 @@ def test_a_much_lower_limit_trims_the_stream_and_neither_evicts_nor_refuses(poli
         ask(cluster, 1, *[f"SET {key} {'v' * 2000}" for key in keys])
         for _ in range(6):
             ask(cluster, 1, *[f"SET a {'v' * 100_000}"] * 10)
-        let_pass(cluster, 1.5)
+        let_pass(cluster, rest_seconds)
         assert ask(cluster, 1, "XLEN s") == ["60"]
         writes = send(cluster, 1, *["SET b 1"] * 50, gap_seconds=0.02)
         assert ask(cluster, 1, "CONFIG SET maxmemory 4mb") == ["OK"]

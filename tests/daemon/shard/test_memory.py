@@ -92,10 +92,11 @@ def test_all_shards_of_a_node_share_its_limit() -> None:
     bench.memory.count(1, 60 * MIB)
     bench.grow(60 * MIB)
     assert bench.growing() == [1, 2]
-    bench.shared.set_counter(1, Counter.MEMORY_USED_BYTES, 40 * MIB)
-    assert bench.growing() == []
-    bench.shared.set_counter(1, Counter.MEMORY_USED_BYTES, 39 * MIB)
-    assert bench.growing() == [1, 2]
+    # The other shard's cache is from before the limit was lowered, in the last case.
+    for data_mib, cache_mib, growing in (40, 0, []), (39, 0, [1, 2]), (39, 20, [1, 2]):
+        bench.shared.set_counter(1, Counter.MEMORY_DATA_BYTES, data_mib * MIB)
+        bench.shared.set_counter(1, Counter.MEMORY_USED_BYTES, (data_mib + cache_mib) * MIB)
+        assert bench.growing() == growing
 
 
 def test_groups_of_a_full_node_do_not_grow_while_it_says_so() -> None:
