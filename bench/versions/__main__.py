@@ -66,12 +66,13 @@ def main() -> None:
     if options.starts < 1 or options.turns < 1:
         parser.error("--starts and --turns must be positive")
     starts: dict[str, list[Turns]] = {name: [] for name in options.loads}
-    for _ in range(options.starts):
+    for start in range(options.starts):
+        step = -1 if start % 2 else 1  # the version that starts first is slightly slower
         with ExitStack() as stack:
             clusters = [
                 stack.enter_context(running(version.resolve(), options.nodes))
-                for version in options.versions
-            ]
+                for version in options.versions[::step]
+            ][::step]
             with on_one_core([pid for cluster in clusters for pid in shards(cluster)]):
                 for name, found in starts.items():
                     found.append(measure(clusters, LOADS[name], options.turns))
