@@ -37,6 +37,12 @@ def reshard(
     """Reshard, and once kill a victim that leads the source or the target of a migration."""
     spared = {node.node for node in victims}
 
+    def victim_leads() -> bool:
+        if cluster.leader_of(1) in spared:
+            return True
+        cli(cluster, "leader", "move", "1", str(victims[-1].node))
+        return False
+
     def final_state() -> dict[bytes, Any] | None:
         check()
         try:
@@ -57,6 +63,8 @@ def reshard(
                 cluster[node].wait_ready()
         return None if state[b"running"] else state
 
+    if victims:  # after an earlier kill, another node may lead all groups
+        wait_for(victim_leads, "a victim leads group 1", RESHARD_SECONDS)
     admin.execute_command("RAFTER.RESHARD", groups)
     state = wait_for(final_state, f"there are {groups} groups", RESHARD_SECONDS)
     assert (state[b"active_groups"], state[b"error"]) == (groups, b"")
