@@ -143,9 +143,12 @@ class SocketLink:
         TCP_NODELAY: else a small frame may wait about 40 ms for the peer's delayed ACK. The
         keepalive detects a vanished host while nothing is sent. The user timeout detects it while
         bytes are in flight; without it the kernel would retransmit for a quarter of an hour.
+        Raises OSError if the connection is lost already.
         """
         assert self._transport is not None
-        stream = cast("socket.socket", self._transport.get_extra_info("socket"))
+        stream = self._transport.get_extra_info("socket")
+        if stream is None:  # uvloop has closed it already
+            raise ConnectionResetError("the peer closed the connection as soon as it was made")
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in (

@@ -223,3 +223,17 @@ def test_other_callbacks_have_their_turn_while_a_link_reads(
         assert max(Counter(turns).values()) <= frames_max
 
     run(loop_kind, main())
+
+
+@every_loop
+def test_tuning_a_lost_connection_is_an_ordinary_connection_error(loop_kind: str) -> None:
+    async def main() -> None:
+        pair = await Pair.make()
+        pair.link.abort()
+        await pair.link.lost
+        await asyncio.sleep(0)
+        await pair.peer.close()
+        with pytest.raises(OSError, match=r"closed the connection|Bad file descriptor"):
+            pair.link.tune(1.0)
+
+    run(loop_kind, main())
