@@ -21,7 +21,6 @@ import shutil
 import sys
 import sysconfig
 import time
-import tomllib
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
@@ -39,6 +38,7 @@ from compiling.toolchain import (
     Say,
     c_compiler,
     include_options,
+    read_project,
     run,
 )
 
@@ -106,8 +106,7 @@ def missing_tool() -> str:
 
 def chosen_modules(root: Path) -> dict[str, list[str]]:
     """Return, of each package, the names of the modules that pyproject.toml wants compiled."""
-    project = tomllib.loads((root / "pyproject.toml").read_text("utf-8"))
-    chosen: dict[str, list[str]] = project["tool"]["rafter"]["compiled"]
+    chosen: dict[str, list[str]] = read_project(root)["tool"]["rafter"]["compiled"]
     return chosen
 
 
@@ -128,7 +127,7 @@ def compile_packages(root: Path, say: Say) -> Compiled:
 def _compile(root: Path, say: Say) -> Compiled:
     """Do the steps that an earlier, perhaps interrupted, build has not finished."""
     compiled, sources, key = _plan(root)
-    obstacle, must_profile = profiling.obstacle(root), os.environ.get(profiling.VARIABLE) == "1"
+    obstacle, must_profile = profiling.obstacle(root), profiling.is_required()
     if obstacle and must_profile:
         raise NotCompiled(f"no profile can be made: {obstacle}")
     if _is_made(compiled, key, [PROFILED] if must_profile else _enough(obstacle)):
@@ -177,7 +176,8 @@ def _plan(root: Path) -> tuple[Compiled, str, str]:
         sources=output / "sources",
     )
     sources = _describe_sources(root, _paths(chosen))
-    key = _hash(sources, repr((MYPY_OPTIONS, C_OPTIONS)), run([*c_compiler(), "--version"]), suffix)
+    options, version = repr((MYPY_OPTIONS, C_OPTIONS)), run([*c_compiler(), "--version"])
+    key = _hash(sources, options, version, suffix, profiling.training_source(root))
     return compiled, sources, key
 
 

@@ -31,8 +31,8 @@ class CompilingHook(BuildHookInterface[Any]):
         """Return what pip has to install for this build."""
         if _reason():
             return []
-        must_profile = os.environ.get(profiling.VARIABLE) == "1"
-        return REQUIREMENTS + (profiling.requirements(Path(self.root)) if must_profile else [])
+        training = profiling.requirements(Path(self.root)) if profiling.is_required() else []
+        return REQUIREMENTS + training
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Compile, and add what comes of it."""

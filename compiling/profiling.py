@@ -6,7 +6,7 @@
 4. They are compiled with their profile and optimized across files. The linker takes the first of
    two definitions, so they replace their plain copies.
 
-All modules would take ten times as long, and commands that the training lacks would get slower,
+All modules would take much longer, and commands that the training lacks would get slower,
 since the compiler would optimize them for size.
 """
 
@@ -18,12 +18,10 @@ import os
 import re
 import shutil
 import sys
-import tomllib
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 from compiling.toolchain import (
     C_OPTIONS,
@@ -32,6 +30,7 @@ from compiling.toolchain import (
     Say,
     c_compiler,
     include_options,
+    read_project,
     run,
 )
 
@@ -61,13 +60,25 @@ _STATIC = re.compile(r"^static [^(=;\[\n]*?(\w+___\w+)", re.MULTILINE)
 _ORIGIN = re.compile(r'(?:Traceback|AttributeError)\("([^"]+)", "([^"]+)"')
 
 
-def _project(root: Path) -> dict[str, Any]:
-    return tomllib.loads((root / "pyproject.toml").read_text("utf-8"))
+def is_required() -> bool:
+    """Return whether a build without a profile must fail."""
+    return os.environ.get(VARIABLE) == "1"
+
+
+def training_source(root: Path) -> bytes:
+    """Return the source of the training, on which the profile depends; empty if there is none."""
+    name = _training(root)
+    return root.joinpath(*name.split(".")).with_suffix(".py").read_bytes() if name else b""
+
+
+def _training(root: Path) -> str:
+    name: str = read_project(root)["tool"]["rafter"].get("training", "")
+    return name
 
 
 def requirements(root: Path) -> list[str]:
     """Return the packages that the training needs."""
-    project = _project(root)["project"]
+    project = read_project(root)["project"]
     extras = project.get("optional-dependencies", {})
     return [*project.get("dependencies", []), *extras.get("server", [])]
 
@@ -76,7 +87,7 @@ def obstacle(root: Path) -> str:
     """Return why the build cannot use a profile, or an empty string."""
     if os.environ.get(VARIABLE) == "0":
         return f"{VARIABLE}=0 in the environment"
-    if "training" not in _project(root)["tool"]["rafter"]:
+    if not _training(root):
         return "pyproject.toml names no training"
     if b"Free Software Foundation" not in run([*c_compiler(), "--version"]):
         return "the C compiler is not GCC"
@@ -98,7 +109,7 @@ def link_with_profile(
     shutil.rmtree(work, ignore_errors=True)
     work.mkdir()
     files, include = json.loads((library.parent / "c" / "files.json").read_bytes())
-    training = _project(root)["tool"]["rafter"]["training"]
+    training = _training(root)
     train: list[str | Path] = [sys.executable, "-m", "compiling.trainee", work, training, work]
 
     say("training, to find the frequent functions")

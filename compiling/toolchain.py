@@ -1,4 +1,4 @@
-"""The C compiler, its options, and how the build runs programs."""
+"""The project's settings, the C compiler and its options, and how the build runs programs."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import os
 import shlex
 import subprocess
 import sysconfig
+import tomllib
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
 GROUP = "rafter"
 LIBRARY = f"{GROUP}__mypyc"
@@ -28,6 +30,11 @@ Say = Callable[[str], None]
 
 class NotCompiled(Exception):
     """The packages cannot be compiled here; the text says why."""
+
+
+def read_project(root: Path) -> dict[str, Any]:
+    """Return the content of pyproject.toml."""
+    return tomllib.loads((root / "pyproject.toml").read_text("utf-8"))
 
 
 def c_compiler() -> list[str]:

@@ -58,6 +58,13 @@ def test_a_failed_training_leaves_a_plain_build_unless_a_profile_is_required(tmp
         project.compile()
 
 
+def test_an_edited_training_is_run_again(tmp_path, monkeypatch):
+    project = project_with(tmp_path, monkeypatch, "raise SystemExit('no loopback')")
+    assert project.compile()[-1].endswith("no loopback")
+    (tmp_path / "training.py").write_text(TRAINING)
+    assert project.compile()[-1] == "compiling them with their profile"
+
+
 def test_a_missing_package_of_the_training_is_named(tmp_path, monkeypatch):
     project = project_with(tmp_path, monkeypatch, TRAINING, "1")
     path = tmp_path / "pyproject.toml"
