@@ -441,6 +441,7 @@ class RespConnection(ClientConnection):
 
     def block(self, waiter: KeyWaiter, timeout_seconds: float | None) -> None:
         state = self.state
+        assert self.blocked is None, "a command blocks while another does"
         show_waiting(self, self._replies.slots[-1])
         self.blocked, self._block_hold = waiter, self.hold(HoldReason.BLOCKING_COMMAND)
         if state.client is not Client.SENDING or not state.is_open:

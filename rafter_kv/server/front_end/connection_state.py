@@ -6,6 +6,9 @@ Each event concerns one of three parts:
     client    SENDING → FINISHED → GONE
     login     DELAYED ⇄ NEVER → DONE ⇄ REQUIRED
 
+An event that comes late, such as QUIT on a closed connection, changes nothing. One that the server
+causes too early or for the wrong client raises InvariantError.
+
 Besides, a connection may have *holds*. It dispatches no command until each has been ended by the
 code that took it. A hold of a closing connection may never end.
 """
@@ -99,6 +102,11 @@ _TRANSITIONS: Final[dict[Event, tuple[list[Enum], Enum]]] = {
     Event.DELAY_OVER: ([Login.DELAYED], Login.NEVER),
 }
 """The states that an event leaves, and the one that it enters. In other states it is ignored."""
+_ILLEGAL: Final[dict[Event, list[Enum]]] = {
+    Event.ALL_SENT: [Stage.OPEN, Stage.QUITTING],
+    Event.WRONG_PASSWORD: [Login.REQUIRED, Login.DONE],
+}
+"""The states in which an event is a bug: replies would be cut off, or a delay would not happen."""
 
 
 class ConnectionState:
@@ -113,7 +121,10 @@ class ConnectionState:
         self.login = Login.NEVER
 
     def process(self, event: Event) -> None:
-        """Apply an event."""
+        """Apply an event. Raises InvariantError if it is illegal in this state."""
+        for state in _ILLEGAL.get(event, ()):
+            if state is self.stage or state is self.login:
+                raise InvariantError(f"{event.name} on a connection that is {state.name}")
         sources, target = _TRANSITIONS[event]
         if isinstance(target, Stage) and self.stage in sources:
             self.stage = target

@@ -1,6 +1,7 @@
 """The state machine of a connection."""
 
 import random
+from contextlib import suppress
 
 import pytest
 
@@ -19,11 +20,29 @@ def test_no_event_reopens_a_connection_and_only_a_login_admits_a_client() -> Non
         state, is_admitted = ConnectionState(), False
         for event in generator.choices([*Event], k=20):
             stage, client = state.stage.value, state.client.value
-            state.process(event)
+            with suppress(InvariantError):
+                state.process(event)
             is_admitted = event is Event.LOG_IN or (is_admitted and event is not Event.LOG_OUT)
             assert state.stage.value >= stage
             assert state.client.value >= client
             assert state.must_log_in is not is_admitted
+
+
+@pytest.mark.parametrize(
+    ("before", "event"),
+    [
+        ([], Event.ALL_SENT),
+        ([Event.QUIT], Event.ALL_SENT),
+        ([Event.LOG_IN], Event.WRONG_PASSWORD),
+        ([Event.LOG_IN, Event.LOG_OUT], Event.WRONG_PASSWORD),
+    ],
+)
+def test_an_illegal_event_raises(before: list[Event], event: Event) -> None:
+    state = ConnectionState()
+    for each in before:
+        state.process(each)
+    with pytest.raises(InvariantError, match=event.name):
+        state.process(event)
 
 
 def test_a_connection_resumes_after_its_last_hold_and_no_hold_ends_twice() -> None:
