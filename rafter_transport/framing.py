@@ -13,9 +13,12 @@ from mypy_extensions import mypyc_attr
 HEADER_BYTES: Final = 4
 LENGTH_MAX: Final = (1 << 32) - 1
 
-_LENGTH: Final = struct.Struct("<I")
-_pack_length: Final = _LENGTH.pack
-_unpack_length: Final = _LENGTH.unpack_from
+_pack_length: Final = struct.Struct("<I").pack
+
+
+def _length_at(data: bytes, at: int) -> int:
+    """Decode a header. Compiled, this is faster than a call of `struct`."""
+    return data[at] | data[at + 1] << 8 | data[at + 2] << 16 | data[at + 3] << 24
 
 
 class FrameError(Exception):
@@ -66,8 +69,7 @@ class FrameDecoder:
         position = self._resume(data, frames) if self._partial else 0
         end = len(data)
         while end - position >= HEADER_BYTES:
-            length = data[position] | data[position + 1] << 8 | data[position + 2] << 16
-            length |= data[position + 3] << 24
+            length = _length_at(data, position)
             if length > self.frame_bytes_max:
                 raise self._too_long(length)
             begin = position + HEADER_BYTES
@@ -89,7 +91,7 @@ class FrameDecoder:
             partial += data[:position]
             if len(partial) < HEADER_BYTES:
                 return len(data)
-        length: int = _unpack_length(partial)[0]
+        length = _length_at(bytes(partial[:HEADER_BYTES]), 0)
         if length > self.frame_bytes_max:
             raise self._too_long(length)
         missing = HEADER_BYTES + length - len(partial)

@@ -81,7 +81,7 @@ def _new_table(capacity: int) -> Any:  # noqa: ANN401 - compiled code knows no a
     return array("q", [0]) * max(capacity, _CAPACITY_MIN)
 
 
-def _find(table: Any, fingerprint: i64) -> i64:  # noqa: ANN401
+def _find(table: Any, fingerprint: i64) -> i64:  # noqa: ANN401 - an array
     """Return the index of a fingerprint, or else the complement of its free entry."""
     mask: i64 = len(table) - 1
     index = fingerprint & mask
@@ -94,7 +94,7 @@ def _find(table: Any, fingerprint: i64) -> i64:  # noqa: ANN401
         index = index + 1 & mask
 
 
-def _remove(table: Any, gap: i64) -> None:  # noqa: ANN401
+def _remove(table: Any, gap: i64) -> None:  # noqa: ANN401 - an array
     """Free an entry, and move up those whose probe sequence passes it."""
     mask: i64 = len(table) - 1
     index = gap
@@ -109,7 +109,7 @@ def _remove(table: Any, gap: i64) -> None:  # noqa: ANN401
     table[gap] = 0
 
 
-def _resized(table: Any, capacity: int) -> Any:  # noqa: ANN401
+def _resized(table: Any, capacity: int) -> Any:  # noqa: ANN401 - an array
     other = _new_table(capacity)
     for each in table:
         entry: i64 = each

@@ -41,10 +41,9 @@ from rafter_kv.server.connection.refusals import (
     refuse_above_level,
     refuse_forbidden,
     take_paused,
-    valid_route,
 )
 from rafter_kv.server.connection.reply_queue import ReplyQueue
-from rafter_kv.server.connection.routes import ROUTES, Route, counted_name, find_route
+from rafter_kv.server.connection.routes import ROUTES, Route, counted_name, find_route, valid_route
 from rafter_kv.server.connection.sampled_commands import note_keys, sample_command
 from rafter_kv.server.connection.searches import submit_search
 from rafter_kv.server.connection.shown_commands import shows_scripts

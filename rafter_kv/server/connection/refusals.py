@@ -17,7 +17,7 @@ from rafter_kv.server.commands.client_line import log_refusal
 from rafter_kv.server.commands.local_command import unknown_command
 from rafter_kv.server.commands.permissions import why_forbidden
 from rafter_kv.server.commands.table import commands_with
-from rafter_kv.server.connection.routes import Route, find_route
+from rafter_kv.server.connection.routes import valid_route
 
 if TYPE_CHECKING:
     from rafter_kv.data.command_spec import CommandSpec
@@ -187,9 +187,3 @@ def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[by
         ):
             return _take_from(commands, position)
     return []
-
-
-def valid_route(command: list[bytes]) -> Route | None:
-    """Return the route of a command that exists and has a right number of arguments."""
-    route = find_route(command[0])
-    return route if route is not None and route.accepts(command) else None

@@ -44,6 +44,12 @@ def find_route(name: bytes) -> Route | None:
     return ROUTES.get(name.upper())
 
 
+def valid_route(command: list[bytes]) -> Route | None:
+    """Return the route of a command that exists and has a right number of arguments."""
+    route = ROUTES.get(command[0]) or find_route(command[0])
+    return route if route is not None and route.accepts(command) else None
+
+
 def _may_reply_much(spec: CommandSpec) -> bool:
     """Return whether a command counts against the window. For SET, its options decide."""
     if not spec.is_write:

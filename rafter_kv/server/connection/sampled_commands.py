@@ -12,7 +12,7 @@ from rafter_kv.data.command_spec import Routing
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.results import Arguments
-from rafter_kv.server.connection.routes import ROUTES, find_route
+from rafter_kv.server.connection.routes import valid_route
 from rafter_kv.server.front_end.monitoring.key_sampler import (
     KEYS_MAX,
     SEARCH_COMMANDS,
@@ -63,8 +63,8 @@ def _first_keys(read: list[list[bytes]], count: int) -> list[bytes]:
     """Return the first key of each of up to `count` evenly spaced, unchecked commands."""
     keys: list[bytes] = []
     for command in read[:: 1 + len(read) // (count + 1)][:count]:
-        route = (ROUTES.get(command[0]) or find_route(command[0])) if command else None
-        if route is not None and route.accepts(command):
+        route = valid_route(command) if command else None
+        if route is not None:
             if route.key_position:
                 keys.append(command[route.key_position])
             elif route.spec.handler is None and len(command) <= KEYS_MAX:

@@ -21,7 +21,7 @@ from rafter_kv.data.machine.steps import SMALL_BYTES_MAX, SMALL_COMMANDS, TRANSA
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.server.commands.table import commands_with
 from rafter_kv.server.connection.command_order import AFTER_FAILURE
-from rafter_kv.server.connection.routes import ROUTES, find_route
+from rafter_kv.server.connection.routes import find_route, valid_route
 from rafter_kv.server.connection.tracked_commands import marks_writes, needs_transaction
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, BY_KEYS, is_across
 from rafter_kv.server.front_end.in_flight.transaction import QueuedCommands
@@ -68,8 +68,8 @@ def is_barrier(connection: ClientConnection, command: list[bytes]) -> bool:
 
     This applies to all but connection commands and those that fit a run (see `command_order`).
     """
-    route = ROUTES.get(command[0]) or find_route(command[0])
-    if route is None or not route.accepts(command):
+    route = valid_route(command)
+    if route is None:
         return False
     if needs_transaction(connection, command):
         return True

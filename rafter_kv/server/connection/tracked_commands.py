@@ -21,8 +21,7 @@ from rafter_kv.data.commands.writer import WRITER
 from rafter_kv.data.script_requests import REPORTS_READS
 from rafter_kv.results import CommandError, PagedArray, Result
 from rafter_kv.server.commands.local_command import find_subcommand
-from rafter_kv.server.connection.refusals import valid_route
-from rafter_kv.server.connection.routes import Route, find_route
+from rafter_kv.server.connection.routes import Route, find_route, valid_route
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
