@@ -194,7 +194,7 @@ class Coordinator:
             results = UnitResults(transaction.source, len(part.commands), True, then)
             commands = [[TOGETHER, *part.watched], *part.commands]
             front_end.submit_together(group, commands, chosen.is_write, results, 0)
-        elif chosen.method is Method.VERSIONED_READ:
+        elif chosen.method is Method.VERSIONED_READ and not self.deadlines.has_waited(transaction):
             end = partial(self._read, division)
             VersionedRead(
                 front_end, parts, transaction.source, end, is_pipeline(transaction)

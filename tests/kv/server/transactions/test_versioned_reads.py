@@ -67,6 +67,20 @@ def test_a_read_follows_slots_that_move() -> None:
         assert client.replies(1) == [[b"1", b"2"]]
 
 
+def test_a_read_that_starts_again_late_takes_locks_instead_of_risking_a_conflict() -> None:
+    with connected() as client:
+        client.run("MSET a 1 b 2")
+        deadlines, earlier = client.front.coordinator.deadlines, len(client.requests(DECIDE))
+        client.front.hold()
+        client.post("MGET a b")
+        later = deadlines.now_seconds() + 0.6 * deadlines.timeout_seconds
+        deadlines.now_seconds = lambda: later
+        client.server.call(lambda: client.front.move([slot_of(b"a")], 9))
+        client.server.call(client.front.release)
+        assert client.replies(1) == [[b"1", b"2"]]
+        assert len(client.requests(DECIDE)) == earlier + 1
+
+
 def test_a_group_that_is_down_fails_only_the_reads_that_need_it() -> None:
     with connected() as client:
         client.run("MSET a 1 b 2")
