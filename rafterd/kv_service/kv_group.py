@@ -36,8 +36,10 @@ from rafter_kv.data.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, st
 from rafter_kv.data.machine.wall_times import with_group_times, with_wall_times
 from rafter_kv.data.script_requests import (
     DIRECT_REQUESTS,
+    EXECUTE,
     KILL,
     LEASE,
+    OPEN,
     PREPARED,
     READ_INDEX,
     RECALL,
@@ -154,7 +156,7 @@ class KvService(GroupService):
         if scripts is not None and request.batch.commands[0][0] in DIRECT_REQUESTS:
             self._receive_direct(request, scripts)
             return
-        if not self.replica.is_leader:
+        if not self.replica.is_leader or self._lacks_level(request):
             self.answer(request, ReplyStatus.NOT_LEADER)
             return
         if self._lingering:
@@ -174,6 +176,16 @@ class KvService(GroupService):
                 request.start_by_ms = self._start_by_ms(request)
         else:
             self._accept(request, scripts is not None and has_scripts(batch.writes()))
+
+    def _lacks_level(self, request: Request) -> bool:
+        """Return whether a script comes from a node that has learned the feature level first.
+
+        That happens as a cluster forms. The script would miss newer commands, so it has to retry.
+        """
+        if self.machine.feature_level() >= EFFECTS_LEVEL:
+            return False
+        commands = request.batch.commands
+        return commands[0][0] in (OPEN, EXECUTE) or has_scripts(commands)
 
     def _check(self, request: Request) -> Work:
         """Refuse the commands of a write that exceed a limit, and accept the request."""
@@ -238,7 +250,7 @@ class KvService(GroupService):
         if name == RECALL:
             if self.is_settled:
                 self._reports().recall(request)
-        elif not self.is_settled:
+        elif not self.is_settled or self._lacks_level(request):
             self.answer(request, ReplyStatus.NOT_LEADER)
         elif name == READ_INDEX:
             count = min(int(request.batch.commands[0][1]), BATCH_COMMANDS_MAX)

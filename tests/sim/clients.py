@@ -13,7 +13,6 @@ from typing import Any
 
 import hiredis
 
-from rafter_core.features import FEATURE_LEVEL
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import NANOSECONDS, World
 from tests.linear.history import History, Operation, Outcome
@@ -39,13 +38,11 @@ READER_PATIENCE_SECONDS = 0.25
 class Call:
     """One command that was sent and not answered."""
 
-    __slots__ = ("intent", "invoked", "is_early")
+    __slots__ = ("intent", "invoked")
 
-    def __init__(self, intent: Intent, invoked: int, *, is_early: bool) -> None:
+    def __init__(self, intent: Intent, invoked: int) -> None:
         self.intent = intent
         self.invoked = invoked
-        self.is_early = is_early
-        """Whether a founder had yet to learn the feature level, and so lacked newer commands."""
 
 
 class SimClient(asyncio.Protocol):
@@ -190,9 +187,7 @@ class SimClient(asyncio.Protocol):
         if not intents:
             return
         assert self._transport is not None
-        founders = [node for number, node in self._nodes.items() if number <= self._plan.nodes]
-        is_early = any(node.highest_level < FEATURE_LEVEL for node in founders)
-        self._calls.extend(Call(intent, self._now(), is_early=is_early) for intent in intents)
+        self._calls.extend(Call(intent, self._now()) for intent in intents)
         self._transport.write(b"".join(_packed(intent.command) for intent in intents))
         # Replies come in order: with the last one, all are there.
         self._loop.call_later(self._patience_seconds, self._lose_patience, self._calls[-1])
@@ -221,9 +216,7 @@ class SimClient(asyncio.Protocol):
         if isinstance(reply, hiredis.ReplyError):
             text = str(reply).encode()
             self.was_busy |= text.startswith(b"BUSY")
-            is_too_new = call.is_early and b"Unknown Redis command" in text
-            is_of_script = b"user_script" in text and not is_too_new
-            is_internal = is_of_script or text.startswith((b"RAFTER.", b"NOSCRIPT"))
+            is_internal = b"user_script" in text or text.startswith((b"RAFTER.", b"NOSCRIPT"))
             is_of_operator = call.intent.command[0].startswith(b"RAFTER.")
             if is_internal or (self._plan.expects_no_errors and not is_of_operator):
                 self._world.violated(f"client {self._number}: {call.intent} failed with {text!r}")

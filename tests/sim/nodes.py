@@ -95,13 +95,6 @@ class SimNode:
         self._identity: Identity
         self._config: Config
         self._starts = 0
-        self._earlier_level = 0
-
-    @property
-    def highest_level(self) -> int:
-        """The highest feature level that it has known since its first start."""
-        has_run = hasattr(self, "_shared")
-        return max(self._earlier_level, self._shared.feature_level) if has_run else 0
 
     @property
     def loops(self) -> list[SimLoop]:
@@ -121,7 +114,6 @@ class SimNode:
         if self.is_up or self.is_kept_down or self.is_retired:
             return
         self.world.note(f"node {self.node} starts")
-        self._earlier_level = self.highest_level
         self._config = make_config(
             self.plan, self.node, self.shard_count, self.settings, self._invitation
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rafter_core import MessageKind
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.script_requests import CROSS_GROUP, FUNCTION_KIND, RUN, SCRIPT_KIND
 from rafter_kv.results import OK
 from rafterd.kv_service.router_errors import UNKNOWN_OUTCOME
@@ -237,3 +238,16 @@ def test_read_only_calls_at_one_time_see_the_library_that_was_loaded_between_the
         assert bench.settle() == {"load": b"lib"}
         bench.send("call", call, call, sequence=0)
         assert bench.settle() == {"call": version}
+
+
+@pytest.mark.parametrize("name", [b"EVAL", b"EVAL_RO"])
+def test_a_leader_takes_no_script_before_it_has_learned_the_feature_level(name: bytes) -> None:
+    bench, command = ScriptBench(), script("return redis.call('JSON.GET', 'document')", name)
+    sequence = 0 if name == b"EVAL_RO" else 1
+    bench.machine.feature_level = lambda: 0
+    bench.send("early", command, sequence=sequence)
+    bench.send("plain", "SET k 1", origin=B)
+    assert bench.settle() == {"early": NOT_LEADER, "plain": OK}
+    bench.machine.feature_level = lambda: FEATURE_LEVEL
+    bench.send("again", command, sequence=sequence)
+    assert bench.settle() == {"again": None}
