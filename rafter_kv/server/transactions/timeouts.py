@@ -28,7 +28,7 @@ class Deadlines:
         return transaction.deadline_seconds - self.now_seconds()
 
     def has_waited(self, transaction: Transaction) -> bool:
-        """Tell whether a transaction has too little time left to share a batch, or to fail once."""
+        """Tell whether a transaction has too little time left to share a batch."""
         return self.left_seconds(transaction) < self.timeout_seconds * SHARED_PART_MIN
 
     def is_expired(self, transaction: Transaction) -> bool:

@@ -6,9 +6,10 @@ import pytest
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.machine.steps import DECIDE, TOO_LATE, VERSION
+from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 from tests.kv.fake_lanes import as_of_router
-from tests.kv.server.transactions.kit import Client, connected
+from tests.kv.server.transactions.kit import Client, connected, stalled
 
 
 def before_validation(client: Client, line: str) -> None:
@@ -67,18 +68,29 @@ def test_a_read_follows_slots_that_move() -> None:
         assert client.replies(1) == [[b"1", b"2"]]
 
 
-def test_a_read_that_starts_again_late_takes_locks_instead_of_risking_a_conflict() -> None:
+@pytest.mark.parametrize("used_share", [0.6, 0.95])
+def test_a_late_read_without_a_conflict_follows_slots_without_locks(used_share: float) -> None:
     with connected() as client:
-        client.run("MSET a 1 b 2")
-        deadlines, earlier = client.front.coordinator.deadlines, len(client.requests(DECIDE))
+        client.run("SET a 1")
+        deadlines = client.front.coordinator.deadlines
         client.front.hold()
         client.post("MGET a b")
-        later = deadlines.now_seconds() + 0.6 * deadlines.timeout_seconds
+        later = deadlines.now_seconds() + used_share * deadlines.timeout_seconds
         deadlines.now_seconds = lambda: later
         client.server.call(lambda: client.front.move([slot_of(b"a")], 9))
         client.server.call(client.front.release)
-        assert client.replies(1) == [[b"1", b"2"]]
-        assert len(client.requests(DECIDE)) == earlier + 1
+        assert client.replies(1) == [[b"1", None]]
+        assert not client.lanes.traffic
+
+
+def test_a_contended_read_whose_slots_move_spends_no_time_on_versions_again() -> None:
+    with connected() as client:
+        before_validation(client, "SET a 2")
+        client.lanes.refusals[DECIDE] = [MOVED]
+        with stalled(client):
+            client.post("MGET a b")
+            before_validation(client, "SET a 3")
+        assert client.replies(1) == [[b"2", None]]
 
 
 def test_a_group_that_is_down_fails_only_the_reads_that_need_it() -> None:
