@@ -194,17 +194,13 @@ class Coordinator:
             results = UnitResults(transaction.source, len(part.commands), True, then)
             commands = [[TOGETHER, *part.watched], *part.commands]
             front_end.submit_together(group, commands, chosen.is_write, results, 0)
-        elif chosen.method is Method.VERSIONED_READ and self._may_read_versions(transaction):
+        elif chosen.method is Method.VERSIONED_READ:
             end = partial(self._read, division)
             VersionedRead(
                 front_end, parts, transaction.source, end, is_pipeline(transaction)
             ).begin()
         else:
             self._queue.add(Member(transaction, division))
-
-    def _may_read_versions(self, transaction: Transaction) -> bool:
-        """Return whether a read may try without locks: once, or if it is too late to take them."""
-        return not transaction.is_contended or self.deadlines.is_expired(transaction)
 
     def _part_sent(
         self,
@@ -223,7 +219,6 @@ class Coordinator:
         if outcome is DONE:
             division.succeed()
         elif outcome.status in (Status.WATCH_FAILED, Status.UNKNOWN):
-            division.transaction.is_contended = True
             self._queue.add(Member(division.transaction, division))
         else:
             self._settle(division.transaction, outcome)

@@ -56,7 +56,6 @@ class Transaction:
         "deadline_seconds",
         "end",
         "is_atomic",
-        "is_contended",
         "is_interactive",
         "is_small",
         "messages",
@@ -79,8 +78,6 @@ class Transaction:
         """Whether a refusal of one command refuses all, as in a MULTI."""
         self.is_small = False
         """Whether it is a MULTI that may share a batch with other commands."""
-        self.is_contended = False
-        """Whether a versioned read of it has failed, so that it needs locks."""
         self.is_interactive = False
         """Whether it is known to need an interactive commit, whatever its commands declare."""
         self.messages: dict[int, list[list[bytes]]] | None = None

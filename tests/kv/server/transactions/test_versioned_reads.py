@@ -6,10 +6,9 @@ import pytest
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.machine.steps import DECIDE, TOO_LATE, VERSION
-from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 from tests.kv.fake_lanes import as_of_router
-from tests.kv.server.transactions.kit import Client, connected, stalled
+from tests.kv.server.transactions.kit import Client, connected
 
 
 def before_validation(client: Client, line: str) -> None:
@@ -81,16 +80,6 @@ def test_a_late_read_without_a_conflict_follows_slots_without_locks(used_share: 
         client.server.call(client.front.release)
         assert client.replies(1) == [[b"1", None]]
         assert not client.lanes.traffic
-
-
-def test_a_contended_read_whose_slots_move_spends_no_time_on_versions_again() -> None:
-    with connected() as client:
-        before_validation(client, "SET a 2")
-        client.lanes.refusals[DECIDE] = [MOVED]
-        with stalled(client):
-            client.post("MGET a b")
-            before_validation(client, "SET a 3")
-        assert client.replies(1) == [[b"2", None]]
 
 
 def test_a_group_that_is_down_fails_only_the_reads_that_need_it() -> None:
