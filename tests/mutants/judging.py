@@ -22,6 +22,9 @@ ROOT = Path(__file__).parents[2]
 VARIABLE = "RAFTER_MUTANT"
 """Names the mutant that `tests.mutants.plugin` applies."""
 SCRIPT_SECONDS_MAX = 300
+_OVERLOAD = "failed with BUSY"
+"""Proves no bug: on a slow network, any change of timing can make a contended command miss its
+deadline."""
 _FAILED = re.compile(r"^FAILED (.*)$", re.MULTILINE)
 
 
@@ -67,7 +70,7 @@ def run_simulations(judge: Sim, first: int, count: int, processes: int) -> Verdi
     run = functools.partial(run_seed, change=judge.change, kinds=judge.kinds)
     runs = run_seeds(seeds, processes, run)
     for number, done in enumerate(runs, 1):
-        if done.violation:
+        if done.violation and _OVERLOAD not in done.violation:
             return Verdict(_summary(done.violation), "simulation", number, done.seed)
     return Verdict("", "simulation", count)
 

@@ -70,7 +70,7 @@ def test_a_finding_is_reported_in_one_line(violation: str, seen: str) -> None:
 def test_a_verdict_counts_the_seeds_to_the_first_violation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    runs = {1: "", 2: "", 3: "two leaders", 4: "never run"}
+    runs = {1: "", 2: "MGET failed with BUSY", 3: "two leaders", 4: "never run"}
 
     def run_seed(seed: int, change: object, kinds: tuple[str, ...]) -> Run:
         assert kinds == ()
