@@ -14,7 +14,7 @@ from tests.cluster.status import terms
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(900)]
 
 DUE_JOBS, DRAINED_JOBS, DELETED_KEYS, VALUE_BYTES = 60_000, 150_000, 200_000, 64 << 20
 MOVE_DUE = """
@@ -80,7 +80,6 @@ def test_one_transaction_deletes_each_key_with_a_command(client: Any) -> None:
     assert client.dbsize() == 0
 
 
-@pytest.mark.alone
 def test_values_of_the_largest_size_go_wherever_data_goes(tmp_path: Path) -> None:
     value, long_key = random.Random(1).randbytes(VALUE_BYTES), b"k" * (65 << 10)
 
