@@ -122,10 +122,10 @@ def too_fast_growing(matrix: Matrix, samples: list[Sample]) -> Iterator[str]:
 
 
 def by_size(cells: list[Cell]) -> str:
-    """Return the CPU times of plain commands on a hot key, with a column for each size."""
+    """Return the CPU times of plain JSON commands on a hot key, with a column for each size."""
     rows: dict[Sample, list[str]] = {}
     for cell in cells:
-        if cell.access == "hot":
+        if cell.access == "hot" and cell.sample.kind == "document":
             title = cell.sample.lines[0].format(k="key", o="other", m="field", u=1, dump="…")
             rows.setdefault(cell.sample, [f"`{title}`"]).append(f"{cell.rafter:,.0f}")
     sizes = [f"{size:,}" for size in dict.fromkeys(cell.size for cell in cells)]

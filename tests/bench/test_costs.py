@@ -62,6 +62,12 @@ def test_documents_have_a_table_without_redis() -> None:
     assert "| `JSON.GET key` | 100 | 100 |" in by_size(cells)
 
 
+def test_the_table_of_documents_takes_the_cells_of_a_whole_run() -> None:
+    cells = [Cell(sample, 10, False, False, 100.0, 1.0) for sample in SAMPLES]
+    rows = [line for line in by_size(cells).splitlines() if line.startswith("| `")]
+    assert len(rows) == sum(sample.kind == "document" for sample in SAMPLES)
+
+
 class PacedServer(Server):
     """Its first pipelines are disturbed, and take a hundred times as long."""
 
