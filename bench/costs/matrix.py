@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import socket
+import time
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
@@ -13,6 +14,7 @@ from bench.costs.data import KEYLESS, KINDS, ONLY_IN_RAFTER, Command, Placeholde
 from bench.costs.samples import IN_REDIS, PREPARATION, REFUSED, Sample, Work
 from bench.transactions import cpu_time
 from rafter_kv.client.connection import pack_command
+from tests.support.waiting import wait_for
 
 UNPIPELINED = ("KEYS", "SORT_RO")
 """These hold their connection, so each costs a round of its own."""
@@ -24,6 +26,8 @@ FEW_MEMBERS = 10
 """A value of this size has only a few members, even for a command that processes all."""
 REPETITIONS = (4, 16)
 """A figure above its bound is measured again, this many times as long. The last result counts."""
+_IDLE_SECONDS, _IDLE_SHARE = 0.05, 0.2
+"""A server is idle if it uses less than this share of a core for this long."""
 _STREAM_SHARE = 8
 """Streams have no idle form and are slow to fill, so they get 1/N of the scattered members."""
 _SCRIPT = b"""local at = 1
@@ -66,7 +70,7 @@ class Server:
         return replies
 
     def fill(self, kind: str, size: int, key_count: int) -> None:
-        """Replace all data with equal values."""
+        """Replace all data with equal values. Freeing the old data must not count for a cell."""
         lines = [line.replace("{k}", "key:0") for line in KINDS[kind](size)]
         for begin in range(0, len(lines) + 1, PIPELINE):
             first = [] if begin else ["FLUSHALL", *PREPARATION]
@@ -78,6 +82,12 @@ class Server:
         for begin in range(0, len(keys), step):
             page = keys[begin : begin + step]
             self.run([[b"RESTORE", b"key:%d" % key, b"0", self._dump] for key in page])
+        wait_for(self._is_idle, "the server has freed the old data")
+
+    def _is_idle(self) -> bool:
+        before = cpu_time(self._pids)
+        time.sleep(_IDLE_SECONDS)
+        return cpu_time(self._pids) - before < _IDLE_SHARE * _IDLE_SECONDS
 
     def seconds(self, sample: Sample, calls: list[dict[str, object]], is_script: bool) -> float:
         """Return the CPU time of a pipeline of calls."""
