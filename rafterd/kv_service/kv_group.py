@@ -3,8 +3,8 @@
 A batch with scripts waits until no entry is in flight, and is evaluated first: see `ScriptHooks`.
 So is a batch that may need more memory than is free: see `MemoryClaims`.
 
-This module owns the order in which a request passes its gates: the checks of a write, the key
-locks, the epoch of its slot table, and the queue. It also writes the trailer of each entry.
+This module owns the order in which a request passes its gates: the feature level, the checks of a
+write, the key locks, the epoch of its slot table, and the queue. It also writes entries' trailers.
 
 - While a long write is checked, later requests wait behind it, except KILL, LEASE and RENEW.
 - A request is proposed only after it has passed the locks. Those that arrive before the entries of
@@ -118,6 +118,7 @@ class KvService(GroupService):
         # Requests that wait to join the next one, and the handle of the timer that flushes them.
         self._lingering: list[Request] = []
         self._cancel_linger: Callable[[], object] = _do_nothing
+        self._routers_ahead: set[tuple[int, int] | None] = set()
         self.scripts: ScriptHooks | None = None
         self.may_grow = True
         """Whether all nodes of the group have memory left."""
@@ -178,14 +179,17 @@ class KvService(GroupService):
             self._accept(request, scripts is not None and has_scripts(batch.writes()))
 
     def _lacks_level(self, request: Request) -> bool:
-        """Return whether a script comes from a node that has learned the feature level first.
+        """Return whether a router has learned the feature level first, and so has to retry.
 
-        That happens as a cluster forms. The script would miss newer commands, so it has to retry.
+        That happens as a cluster forms, and shows in a script, which would miss newer commands.
+        The router's later requests must not overtake that script.
         """
         if self.machine.feature_level() >= EFFECTS_LEVEL:
             return False
         commands = request.batch.commands
-        return commands[0][0] in (OPEN, EXECUTE) or has_scripts(commands)
+        if commands[0][0] in (OPEN, EXECUTE) or has_scripts(commands):
+            self._routers_ahead.add(request.origin)
+        return request.origin in self._routers_ahead
 
     def _check(self, request: Request) -> Work:
         """Refuse the commands of a write that exceed a limit, and accept the request."""

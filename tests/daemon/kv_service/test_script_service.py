@@ -251,3 +251,15 @@ def test_a_leader_takes_no_script_before_it_has_learned_the_feature_level(name: 
     bench.machine.feature_level = lambda: FEATURE_LEVEL
     bench.send("again", command, sequence=sequence)
     assert bench.settle() == {"again": None}
+
+
+def test_no_write_overtakes_a_script_that_waits_for_the_feature_level() -> None:
+    bench, read = ScriptBench(), script("return redis.call('GET', 'k')", b"EVAL_RO")
+    bench.machine.feature_level = lambda: 0
+    bench.send("read", read, sequence=0)
+    bench.send("write", "SET k 1", sequence=1)
+    assert bench.settle() == {"read": NOT_LEADER, "write": NOT_LEADER}
+    bench.machine.feature_level = lambda: FEATURE_LEVEL
+    bench.send("read", read, sequence=0)
+    bench.send("write", "SET k 1", sequence=1)
+    assert bench.settle() == {"read": None, "write": OK}
