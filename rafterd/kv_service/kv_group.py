@@ -36,10 +36,8 @@ from rafter_kv.data.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, st
 from rafter_kv.data.machine.wall_times import with_group_times, with_wall_times
 from rafter_kv.data.script_requests import (
     DIRECT_REQUESTS,
-    EXECUTE,
     KILL,
     LEASE,
-    OPEN,
     PREPARED,
     READ_INDEX,
     RECALL,
@@ -60,6 +58,7 @@ from rafterd.kv_service.blocked_at_leader import CallWaiter, WaiterId, WaitingLi
 from rafterd.kv_service.entry_keys import EntryKeys
 from rafterd.kv_service.expiry_pace import ExpiryPace
 from rafterd.kv_service.feed_pauses import FeedPauses
+from rafterd.kv_service.level_gate import LevelGate
 from rafterd.kv_service.lock_admission import LockedKeys, refuse
 from rafterd.kv_service.lock_reports import LockReports
 from rafterd.kv_service.memory_claims import MemoryClaims
@@ -79,7 +78,7 @@ LINGER_SECONDS: Final = 0.002
 """How long a commit that nobody awaits may wait to share an entry, usually with the same
 client's next command."""
 _URGENT: Final = frozenset((KILL, LEASE, RENEW))
-"""The requests that do not wait for the check of a long write."""
+"""The requests that wait neither for the feature level nor for the check of a long write."""
 
 
 def _call_nobody(_waiter: WaiterId, _is_called: bool) -> None:
@@ -118,7 +117,6 @@ class KvService(GroupService):
         # Requests that wait to join the next one, and the handle of the timer that flushes them.
         self._lingering: list[Request] = []
         self._cancel_linger: Callable[[], object] = _do_nothing
-        self._routers_ahead: set[tuple[int, int] | None] = set()
         self.scripts: ScriptHooks | None = None
         self.may_grow = True
         """Whether all nodes of the group have memory left."""
@@ -128,6 +126,7 @@ class KvService(GroupService):
         self.trim_feeds: Callable[[], None] = _do_nothing
         """Set by the host: trims the streams of feeds that are too large."""
         self.claims = MemoryClaims(machine)
+        self._level_gate = LevelGate(machine, scheduler, clock, self._timeout_ms)
         self._checks = WriteChecks(scheduler, clock)
         self.waiting = WaitingList(machine, call_waiter, self.locked_keys.holder_of)
 
@@ -146,7 +145,10 @@ class KvService(GroupService):
 
     def submit(self, request: Request) -> None:
         """Like `GroupService.submit`, with memory limits, key locks and scripts."""
-        if self._checks.is_busy and request.batch.commands[0][0] not in _URGENT:
+        may_wait = request.batch.commands[0][0] not in _URGENT
+        if may_wait and self._level_gate.holds(self, request):
+            return
+        if may_wait and self._checks.is_busy:
             request.start_by_ms = 0 if request.is_read else self._start_by_ms(request)
             self._checks.waiting.append(request)
         else:
@@ -157,7 +159,7 @@ class KvService(GroupService):
         if scripts is not None and request.batch.commands[0][0] in DIRECT_REQUESTS:
             self._receive_direct(request, scripts)
             return
-        if not self.replica.is_leader or self._lacks_level(request):
+        if not self.replica.is_leader:
             self.answer(request, ReplyStatus.NOT_LEADER)
             return
         if self._lingering:
@@ -177,19 +179,6 @@ class KvService(GroupService):
                 request.start_by_ms = self._start_by_ms(request)
         else:
             self._accept(request, scripts is not None and has_scripts(batch.writes()))
-
-    def _lacks_level(self, request: Request) -> bool:
-        """Return whether a router has learned the feature level first, and so has to retry.
-
-        That happens as a cluster forms, and shows in a script, which would miss newer commands.
-        The router's later requests must not overtake that script.
-        """
-        if self.machine.feature_level() >= EFFECTS_LEVEL:
-            return False
-        commands = request.batch.commands
-        if commands[0][0] in (OPEN, EXECUTE) or has_scripts(commands):
-            self._routers_ahead.add(request.origin)
-        return request.origin in self._routers_ahead
 
     def _check(self, request: Request) -> Work:
         """Refuse the commands of a write that exceed a limit, and accept the request."""
@@ -254,7 +243,7 @@ class KvService(GroupService):
         if name == RECALL:
             if self.is_settled:
                 self._reports().recall(request)
-        elif not self.is_settled or self._lacks_level(request):
+        elif not self.is_settled:
             self.answer(request, ReplyStatus.NOT_LEADER)
         elif name == READ_INDEX:
             count = min(int(request.batch.commands[0][1]), BATCH_COMMANDS_MAX)
@@ -516,6 +505,7 @@ class KvService(GroupService):
         """Refuse all waiting requests, and forget locks, overlays and blocked clients."""
         self.waiting.clear()
         self._checks.refuse_all(self)
+        self._level_gate.refuse_all(self)
         self._lock_reports = None  # it refers to this object
         if self.scripts is not None:
             self.scripts.leadership_lost()
@@ -545,6 +535,7 @@ class KvService(GroupService):
     def close(self) -> None:
         """Stop the scripts and checks of the group."""
         self._checks.refuse_all(self)
+        self._level_gate.refuse_all(self)
         if self.scripts is not None:
             self.scripts.leadership_lost()
             self.scripts = None  # they refer to each other

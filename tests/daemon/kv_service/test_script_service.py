@@ -240,26 +240,41 @@ def test_read_only_calls_at_one_time_see_the_library_that_was_loaded_between_the
         assert bench.settle() == {"call": version}
 
 
-@pytest.mark.parametrize("name", [b"EVAL", b"EVAL_RO"])
-def test_a_leader_takes_no_script_before_it_has_learned_the_feature_level(name: bytes) -> None:
-    bench, command = ScriptBench(), script("return redis.call('JSON.GET', 'document')", name)
-    sequence = 0 if name == b"EVAL_RO" else 1
+def lacking_the_level() -> ScriptBench:
+    bench = ScriptBench()
     bench.machine.feature_level = lambda: 0
-    bench.send("early", command, sequence=sequence)
-    bench.send("plain", "SET k 1", origin=B)
-    assert bench.settle() == {"early": NOT_LEADER, "plain": OK}
+    return bench
+
+
+def learn_the_level(bench: ScriptBench) -> None:
     bench.machine.feature_level = lambda: FEATURE_LEVEL
-    bench.send("again", command, sequence=sequence)
-    assert bench.settle() == {"again": None}
+
+
+@pytest.mark.parametrize("name", [b"EVAL", b"EVAL_RO"])
+def test_a_script_waits_until_its_leader_has_learned_the_feature_level(name: bytes) -> None:
+    bench, command = lacking_the_level(), script("return redis.call('JSON.GET', 'document')", name)
+    bench.send("early", command, sequence=0 if name == b"EVAL_RO" else 1)
+    bench.send("of another router", "SET k 1", origin=B)
+    bench.wait(1)
+    assert bench.settle() == {"of another router": OK}
+    learn_the_level(bench)
+    bench.wait(0.1)
+    assert bench.settle() == {"early": None}
 
 
 def test_no_write_overtakes_a_script_that_waits_for_the_feature_level() -> None:
-    bench, read = ScriptBench(), script("return redis.call('GET', 'k')", b"EVAL_RO")
-    bench.machine.feature_level = lambda: 0
-    bench.send("read", read, sequence=0)
-    bench.send("write", "SET k 1", sequence=1)
-    assert bench.settle() == {"read": NOT_LEADER, "write": NOT_LEADER}
-    bench.machine.feature_level = lambda: FEATURE_LEVEL
-    bench.send("read", read, sequence=0)
-    bench.send("write", "SET k 1", sequence=1)
-    assert bench.settle() == {"read": None, "write": OK}
+    bench = lacking_the_level()
+    bench.send("read", script("return redis.call('GET', 'k')", b"EVAL_RO"), sequence=0)
+    bench.send("before the level", "SET k 1", sequence=1)
+    learn_the_level(bench)
+    bench.send("after the level", "INCR k", sequence=2)
+    bench.wait(0.1)
+    assert bench.settle() == {"read": None, "before the level": OK, "after the level": 2}
+
+
+@pytest.mark.parametrize("end", [ScriptBench.depose, lambda bench: bench.wait(5)])
+def test_a_script_that_waits_for_the_feature_level_in_vain_is_given_back(end) -> None:
+    bench = lacking_the_level()
+    bench.send("early", script("return redis.call('INCR', 'k')"), sequence=1)
+    end(bench)
+    assert bench.settle() == {"early": NOT_LEADER}
