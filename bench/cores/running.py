@@ -25,6 +25,9 @@ QUIET_SECONDS = 3 * SPLIT_SECONDS
 """A layout has settled when no slots have moved for this long."""
 WARM_SECONDS = 2
 CONNECT_SECONDS_MAX = 120
+TLS_CONNECTIONS_MAX = 256
+"""redis-benchmark completes its handshakes one by one, and hangs if the server closes a connection.
+With a slow key exchange on emulated cores, more connections can miss the handshake timeout."""
 TICKS = os.sysconf("SC_CLK_TCK")
 
 
@@ -95,6 +98,8 @@ class Servers:
 
     def measure(self, load: Load, seconds: float, settle_seconds: float) -> Result:
         """Wait for the layout to settle, and measure. Raises RuntimeError if a command fails."""
+        if self._clients == "TLS":
+            load = load._replace(connections=min(load.connections, TLS_CONNECTIONS_MAX))
         with self.loaded(load) as generators:
             wait_for(
                 lambda: self._connections() >= load.connections - len(self.cluster.nodes),
@@ -130,10 +135,13 @@ class Servers:
                 )
                 running.append(stack.enter_context(process))
                 stack.callback(process.kill)
-            yield [process.pid for process in running]
-            for process in running:
-                if process.poll() is not None:
-                    raise RuntimeError(f"the load has failed: {process.communicate()[1].decode()}")
+            try:
+                yield [process.pid for process in running]
+            finally:  # also if a wait has timed out, since this may be why
+                for process in running:
+                    if process.poll() is not None:
+                        error = process.communicate()[1].decode()
+                        raise RuntimeError(f"the load has failed: {error}")
 
     def state(self) -> dict[bytes, int]:
         """Return the state of the resharding."""
