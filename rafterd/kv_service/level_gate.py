@@ -40,7 +40,7 @@ class LevelGate:
         self._cancel_poll: Callable[[], object] | None = None
 
     def holds(self, service: GroupService, request: Request) -> bool:
-        """Return whether a request has to wait. If so, it is submitted again, in order."""
+        """Return whether a request has to wait. It is then resubmitted in order, or refused."""
         if self._held and request.origin in self._held:
             self._held[request.origin].append(request)
             return True

@@ -101,7 +101,10 @@ _TRANSITIONS: Final[dict[Event, tuple[list[Enum], Enum]]] = {
     Event.WRONG_PASSWORD: ([Login.NEVER], Login.DELAYED),
     Event.DELAY_OVER: ([Login.DELAYED], Login.NEVER),
 }
-"""The states that an event leaves, and the one that it enters. Others ignore it, or are illegal."""
+"""The states that an event leaves, and the one that it enters.
+
+In other states it is ignored, except in those of `_ILLEGAL`.
+"""
 _ILLEGAL: Final[dict[Event, list[Enum]]] = {
     Event.ALL_SENT: [Stage.OPEN, Stage.QUITTING],
     Event.WRONG_PASSWORD: [Login.REQUIRED, Login.DONE],
