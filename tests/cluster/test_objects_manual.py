@@ -1,4 +1,4 @@
-"""The README's library example and the programs in docs/guides/objects.md run."""
+"""The README's library example and the programs in the guides to replicated objects run."""
 
 import re
 import subprocess
@@ -14,6 +14,7 @@ pytestmark = pytest.mark.quick
 
 ROOT = Path(__file__).parents[2]
 GUIDE = ROOT / "docs" / "guides" / "objects.md"
+CLASSES = GUIDE.with_name("classes.md")
 
 
 def blocks(page):
@@ -44,18 +45,27 @@ def test_the_example_of_the_readme_runs_on_three_nodes(tmp_path):
     assert sum(each.stat().st_size for each in (tmp_path / "data" / "1").rglob("*")) < 20 << 20
 
 
-@pytest.mark.long
-def test_the_programs_of_the_guide_run(tmp_path):
-    program = "\n".join(blocks(GUIDE)).replace(":7381", f":{free_ports(1)}")
-    program += "\nfor each in main, use_dict, use_locks, use_queue:"
-    program += "\n    asyncio.run(run(each))\ntest_bank()"
-    (tmp_path / "program.py").write_text(program.replace("asyncio.run(run(main))", ""), "utf-8")
+def output_of(page, ending, tmp_path):
+    program = "\n".join([*blocks(page), ending]).replace(":7381", f":{free_ports(1)}")
+    (tmp_path / "program.py").write_text(program.replace("asyncio.run(run(main))", "", 1), "utf-8")
     command = [sys.executable, "-W", "error", "program.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    assert done.stdout.splitlines()[:3] == ["100", "ann has only 100", "100"]
+    return done.stdout.splitlines()
 
 
-def test_the_guide_has_every_exported_name():
-    text = GUIDE.read_text("utf-8")
+@pytest.mark.long
+def test_the_programs_of_the_guide_to_ready_types_run(tmp_path):
+    ending = "for each in main, use_dict, use_locks, use_queue: asyncio.run(run(each))"
+    assert output_of(GUIDE, ending, tmp_path)[:2] == ["blue", "web/1 None True"]
+
+
+@pytest.mark.long
+def test_the_programs_of_the_guide_to_classes_run(tmp_path):
+    lines = output_of(CLASSES, "asyncio.run(run(main))\ntest_bank()", tmp_path)
+    assert lines[:3] == ["100", "ann has only 100", "100"]
+
+
+def test_the_guides_have_every_exported_name():
+    text = GUIDE.read_text("utf-8") + CLASSES.read_text("utf-8")
     assert [name for name in rafterd.objects.__all__ if not re.search(rf"`@?{name}\b", text)] == []
