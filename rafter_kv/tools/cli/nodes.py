@@ -79,10 +79,10 @@ def wait_safe_to_stop(settings: Settings, name: str) -> None:
 
     HOST is the host of its peer address. Groups with fewer than three replicas are ignored, and so
     are those that have had no quorum for 20 s although the node is up. Nothing is reserved, so stop
-    one node at a time.
+    one node at a time. The command keeps waiting while no node answers.
     """
     with settings.client() as client:
-        earlier = fetch_status(client)
+        earlier = _wait(client, lambda _: "")
         found = [
             number_of(row.get("id"))
             for row in earlier.nodes
@@ -240,18 +240,23 @@ def _has_replica(group: Record, number: int) -> bool:
     return any(replica.get("node") == number for replica in records_of(group["replicas"]))
 
 
-def _wait(client: Client, progress: Callable[[ClusterStatus], str]) -> None:
-    """Print the remaining work until there is none, retrying if the node does not answer."""
+def _wait(client: Client, progress: Callable[[ClusterStatus], str]) -> ClusterStatus:
+    """Print the remaining work until there is none, and return the status that shows it.
+
+    Keeps asking while no node answers, or the node is busy.
+    """
     shown = ""
     while True:
         try:
-            text = progress(fetch_status(client))
-        except (ServerError, NodeRemoved):
+            status = fetch_status(client)
+            if not (text := progress(status)):
+                return status
+        except NodeRemoved:
             raise
         except RafterError as error:
+            if isinstance(error, ServerError) and error.code != "BUSY":
+                raise
             text = f"status unavailable: {error}"
-        if not text:
-            return
         if text != shown:
             complain(text)
             shown = text

@@ -129,3 +129,17 @@ def test_a_node_is_not_safe_to_stop_while_its_peers_are_unknown(
     arguments = ["--endpoints", str(server.endpoint), "node", "wait-safe-to-stop", "3"]
     assert CliRunner().invoke(cli, arguments).exit_code == 0
     assert sum(sleeps) == waited_seconds
+
+
+@pytest.mark.parametrize(
+    ("first", "code"), [(b"", 0), (b"-LOADING\r\n", 0), (b"-BUSY\r\n", 0), (b"-NOPERM\r\n", 1)]
+)
+def test_waiting_to_stop_outlasts_a_first_request_that_is_not_served(
+    server: RespServer, first: bytes, code: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replies = iter([first])
+    status = encode({"nodes": [node_row(1)]}, resp3=True)
+    server.handlers[b"RAFTER.STATUS"] = lambda _: next(replies, status)
+    monkeypatch.setattr(node_commands, "POLL_SECONDS", 0)
+    options = ["--endpoints", str(server.endpoint), "--timeout", "30" if first else "0.3"]
+    assert CliRunner().invoke(cli, [*options, "node", "wait-safe-to-stop", "1"]).exit_code == code
