@@ -102,7 +102,7 @@ class StatusPage:
 def _judge(packed: bytes) -> dict[str, Any]:
     # Importing the command line client would delay the start of every node.
     from rafter_kv.client.cluster_status import parse_status
-    from rafter_kv.tools.cli.health import archive_ages, problems_of, warnings_of
+    from rafter_kv.tools.cli.diagnosis import archive_ages, diagnose
     from rafter_kv.tools.cli.quorum import survival_text
 
     gathered, tolerance, reply = msgspec.msgpack.decode(packed)
@@ -110,8 +110,7 @@ def _judge(packed: bytes) -> dict[str, Any]:
     return {
         "time": gathered,
         "tolerance": tolerance,
-        "problems": problems_of(status),
-        "warnings": warnings_of(status),
+        **diagnose(status)._asdict(),
         "survival": survival_text(status),
         "nodes": status.nodes,
         "shards": status.shards,

@@ -17,7 +17,10 @@ from urllib.parse import quote
 import pytest
 import redis
 
+from rafter_kv.client.cluster_status import parse_status
+from rafter_kv.tools.cli.diagnosis import diagnose
 from tests.cluster.kit import HOST, Cluster, Node, running_cluster
+from tests.kv.tools.cli.kit import group_row, node_row
 from tests.support.waiting import wait_for
 
 ROOT = Path(__file__).parents[2]
@@ -123,10 +126,8 @@ def test_each_alert_has_a_runbook_entry() -> None:
 def test_the_page_names_a_log_only_when_that_log_can_help(tmp_path: Path) -> None:
     if not shutil.which("chromium"):
         pytest.skip("chromium is not installed")
-    late = {
-        "tolerance": 1, "problems": ["archive 0a is late"], "warnings": [], "nodes": [],
-        "shards": [], "groups": [],
-    }  # fmt: skip
+    reply = {"nodes": [node_row(1)], "groups": [group_row(1, 1)], "archives": [{"late": 1}]}
+    late = diagnose(parse_status(reply))._asdict() | {"tolerance": 1}
     script = f"""
         const seen = [], note = () => seen.push($("verdict").textContent, $("advice").textContent);
         for (const time of [100, 104, 105]) {{ show({{time, memory_bytes: 0}}); note(); }}

@@ -23,7 +23,7 @@ import redis
 from redis.cluster import RedisCluster
 
 from rafter_kv.client.cluster_status import parse_status
-from rafter_kv.tools.cli.health import problems_of
+from rafter_kv.tools.cli.diagnosis import problems_of
 from rafter_transport.framing import HEADER_BYTES, frame_header
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Hello, decode_answer, encode_hello
 from rafterd.config.loading import load_config

@@ -17,7 +17,7 @@ from typing import Final, NoReturn
 import click
 
 from rafter_kv.client.client import Client
-from rafter_kv.client.cluster_status import fetch_status
+from rafter_kv.client.cluster_status import fetch_status, number_of
 from rafter_kv.client.connection import (
     RafterError,
     ServerError,
@@ -27,7 +27,7 @@ from rafter_kv.client.connection import (
 )
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.terminal.inputs import misspelt
-from rafter_kv.terminal.output import cell_text, escaped
+from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import PrintingGroup, complain, printable
 from rafter_kv.tools.cli.archive import archive
 from rafter_kv.tools.cli.backup import backup, export
@@ -333,20 +333,22 @@ def _scan_rows(
 
 
 @cli.command()
+@click.option("--all", "is_full", is_flag=True, help="List every shard, group and replica.")
 @pass_settings
-def status(settings: Settings) -> None:
-    """Show nodes, shards and groups.
+def status(settings: Settings, is_full: bool) -> None:
+    """Show the cluster's health, nodes and groups.
 
-    Exits with code 5 if a group has no leader.
+    The tables are a summary; JSON and plain output are always complete. Exits with code 5 if a
+    group has no leader.
     """
     with settings.client() as client:
         found = fetch_status(client)
-    write_status(found, settings.output(default="table"))
+    write_status(found, settings.output(default="table"), is_full=is_full)
     if lost := groups_without_quorum(found):
         complain(f"Group {listed(lost)} has no quorum. {RECOVERY_ADVICE}")
     leaderless = found.groups_without_leader()
     if leaderless:
-        names = ", ".join(cell_text(group.get("group")) for group in leaderless)
+        names = listed([number_of(group.get("group")) for group in leaderless])
         fail(f"no leader for group {names}", EXIT_UNAVAILABLE)
     if not found.groups:
         fail("the server reports no groups", EXIT_UNAVAILABLE)

@@ -3,40 +3,24 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from typing import Final
 
 import click
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import (
     ClusterStatus,
-    Record,
     fetch_status,
     number_of,
-    records_of,
 )
 from rafter_kv.client.connection import RafterError, ServerError
-from rafter_kv.replica_placement.quorum_risks import listed
-from rafter_kv.replica_placement.zones import zones_in
-from rafter_kv.terminal.output import EXPIRY_WARNING_DAYS, cell_text, expires_within, expiry_text
 from rafter_kv.terminal.printing import complain, printable
+from rafter_kv.tools.cli.diagnosis import archive_details, archives_of, problems_of, warnings_of
 from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
 from rafter_kv.tools.cli.quorum import (
-    RECOVERY_ADVICE,
     critical_nodes,
     critical_zones,
-    groups_without_quorum,
     survival_text,
-    unusable_voters,
-    usable_nodes,
 )
-
-_ALARMS: Final = {
-    "disk_full": "has a full disk",
-    "map_damaged": "has a damaged replica of group 0",
-    "integrity_alarms": "has an integrity alarm; see its log",
-}
 
 
 @click.command()
@@ -110,33 +94,6 @@ def health(
         raise click.exceptions.Exit(1)
 
 
-def problems_of(status: ClusterStatus, certificate_days_min: int | None = None) -> list[str]:
-    """Return a line for each problem of the cluster. The status page shows the same lines."""
-    return [
-        *_node_problems(status),
-        *_group_problems(status),
-        *archive_problems(status),
-        *(["the last restore drill failed"] if status.others.get("drill_failed") else []),
-        *(() if certificate_days_min is None else _expiring(status, certificate_days_min)),
-    ]
-
-
-def warnings_of(status: ClusterStatus) -> list[str]:
-    """Return a line for each risk that does not make the cluster unhealthy."""
-    found = [*_expiring(status, EXPIRY_WARNING_DAYS)]
-    zones = {cell_text(row.get("zone")) for row in status.nodes}
-    if (critical := critical_zones(status)) and not problems_of(status):
-        found.append(
-            f"losing zone {' or '.join(critical)} would cost a quorum; see docs/guides/zones.md"
-        )
-    found += [
-        f"no node is in the leader zone {zone}"
-        for zone in zones_in(cell_text(status.others.get("leader_zones")))
-        if zone not in zones
-    ]
-    return found
-
-
 def _survives(status: ClusterStatus, failure: str) -> bool:
     if not survival_text(status) or critical_nodes(status):
         return False
@@ -144,12 +101,6 @@ def _survives(status: ClusterStatus, failure: str) -> bool:
     return failure == "node" or (
         all(row.get("zone") for row in members) and not critical_zones(status)
     )
-
-
-def _expiring(status: ClusterStatus, days: int) -> Iterator[str]:
-    for row in status.nodes:
-        if expires_within(expiry := number_of(row.get("certificate_expiry")), days):
-            yield f"a certificate of node {cell_text(row.get('id'))} {expiry_text(expiry)}"
 
 
 def record_backup(client: Client, moment_ms: int) -> None:
@@ -160,74 +111,3 @@ def record_backup(client: Client, moment_ms: int) -> None:
         # Clusters before feature level 2 answer ERR.
         if not (isinstance(error, ServerError) and error.code == "ERR"):
             complain(f"Warning: the time of the backup was not recorded: {printable(str(error))}")
-
-
-def _node_problems(status: ClusterStatus) -> Iterator[str]:
-    for row in status.nodes:
-        if cell_text(row.get("state")) != "up":
-            yield f"node {cell_text(row.get('id'))} is down"
-        elif row.get("sick"):
-            yield f"node {cell_text(row.get('id'))} is {cell_text(row.get('sick'))}"
-        elif row.get("replacing"):
-            yield f"node {cell_text(row.get('id'))} is being replaced"
-    for field, text in _ALARMS.items():
-        for node in sorted({number_of(row.get("node")) for row in status.shards if row.get(field)}):
-            yield f"node {node} {text}"
-
-
-def _group_problems(status: ClusterStatus) -> Iterator[str]:
-    wanted = number_of(status.others.get("replication"))
-    lacking = [group for group in status.groups if _complete_replicas(group) < wanted]
-    for groups, what in ((lacking, "replica"), (status.groups_without_leader(), "leader")):
-        if groups:
-            yield f"group {listed([number_of(row.get('group')) for row in groups])} lacks a {what}"
-    for node, behind in unusable_voters(status, "lagging").items():
-        yield f"node {node} is catching up in group {listed(behind)}"
-    for node, groups_cut in unusable_voters(status, "cut_off").items():
-        yield f"node {node} is cut off from another voter of group {listed(groups_cut)}"
-    if lost := groups_without_quorum(status):
-        yield f"group {listed(lost)} has no quorum. {RECOVERY_ADVICE}"
-
-
-def _complete_replicas(group: Record) -> int:
-    """Count the usable replicas. Earlier versions also count one that moves and has no vote yet."""
-    return len(usable_nodes(group)) - bool(group.get("moving") and "usable" not in group)
-
-
-def archives_of(status: ClusterStatus) -> list[Record]:
-    """Return the archives that the cluster knows. There are none below feature level 4."""
-    return records_of(status.others.get("archives", []))
-
-
-def archive_problems(status: ClusterStatus) -> Iterator[str]:
-    """Yield a line for each late archive."""
-    for row in archives_of(status):
-        if row.get("late"):
-            yield f"archive {cell_text(row.get('name'))} is late: {_reach(row)}"
-
-
-def archive_ages(status: ClusterStatus) -> Iterator[str]:
-    """Yield the age of each archive, without what only authenticated users may see."""
-    for row in archives_of(status):
-        yield f"Archive {cell_text(row.get('name'))}: {_reach(row)}"
-
-
-def archive_details(status: ClusterStatus) -> Iterator[str]:
-    """Yield the location, age, archiver and last error of each archive."""
-    for row in archives_of(status):
-        name, location, archiver, error = (
-            cell_text(row.get(field)) for field in ("name", "location", "archiver", "error")
-        )
-        facts = [
-            ("late, " if row.get("late") else "") + _reach(row),
-            f"written by {archiver}" if archiver else "no archiver is active",
-            f"last error: {error}" if error else "",
-        ]
-        yield f"Archive {name} in {location}: {'; '.join(filter(None, facts))}"
-
-
-def _reach(row: Record) -> str:
-    age = number_of(row.get("age_seconds"))
-    if row.get("restorable_ms"):
-        return f"restorable up to {age:,} s ago"
-    return f"no restore point after {age:,} s"

@@ -1,4 +1,4 @@
-"""What `rafter-cli status` shows: nodes, shards and groups, from the reply to RAFTER.STATUS.
+"""What `rafter-cli status` shows: a verdict, the problems, and a summary of RAFTER.STATUS.
 
 A node may run another version. Missing fields leave their cells empty, and unknown fields appear in
 the JSON output.
@@ -6,6 +6,7 @@ the JSON output.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
@@ -17,8 +18,8 @@ from rafter_kv.client.cluster_status import (
 )
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.terminal.output import Output, cell_text, size_text
-from rafter_kv.tools.cli.health import archive_details, warnings_of
-from rafter_kv.tools.cli.quorum import survival_text, unusable_voters
+from rafter_kv.tools.cli.diagnosis import archive_details, diagnose, is_up, lacks_replica
+from rafter_kv.tools.cli.quorum import survival_text, usable_nodes
 
 NODE_COLUMNS: Final = ("id", "state", "address", "client", "version", "shards")
 SHARD_COLUMNS: Final = (
@@ -30,10 +31,22 @@ LOAD_COLUMNS: Final = (
     "group", "slot_count", "data_bytes", "commands_per_second", "writes_per_second",
 )  # fmt: skip
 
+NODE_SUMMARY: Final = ("id", "state", "address", "version", "shards", "replicas", "leads")
+OPTIONAL_NODE_COLUMNS: Final = ("zone",)
+GROUP_SUMMARY: Final = (
+    "group", "slot_count", "members", "usable", "leader", "keys", "data_bytes",
+    "commands_per_second",
+)  # fmt: skip
+ROWS_MAX: Final = 10
+"""The most groups, and the most lines of one kind of activity, in the summary."""
+
 _HEADINGS: Final = {
     "memory_bytes": "memory", "data_bytes": "size", "slot_count": "slots",
     "commands_per_second": "commands/s", "writes_per_second": "writes/s",
 }  # fmt: skip
+
+_Table = tuple[str, tuple[str, ...], list[Record]]
+"""A title, columns and rows."""
 
 NO_LEADER_TEXT: Final = "none"
 
@@ -47,8 +60,8 @@ STYLES: Final = {
 }
 
 
-def write_status(status: ClusterStatus, output: Output) -> None:
-    """Print `status` in the format of `output`."""
+def write_status(status: ClusterStatus, output: Output, *, is_full: bool = False) -> None:
+    """Print `status` in the format of `output`. Tables are a summary, unless `is_full`."""
     if output.format == "json":
         output.json(
             {
@@ -60,7 +73,7 @@ def write_status(status: ClusterStatus, output: Output) -> None:
         )
         return
     if output.format == "table":
-        _write_tables(status, output)
+        _write_report(status, output, is_full)
         return
     nodes = [_cells(node, NODE_COLUMNS) for node in status.nodes]
     shards = [_cells(shard, SHARD_COLUMNS) for shard in status.shards]
@@ -72,35 +85,95 @@ def write_status(status: ClusterStatus, output: Output) -> None:
         output.line(f"cluster\t{cell_text(level)}")
 
 
-def _write_tables(status: ClusterStatus, output: Output) -> None:
-    """Print tables that usually fit into 80 columns, and then sentences."""
-
-    def table(title: str, columns: tuple[str, ...], records: list[Record]) -> None:
+def _write_report(status: ClusterStatus, output: Output, is_full: bool) -> None:
+    """Print the verdict and its reasons, tables that usually fit into 80 columns, and activity."""
+    for text in _verdict(status):
+        output.paragraph(text)
+    for title, columns, records in (_full_tables if is_full else _summary_tables)(status):
         rows = [[_readable(column, each.get(column)) for column in columns] for each in records]
+        output.line("")
         output.table(title, [_HEADINGS.get(column, column) for column in columns], rows, STYLES)
+    output.line("")
+    for section in (_cluster, _sharding, archive_details, _held_keys, _index_builds):
+        lines = [*section(status)]
+        if not is_full and len(lines) > ROWS_MAX:
+            lines[ROWS_MAX:] = [f"And {len(lines) - ROWS_MAX} more; see --all."]
+        for text in lines:
+            output.paragraph(text)
 
-    has_zones = any(node.get("zone") for node in status.nodes)
-    table("Nodes", (*NODE_COLUMNS, "zone") if has_zones else NODE_COLUMNS, status.nodes)
-    table("Shards", SHARD_COLUMNS, status.shards)
-    groups = [each | {"leader": each.get("leader") or NO_LEADER_TEXT} for each in status.groups]
-    table("Groups", GROUP_COLUMNS, groups)
+
+def _verdict(status: ClusterStatus) -> Iterator[str]:
+    found = diagnose(status)
+    led = len(status.groups) - len(status.groups_without_leader())
+    yield (
+        f"{found.verdict}: {sum(map(is_up, status.nodes))} of {len(status.nodes)} nodes up, "
+        f"{led} of {len(status.groups)} groups with a leader."
+    )
+    yield from (f"- {problem}" for problem in found.problems)
+    yield from found.advice
+    if survival := survival_text(status):
+        yield f"The cluster {survival}."
+    yield from (f"Warning: {warning}" for warning in found.warnings)
+    level, older = _next_level(status)
+    if older:
+        yield (
+            f"Commands that need feature level {level} are refused until every node is up and "
+            f"supports that level. Upgrade or start: node {', '.join(older)}."
+        )
+
+
+def _summary_tables(status: ClusterStatus) -> Iterator[_Table]:
+    """Yield all nodes, and the groups that most need attention: the troubled, then the largest."""
+    leads = Counter(number_of(group.get("leader")) for group in status.groups)
+    nodes = [node | {"leads": leads[number_of(node.get("id"))]} for node in status.nodes]
+    yield "Nodes", _node_columns(status, NODE_SUMMARY), nodes
+
+    def rank(group: Record) -> tuple[bool, bool, int]:
+        size = number_of(group.get("data_bytes"))
+        return bool(group.get("leader")), not lacks_replica(status, group), -size
+
+    title, groups = "Groups", status.groups
+    if len(groups) > ROWS_MAX:
+        title = f"Groups: {ROWS_MAX} of {len(groups)}, by trouble and size; see --all"
+        groups = sorted(groups, key=rank)[:ROWS_MAX]
+    rows = [
+        _with_leader(each) | {"keys": _keys(each), "usable": sorted(usable_nodes(each))}
+        for each in groups
+    ]
+    if len(status.groups) > 1:
+        total: Record = {"group": "all", "keys": sum(map(_keys, status.groups))}
+        for column in ("slot_count", "data_bytes", "commands_per_second"):
+            total[column] = sum(number_of(each.get(column)) for each in status.groups)
+        rows.append(total)
+    yield title, GROUP_SUMMARY, rows
+
+
+def _full_tables(status: ClusterStatus) -> Iterator[_Table]:
+    yield "Nodes", _node_columns(status, NODE_COLUMNS), status.nodes
+    yield "Shards", SHARD_COLUMNS, status.shards
+    yield "Groups", GROUP_COLUMNS, [*map(_with_leader, status.groups)]
     replicas = [
         replica | {"group": group.get("group")}
-        for group in groups
+        for group in status.groups
         for replica in records_of(group["replicas"])
     ]
-    table("Replicas", ("group", *REPLICA_COLUMNS), replicas)
-    if loaded := [group for group in groups if group.get("slot_count")]:
-        table("Size and load", LOAD_COLUMNS, loaded)
-    for text in (
-        *_cluster(status),
-        *_sharding(status.others),
-        *archive_details(status),
-        *_held_keys(status),
-        *_index_builds(status),
-        *_troubles(status),
-    ):
-        output.paragraph(text)
+    yield "Replicas", ("group", *REPLICA_COLUMNS), replicas
+    if loaded := [group for group in status.groups if group.get("slot_count")]:
+        yield "Size and load", LOAD_COLUMNS, loaded
+
+
+def _node_columns(status: ClusterStatus, columns: tuple[str, ...]) -> tuple[str, ...]:
+    """Add the optional columns for which some node has a value."""
+    used = [name for name in OPTIONAL_NODE_COLUMNS if any(row.get(name) for row in status.nodes)]
+    return (*columns, *used)
+
+
+def _with_leader(group: Record) -> Record:
+    return group | {"leader": group.get("leader") or NO_LEADER_TEXT}
+
+
+def _keys(group: Record) -> int:
+    return max((number_of(each.get("keys")) for each in records_of(group["replicas"])), default=0)
 
 
 def _readable(column: str, value: object) -> str:
@@ -109,7 +182,7 @@ def _readable(column: str, value: object) -> str:
 
 
 def _cluster(status: ClusterStatus) -> Iterator[str]:
-    """Yield lines on the feature level, the redundancy and the zones."""
+    """Yield lines on the voters of group 0, the leader zones and the feature level."""
     fields = status.others
     if fields.get("feature_level") is not None:
         yield f"Feature level of the cluster: {cell_text(fields['feature_level'])}"
@@ -117,14 +190,11 @@ def _cluster(status: ClusterStatus) -> Iterator[str]:
         yield f"Voters of group 0: {cell_text(fields['system_voters'])}"
     if fields.get("leader_zones"):
         yield f"Leader zones: {cell_text(fields['leader_zones'])}"
-    if survival := survival_text(status):
-        yield f"The cluster {survival}."
-    for warning in warnings_of(status):
-        yield f"Warning: {warning}"
 
 
-def _sharding(fields: Record) -> Iterator[str]:
+def _sharding(status: ClusterStatus) -> Iterator[str]:
     """Yield lines on the sharding mode and the share of cross-group commands."""
+    fields = status.others
     if "sharding" not in fields:
         return
     progress = ", slots are moving" if fields.get("resharding") else ""
@@ -164,43 +234,6 @@ def _index_builds(status: ClusterStatus) -> Iterator[str]:
         yield f"Node {node} is building search indexes in group {listed(groups)}: {percent}%."
 
 
-def _troubles(status: ClusterStatus) -> Iterator[str]:
-    """Yield the problems that need an operator, with advice."""
-    if any(row.get("integrity_alarms") for row in status.shards):
-        yield (
-            "Integrity alarm: replicas differ or are damaged, and have no healthy majority. "
-            "Run `rafter-cli check`, and see docs/guides/integrity.md."
-        )
-    level, older = _next_level(status)
-    if older:
-        yield (
-            f"Commands that need feature level {level} are refused until every node is up and "
-            f"supports that level. Upgrade or start: node {', '.join(older)}."
-        )
-    for node in dict.fromkeys(row.get("node") for row in status.shards if row.get("disk_full")):
-        yield f"Node {cell_text(node)}: its disk is full. It refuses writes until space is freed."
-    for node, sickness in (_cells(row, ("id", "sick")) for row in status.nodes if row.get("sick")):
-        yield f"Node {node} is {sickness}. Check its disk and CPU."
-    for number, behind in unusable_voters(status, "lagging").items():
-        yield f"Node {number} is catching up in group {listed(behind)}. Stop no other node."
-    for number, cut in unusable_voters(status, "cut_off").items():
-        yield f"Node {number} is cut off from a voter of group {listed(cut)}. Check the network."
-    # Group 0 holds the cluster map, not client data.
-    damaged = {cell_text(row.get("node")): ["0"] for row in status.shards if row.get("map_damaged")}
-    for group in status.groups:
-        for replica in records_of(group["replicas"]):
-            if cell_text(replica.get("state")) == "damaged":
-                damaged.setdefault(cell_text(replica.get("node")), []).append(
-                    cell_text(group.get("group"))
-                )
-    for node_text, groups in damaged.items():
-        yield (
-            f"Node {node_text}: its log of group {', '.join(groups)} is damaged. "
-            "It is rebuilt automatically if a majority of the group is healthy. If this lasts, see "
-            "`repair is blocked` in that node's log; without a majority, use `rafterd recover`."
-        )
-
-
 def _next_level(status: ClusterStatus) -> tuple[int, list[str]]:
     """Return the highest feature level of any node, and the nodes that do not support it.
 
@@ -213,13 +246,13 @@ def _next_level(status: ClusterStatus) -> tuple[int, list[str]]:
     return highest, [
         cell_text(node.get("id"))
         for node, level in zip(status.nodes, levels, strict=True)
-        if level < highest or cell_text(node.get("state")) != "up"
+        if level < highest or not is_up(node)
     ]
 
 
 def _group_rows(group: Record) -> list[list[str]]:
     """Return a row per replica, each with the group's fields, so that lines can be searched."""
-    shared = _cells({**group, "leader": group.get("leader") or NO_LEADER_TEXT}, GROUP_COLUMNS)
+    shared = _cells(_with_leader(group), GROUP_COLUMNS)
     replicas = records_of(group["replicas"])
     return [shared + _cells(replica, REPLICA_COLUMNS) for replica in replicas or [{}]]
 

@@ -11,7 +11,7 @@ import pytest
 
 from rafter_kv.client.cluster_status import ClusterStatus, parse_status
 from rafter_kv.results import finish
-from rafter_kv.tools.cli.health import problems_of
+from rafter_kv.tools.cli.diagnosis import problems_of
 from rafter_kv.tools.cli.quorum import groups_that_need, groups_without_quorum, survival_text
 from rafter_transport.registry import Registry
 from rafterd.cluster_map.places import Places

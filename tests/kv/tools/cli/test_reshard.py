@@ -101,6 +101,6 @@ def test_status_shows_size_load_and_the_cross_group_share(server: RespServer) ->
     group = group_row(1, 1, slot_count=9, data_bytes=77, commands_per_second=5, writes_per_second=2)
     rates = {"keyed_per_second": 80, "cross_group_per_second": 20}
     answer_status(server, {"groups": [group], "sharding": "auto", **rates})
-    shown = b" ".join(run(server, "status").stdout.split())
+    shown = b" ".join(run(server, "status", "--all").stdout.split())
     assert b"1 9 77 B 5 2" in shown
     assert b"Sharding: auto Cross-group commands: 25% of 80" in shown

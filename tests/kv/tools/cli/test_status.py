@@ -15,6 +15,7 @@ from rafter_kv.client.connection import ServerError
 from rafter_kv.terminal.output import Output
 from rafter_kv.tools.cli.status import write_status
 from tests.kv.resp_server import encode
+from tests.kv.tools.cli.kit import group_row, node_row
 
 FULL = {
     "nodes": [
@@ -49,10 +50,12 @@ def received(value: object, *, resp3: bool) -> object:
     return reader.gets()
 
 
-def printed(status: ClusterStatus, form: str, monkeypatch: pytest.MonkeyPatch) -> str:
+def printed(
+    status: ClusterStatus, form: str, monkeypatch: pytest.MonkeyPatch, *, is_full: bool = False
+) -> str:
     buffer = io.BytesIO()
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(buffer))
-    write_status(status, Output(form))
+    write_status(status, Output(form), is_full=is_full)
     return buffer.getvalue().decode()
 
 
@@ -83,8 +86,8 @@ def test_plain_has_one_line_for_each_node_shard_and_replica(
 
 
 def test_a_table_aligns_its_columns_under_their_names(monkeypatch: pytest.MonkeyPatch) -> None:
-    lines = printed(parse_status(FULL), "table", monkeypatch).splitlines()
-    assert lines[:4] == [
+    lines = printed(parse_status(FULL), "table", monkeypatch, is_full=True).splitlines()
+    assert lines[lines.index("Nodes") :][:4] == [
         "Nodes",
         "ID  STATE        ADDRESS  CLIENT  VERSION  SHARDS",
         "1   up           a:1      a:2     0.1      2",
@@ -92,7 +95,7 @@ def test_a_table_aligns_its_columns_under_their_names(monkeypatch: pytest.Monkey
     ]
 
 
-def test_a_table_ends_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_table_begins_with_problems_and_advice(monkeypatch: pytest.MonkeyPatch) -> None:
     shards = [
         {"node": node, "shard": 0, "disk_full": node == 2, "map_damaged": node == 4}
         for node in (1, 2, 4)
@@ -100,12 +103,15 @@ def test_a_table_ends_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
     replicas = [{"node": 1, "state": "serving"}, {"node": 3, "state": b"damaged"}]
     groups = [{"group": group, "replicas": replicas} for group in (1, 4)]
     status = parse_status({"shards": shards, "groups": groups})
-    disk, map_log, log = printed(status, "table", monkeypatch).splitlines()[-3:]
-    assert disk == "Node 2: its disk is full. It refuses writes until space is freed."
-    assert map_log.startswith("Node 4: its log of group 0 is damaged. ")
-    assert "rebuilt automatically" in map_log
-    assert log.startswith("Node 3: its log of group 1, 4 is damaged. ")
-    assert "`rafterd recover`" in log
+    head = printed(status, "table", monkeypatch).partition("\n\n")[0].splitlines()
+    assert head[1:4] == [
+        "- node 2 has a full disk",
+        "- node 4 has a damaged replica of group 0",
+        "- node 3 has a damaged replica of group 1, 4",
+    ]
+    assert head[-2].startswith("Free disk space")
+    assert "rebuilt automatically" in head[-1]
+    assert "`rafterd recover`" in head[-1]
     assert "replace" not in printed(status, "plain", monkeypatch)
 
 
@@ -120,15 +126,17 @@ def test_the_feature_level_is_shown_with_the_nodes_that_hold_it_back(
     ]
     status = parse_status({"nodes": nodes, "feature_level": 1})
     assert printed(status, "plain", monkeypatch).splitlines()[-1] == "cluster\t1"
-    level, advice = printed(status, "table", monkeypatch).splitlines()[-2:]
+    lines = printed(status, "table", monkeypatch).splitlines()
+    level, advice = lines[-1], lines[lines.index("") - 1]
     assert level == "Feature level of the cluster: 1"
     assert advice == (
         "Commands that need feature level 2 are refused until every node is up and supports that "
         "level. Upgrade or start: node 2, 3, 4."
     )
     raised = parse_status({"nodes": nodes, "feature_level": 2})
-    last = printed(raised, "table", monkeypatch).splitlines()[-1]
-    assert last == "Feature level of the cluster: 2"
+    text = printed(raised, "table", monkeypatch)
+    assert text.endswith("Feature level of the cluster: 2\n")
+    assert "Upgrade" not in text
 
 
 def test_groups_without_leader_are_found() -> None:
@@ -186,10 +194,52 @@ def test_no_word_or_number_is_cut_on_a_terminal_of_80_columns(
     monkeypatch.setenv("NO_COLOR", "1")
     output = Output("table")
     output._is_terminal = True
-    write_status(parse_status(status), output)
+    write_status(parse_status(status), output, is_full=True)
     text = capsys.readouterr().out
     assert max(map(len, text.splitlines())) <= 80
     words = re.split(r"[\s,]+", text)
     assert {*slots, node["address"], "eu-central-1a", "last_index", "follower"} <= {*words}
     assert words.count("1234567890") == 3
     assert "1.5 GiB" in text
+
+
+def large_cluster(*down: int) -> ClusterStatus:
+    """Return 12 nodes in the zones a, b and c, with 128 groups that grow with their number."""
+    nodes = [
+        node_row(node, zone="cab"[node % 3], state="unreachable" if node in down else "up")
+        for node in range(1, 13)
+    ]
+    groups = []
+    for group in range(1, 129):
+        members = [(group + step) % 12 + 1 for step in range(3)]
+        usable = [node for node in members if node not in down]
+        leader = usable[0] if len(usable) > 1 else 0
+        groups.append(group_row(group, *members, usable=usable, leader=leader, data_bytes=group))
+    return parse_status({"nodes": nodes, "groups": groups, "replication": 3})
+
+
+@pytest.mark.parametrize(
+    ("down", "verdict", "cause", "first_group"),
+    [
+        ((), "Healthy: 12 of 12 nodes up, 128 of 128", "", 128),
+        ((1,), "Degraded: 11 of 12 nodes up, 128 of 128", "- node 1 is down", 120),
+        ((2, 5, 8, 11), "Degraded: 8 of 12 nodes up, 128 of 128", "- zone b is down", 128),
+        ((1, 2), "Unavailable: 10 of 12 nodes up, 108 of 128", "- node 1 is down", 120),
+    ],
+)
+def test_a_large_cluster_fits_a_screen_with_the_verdict_first(
+    down: tuple[int, ...],
+    verdict: str,
+    cause: str,
+    first_group: int,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    lines = printed(large_cluster(*down), "table", monkeypatch).splitlines()
+    assert lines[:2] == [f"{verdict} groups with a leader.", cause]
+    assert len(lines) <= 40
+    title = lines.index("Groups: 10 of 128, by trouble and size; see --all")
+    assert lines[title + 2].startswith(f"{first_group} ")
+    assert {"all", "825600", "8.1"} <= {*lines[title + 12].split()}
+    full = printed(large_cluster(*down), "table", monkeypatch, is_full=True).splitlines()
+    assert full[:2] == lines[:2]
+    assert len(full) > 4 * 128

@@ -1,0 +1,213 @@
+"""Judges the status of a cluster, for `rafter-cli health`, `status` and the status page.
+
+A *problem* makes the cluster unhealthy, and a *warning* does not. The page needs no password, so
+neither may contain keys, paths or the text of errors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from rafter_kv.client.cluster_status import ClusterStatus, Record, number_of, records_of
+from rafter_kv.replica_placement.quorum_risks import listed
+from rafter_kv.replica_placement.zones import zones_in
+from rafter_kv.terminal.output import EXPIRY_WARNING_DAYS, cell_text, expires_within, expiry_text
+from rafter_kv.tools.cli.quorum import (
+    RECOVERY_ADVICE,
+    critical_zones,
+    groups_without_quorum,
+    unusable_voters,
+    usable_nodes,
+)
+
+_WAIT: Final = "Stop no node until all replicas have caught up."
+_REPAIR: Final = (
+    "A damaged replica is rebuilt automatically if a majority of its group is healthy. If this "
+    "lasts, see `repair is blocked` in its node's log; without a majority, use `rafterd recover`."
+)
+_ALARMS: Final = {
+    "disk_full": ("has a full disk", "Free disk space: a full node refuses writes."),
+    "map_damaged": ("has a damaged replica of group 0", _REPAIR),
+    "integrity_alarms": (
+        "has an integrity alarm; see its log",
+        (
+            "Integrity alarm: replicas differ or are damaged, and have no healthy majority. "
+            "Run `rafter-cli check`, and see docs/guides/integrity.md."
+        ),
+    ),
+}
+
+
+class Problem(NamedTuple):
+    """What is wrong, and what helps. A mere consequence of other problems has no advice."""
+
+    text: str
+    advice: str = ""
+
+
+class Diagnosis(NamedTuple):
+    """What an operator needs to read first."""
+
+    verdict: str
+    """Healthy, Degraded or Unavailable."""
+    problems: list[str]
+    advice: list[str]
+    warnings: list[str]
+
+
+def diagnose(status: ClusterStatus) -> Diagnosis:
+    """Return the verdict on a cluster, with its reasons."""
+    problems = [*_problems(status)]
+    advice = [*dict.fromkeys(each.advice for each in problems if each.advice)]
+    if problems and not advice:
+        advice = ["If this persists, read the logs of the nodes."]
+    has_unserved_slots = any(each.get("slot_count", 1) for each in status.groups_without_leader())
+    if has_unserved_slots or not status.groups or groups_without_quorum(status):
+        verdict = "Unavailable"
+    else:
+        verdict = "Degraded" if problems else "Healthy"
+    return Diagnosis(verdict, [each.text for each in problems], advice, warnings_of(status))
+
+
+def problems_of(status: ClusterStatus, certificate_days_min: int | None = None) -> list[str]:
+    """Return a line for each problem of the cluster."""
+    return [
+        *(each.text for each in _problems(status)),
+        *(() if certificate_days_min is None else _expiring(status, certificate_days_min)),
+    ]
+
+
+def warnings_of(status: ClusterStatus) -> list[str]:
+    """Return a line for each risk that does not make the cluster unhealthy."""
+    found = [*_expiring(status, EXPIRY_WARNING_DAYS)]
+    zones = {cell_text(row.get("zone")) for row in status.nodes}
+    if (critical := critical_zones(status)) and not problems_of(status):
+        found.append(
+            f"losing zone {' or '.join(critical)} would cost a quorum; see docs/guides/zones.md"
+        )
+    found += [
+        f"no node is in the leader zone {zone}"
+        for zone in zones_in(cell_text(status.others.get("leader_zones")))
+        if zone not in zones
+    ]
+    return found
+
+
+def is_up(node: Record) -> bool:
+    """Return whether a node has answered."""
+    return cell_text(node.get("state")) == "up"
+
+
+def lacks_replica(status: ClusterStatus, group: Record) -> bool:
+    """Return whether a group has fewer usable replicas than it should."""
+    return _complete_replicas(group) < number_of(status.others.get("replication"))
+
+
+def _problems(status: ClusterStatus) -> Iterator[Problem]:
+    yield from _zone_problems(status)
+    yield from _node_problems(status)
+    yield from _replica_problems(status)
+    yield from _group_problems(status)
+    yield from _backup_problems(status)
+
+
+def _zone_problems(status: ClusterStatus) -> Iterator[Problem]:
+    zones = {cell_text(row.get("zone")) for row in status.nodes}
+    alive = {cell_text(row.get("zone")) for row in status.nodes if is_up(row)}
+    for zone in sorted(zones - alive - {""}):
+        yield Problem(f"zone {zone} is down")
+
+
+def _node_problems(status: ClusterStatus) -> Iterator[Problem]:
+    down = listed([number_of(row.get("id")) for row in status.nodes if not is_up(row)])
+    for row in status.nodes:
+        name = f"node {cell_text(row.get('id'))}"
+        if not is_up(row):
+            yield Problem(f"{name} is down", f"Start node {down}, or check the network.")
+        elif sickness := cell_text(row.get("sick")):
+            yield Problem(f"{name} is {sickness}", f"Check the disk and CPU of {name}.")
+        elif row.get("replacing"):
+            yield Problem(f"{name} is being replaced", _WAIT)
+    for field, (text, advice) in _ALARMS.items():
+        for node in sorted({number_of(row.get("node")) for row in status.shards if row.get(field)}):
+            yield Problem(f"node {node} {text}", advice)
+
+
+def _replica_problems(status: ClusterStatus) -> Iterator[Problem]:
+    damaged: dict[int, list[int]] = {}
+    for group in status.groups:
+        for replica in records_of(group["replicas"]):
+            if cell_text(replica.get("state")) == "damaged":
+                node = number_of(replica.get("node"))
+                damaged.setdefault(node, []).append(number_of(group.get("group")))
+    for node, groups in sorted(damaged.items()):
+        yield Problem(f"node {node} has a damaged replica of group {listed(groups)}", _REPAIR)
+
+
+def _group_problems(status: ClusterStatus) -> Iterator[Problem]:
+    lacking = [group for group in status.groups if lacks_replica(status, group)]
+    for rows, what in ((lacking, "replica"), (status.groups_without_leader(), "leader")):
+        if rows:
+            names = listed([number_of(row.get("group")) for row in rows])
+            is_moving = any(row.get("moving") for row in rows)
+            yield Problem(f"group {names} lacks a {what}", _WAIT if is_moving else "")
+    for node, groups in unusable_voters(status, "lagging").items():
+        yield Problem(f"node {node} is catching up in group {listed(groups)}", _WAIT)
+    for node, groups in unusable_voters(status, "cut_off").items():
+        text = f"node {node} is cut off from another voter of group {listed(groups)}"
+        yield Problem(text, "Check the network.")
+    if lost := groups_without_quorum(status):
+        yield Problem(f"group {listed(lost)} has no quorum. {RECOVERY_ADVICE}")
+
+
+def _backup_problems(status: ClusterStatus) -> Iterator[Problem]:
+    for row in archives_of(status):
+        if row.get("late"):
+            text = f"archive {cell_text(row.get('name'))} is late: {_reach(row)}"
+            yield Problem(text, "Read the archiver's log.")
+    if status.others.get("drill_failed"):
+        yield Problem("the last restore drill failed", "Read the drill's log.")
+
+
+def _expiring(status: ClusterStatus, days: int) -> Iterator[str]:
+    for row in status.nodes:
+        if expires_within(expiry := number_of(row.get("certificate_expiry")), days):
+            yield f"a certificate of node {cell_text(row.get('id'))} {expiry_text(expiry)}"
+
+
+def _complete_replicas(group: Record) -> int:
+    """Count the usable replicas. Earlier versions also count one that moves and has no vote yet."""
+    return len(usable_nodes(group)) - bool(group.get("moving") and "usable" not in group)
+
+
+def archives_of(status: ClusterStatus) -> list[Record]:
+    """Return the archives that the cluster knows. There are none below feature level 4."""
+    return records_of(status.others.get("archives", []))
+
+
+def archive_ages(status: ClusterStatus) -> Iterator[str]:
+    """Yield the age of each archive, without what only authenticated users may see."""
+    for row in archives_of(status):
+        yield f"Archive {cell_text(row.get('name'))}: {_reach(row)}"
+
+
+def archive_details(status: ClusterStatus) -> Iterator[str]:
+    """Yield the location, age, archiver and last error of each archive."""
+    for row in archives_of(status):
+        name, location, archiver, error = (
+            cell_text(row.get(field)) for field in ("name", "location", "archiver", "error")
+        )
+        facts = [
+            ("late, " if row.get("late") else "") + _reach(row),
+            f"written by {archiver}" if archiver else "no archiver is active",
+            f"last error: {error}" if error else "",
+        ]
+        yield f"Archive {name} in {location}: {'; '.join(filter(None, facts))}"
+
+
+def _reach(row: Record) -> str:
+    age = number_of(row.get("age_seconds"))
+    if row.get("restorable_ms"):
+        return f"restorable up to {age:,} s ago"
+    return f"no restore point after {age:,} s"
