@@ -37,12 +37,14 @@ PORTS_PER_NODE = 32
 class Node:
     """One rafterd: its configuration file, and its process while it runs."""
 
-    def __init__(self, node: int, directory: Path, port: int, config: str) -> None:
+    def __init__(
+        self, node: int, directory: Path, port: int, config: str, span: int = PORTS_PER_NODE
+    ) -> None:
         self.node = node
         self.directory = directory
         self.client_port = port
-        self.peer_port = port + PORTS_PER_NODE // 2
-        self.http_port = port + PORTS_PER_NODE - 1
+        self.peer_port = port + span // 2
+        self.http_port = port + span - 1
         self.config_path = directory / f"n{node}.toml"
         self.data_directory = directory / f"n{node}"
         self.log_path = directory / f"n{node}.log"
@@ -55,7 +57,7 @@ class Node:
         """Give it other ports, in its own configuration alone. It must not be running."""
         assert not self.is_running
         text = self.config_path.read_text()
-        shift = free_ports(PORTS_PER_NODE) - self.client_port
+        shift = free_ports(self.http_port + 1 - self.client_port) - self.client_port
         for port in (self.client_port, self.peer_port, self.http_port):
             text = text.replace(f"{HOST}:{port}", f"{HOST}:{port + shift}")
         self.config_path.write_text(text)
@@ -219,11 +221,10 @@ class Cluster:
         one they listen on, something else can stand between them.
         """
         directory.mkdir(parents=True, exist_ok=True)
-        base = free_ports(nodes * PORTS_PER_NODE)
-        ports = {node: base + (node - 1) * PORTS_PER_NODE for node in range(1, nodes + 1)}
-        initial = [
-            f"{node}@{peer_host}:{port + PORTS_PER_NODE // 2}" for node, port in ports.items()
-        ]
+        span = max(PORTS_PER_NODE, 2 * max([shards, *(shards_of_node or {}).values()]) + 2)
+        base = free_ports(nodes * span)
+        ports = {node: base + (node - 1) * span for node in range(1, nodes + 1)}
+        initial = [f"{node}@{peer_host}:{port + span // 2}" for node, port in ports.items()]
         self.groups = groups
         self.nodes: dict[int, Node] = {}
         for node, port in ports.items():
@@ -232,8 +233,9 @@ class Cluster:
                 lines[section] = lines.get(section, "") + "\n" + text
             count = (shards_of_node or {}).get(node, shards)
             replicas = min(nodes, replication)
-            config = _config(directory, node, port, count, groups, replicas, initial, lines)
-            self.nodes[node] = Node(node, directory, port, config)
+            own = range(port, port + span)
+            config = _config(directory, node, own, count, groups, replicas, initial, lines)
+            self.nodes[node] = Node(node, directory, port, config, span)
 
     def __iter__(self) -> Iterator[Node]:
         return iter(self.nodes.values())
@@ -291,7 +293,7 @@ def running_cluster(directory: Path, nodes: int = 3, **options: object) -> Itera
 def _config(
     directory: Path,
     node: int,
-    port: int,
+    ports: range,
     shards: int,
     groups: int,
     replication: int,
@@ -300,9 +302,9 @@ def _config(
 ) -> str:
     sections = {
         "node": f'id = {node}\ndata_dir = "{directory / f"n{node}"}"\nshards = {shards}',
-        "client": f'listen = "{HOST}:{port}"',
-        "peer": f'listen = "{HOST}:{port + PORTS_PER_NODE // 2}"',
-        "http": f'listen = "{HOST}:{port + PORTS_PER_NODE - 1}"',
+        "client": f'listen = "{HOST}:{ports[0]}"',
+        "peer": f'listen = "{HOST}:{ports[len(ports) // 2]}"',
+        "http": f'listen = "{HOST}:{ports[-1]}"',
         "cluster": f"groups = {groups}\nreplication = {replication}\ninitial = {initial}".replace(
             "'", '"'
         ),
