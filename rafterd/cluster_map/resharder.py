@@ -13,6 +13,7 @@ from typing import Final
 
 from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_core.log_event import LogEvent
+from rafter_kv.replica_placement.shards import NewGroups
 from rafter_kv.replica_placement.zones import leading_nodes
 from rafter_kv.slot_table import SlotTable
 from rafterd.cluster_map.layout import PlaceGroup
@@ -33,7 +34,7 @@ from rafterd.cluster_map.sharding import (
     StartMigration,
 )
 from rafterd.cluster_map.sharding_changes import goal_refusal, possible_members, table_of
-from rafterd.multiraft.placement import members_across_zones, node_of
+from rafterd.multiraft.placement import node_of
 from rafterd.split_policy.advisor import Advisor
 from rafterd.split_policy.free_space import NoSpaceError
 from rafterd.split_policy.moves import Move, is_even
@@ -66,6 +67,7 @@ class Resharder:
         self._waiting = ""
         # An automatic move whose target is being prepared, its number, and its deadline.
         self._decision: tuple[Move, int, float] | None = None
+        self._new_groups: tuple[object, NewGroups] | None = None
 
     def take_report(self, report: MigrationProgress) -> None:
         """Remember the progress of a migration, unless a later stage is already known."""
@@ -214,7 +216,14 @@ class Resharder:
         """Return the nodes of a group, or those that it would be created on."""
         if group in state.groups:
             return [*map(node_of, placement_of(state, group).replicas)]
-        return members_across_zones(group, self._zones(state), replication_of(state))
+        zones, leader_zones = self._zones(state), self.leader_zones()
+        basis = state.groups, state.layout, state.nodes, zones, leader_zones
+        if self._new_groups is None or self._new_groups[0] != basis:
+            members = (self._members(state, each) for each in state.groups)
+            shards = {node: record.shards for node, record in state.nodes.items()}
+            new = NewGroups(members, zones, shards, replication_of(state), leader_zones)
+            self._new_groups = basis, new
+        return self._new_groups[1].members(group)
 
     def _zones(self, state: MapState) -> dict[int, str]:
         """Return the nodes for new groups with their zones: connected ones, if there are enough."""

@@ -10,7 +10,7 @@ twice, also if a node gives a group away and gets it again.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 SYSTEM_GROUP = 0
@@ -74,20 +74,6 @@ def group_members(group: int, nodes: Iterable[int], replication: int) -> tuple[i
         raise ValueError(f"replication {replication} is impossible with {len(ring)} nodes")
     first = group % len(ring)
     return tuple(ring[(first + step) % len(ring)] for step in range(replication))
-
-
-def members_across_zones(group: int, zones: Mapping[int, str], replication: int) -> list[int]:
-    """Like `group_members`, but use each zone once before repeating any.
-
-    A node without a zone is a zone of its own. Returns all nodes if there are too few.
-    """
-    ring = group_members(group, zones, len(zones)) if zones else ()
-    used: dict[str | int, int] = {}
-    ranks: dict[int, int] = {}
-    for node in ring:
-        zone = zones[node] or node
-        ranks[node] = used[zone] = used.get(zone, 0) + 1
-    return sorted(ring, key=ranks.__getitem__)[:replication]
 
 
 def pack_nodes(nodes: Sequence[int]) -> tuple[int, int]:

@@ -8,9 +8,9 @@ from collections import Counter
 import pytest
 
 from rafter_kv.replica_placement import all_moves
+from rafter_kv.replica_placement.shards import NewGroups
 from rafter_kv.replica_placement.spread import Load
 from rafter_kv.replica_placement.zones import choose_voters
-from rafterd.multiraft.placement import members_across_zones
 from tests.kv.replica_placement.kit import can_survive, random_zones, survives, zones_of
 from tests.support.scale import scaled
 
@@ -48,7 +48,7 @@ def test_new_groups_survive_the_loss_of_a_zone() -> None:
         draw = random.Random(seed)
         zones = random_zones(draw)
         count = draw.randint(1, len(zones))
-        nodes = members_across_zones(seed, zones, count)
+        nodes = NewGroups([], zones, {}, count).members(1 + seed % 20)
         assert survives(nodes, zones) == can_survive(count, zones), seed
 
 
