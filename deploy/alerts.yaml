@@ -18,6 +18,14 @@ groups:
         annotations:
           summary: A node is stalled or much slower than its peers
           runbook: docs/guides/monitoring.md#rafternodesick
+      - alert: RafterPeerPortClosed
+        expr: rafter_peer_ports_closed > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: A peer port of a running node cannot be reached
+          runbook: docs/guides/monitoring.md#rafterpeerportclosed
       - alert: RafterNoLeader
         expr: rafter_raft_has_leader == 0
         for: 1m

@@ -69,3 +69,5 @@ SETTINGS_PATCH_LEVEL: Final = 5  # group 0 logs only the changed end of the sett
 UNKNOWN_ARCHIVES_LEVEL: Final = 5  # a recovered cluster disowns even archives that it does not know
 JSON_LEVEL: Final = 5
 SEARCH_LEVEL: Final = 5
+
+STATUS_RELAY_LEVEL: Final = 6  # shard 0 passes status reports on to the shard that has asked

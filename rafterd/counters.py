@@ -233,6 +233,11 @@ class Counter(engine.Counter):
         " survive it.",
         join=_first,
     )
+    PEER_PORTS_CLOSED = counter(
+        "Peer ports that cannot be reached although their node runs.", join=sum
+    )
+    CLOSED_PORT = counter()
+    """The first of them, as a packed `ClosedPort`."""
     FORMER_PEER = counter()
     """Shard 0: a node that has called as a member, although this cluster has never grown."""
     HAS_JOINED = counter()

@@ -2,7 +2,8 @@
 
 The client's shard asks shard 0 of every other node for its report, and merges all reports. The
 command must work while nodes are down, so a node that does not answer in time is listed as
-unreachable.
+unreachable. Reports return through shard 0, so they need no link to the client's shard, whose peer
+port may be closed.
 """
 
 import time
@@ -13,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from rafter_core.features import STATUS_RELAY_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
 from rafter_kv.replica_placement.quorum_risks import Redundancy
@@ -44,6 +46,14 @@ class StatusRequest(AdminMessage, tag="status"):
     number: int
 
 
+class RelayedReport(AdminMessage, tag="status-via"):
+    """The `StatusReport` of `node`, as an item, on its way through shard 0 to `shard`."""
+
+    node: int
+    shard: int
+    report: list[Any]
+
+
 @dataclass(eq=False, repr=False)
 class StatusGatherer:
     """Handles the status requests of clients and of other nodes. Runs on the shard's event loop."""
@@ -58,6 +68,7 @@ class StatusGatherer:
     places: Places
     slices: Slices
     settings: Callable[[], Mapping[str, str]] = dict
+    shard: int = 0
 
     def __post_init__(self) -> None:
         self.sharding_decisions: Callable[[], list[str]] = list
@@ -69,6 +80,7 @@ class StatusGatherer:
         self.handlers: Handlers = {
             StatusRequest: lambda node, shard, request: self._answer(node, shard, request.number),
             StatusReport: self._on_report,
+            RelayedReport: self._on_relayed,
         }
 
     def request(self, slot: ReplySlot, position: int) -> None:
@@ -140,6 +152,14 @@ class StatusGatherer:
     def _on_report(self, node: int, _shard: int, report: StatusReport) -> None:
         self._requests.answer(report.number, node, report.item()[2:])
 
+    def _on_relayed(self, node: int, shard: int, relayed: RelayedReport) -> None:
+        own, report = self.config.node.id, StatusReport.parse(relayed.report)
+        if node == own:
+            self._on_report(relayed.node, shard, report)
+        elif relayed.node == node and relayed.shard != self.shard:
+            relayed.post(self.links, own, relayed.shard)
+            self.schedule()
+
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Answer the requests that waited for a link; drop them if the link is lost."""
         for number in sorted(self._unanswered.pop((node, shard), ())):
@@ -147,7 +167,12 @@ class StatusGatherer:
                 self._answer(node, shard, number)
 
     def _answer(self, node: int, shard: int, number: int) -> None:
-        if StatusReport(number, *local_report(self.shared)).post(self.links, node, shard):
+        report = StatusReport(number, *local_report(self.shared))
+        relayed = RelayedReport(self.config.node.id, shard, report.item())
+        can_relay = shard and self.shared.feature_level >= STATUS_RELAY_LEVEL
+        if (can_relay and relayed.post(self.links, node, 0)) or report.post(
+            self.links, node, shard
+        ):
             self.schedule()
             return
         unanswered = self._unanswered.setdefault((node, shard), set())

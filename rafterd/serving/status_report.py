@@ -28,6 +28,7 @@ from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import Condition, GroupState
 from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
 from rafterd.multiraft.shared import TERM_BITS, TERM_MASK, SharedState
+from rafterd.serving.port_watch import ClosedPort
 from rafterd.serving.usable_replicas import Verdict, judge_group
 
 _Rows = dict[int, dict[str, int]]
@@ -41,6 +42,7 @@ _NEWER_SHARD_FIELDS = (
     "waiting_for_keys",
     *_RATE_FIELDS,
     "integrity_alarms",
+    "closed_port",
 )
 """Fields that nodes of earlier versions do not report.
 
@@ -114,6 +116,7 @@ def local_report(shared: SharedState) -> list[Any]:
             shared.get(shard, Counter.KEYED_PER_SECOND),
             shared.get(shard, Counter.CROSS_GROUP_PER_SECOND),
             shared.get(shard, Counter.INTEGRITY_ALARMS),
+            shared.get(shard, Counter.CLOSED_PORT),
         ]
         for shard in range(shared.shards)
     ]
@@ -187,7 +190,7 @@ def status_reply(
     table = sharding.slot_table(config.cluster.groups)
     places_of_groups = yield from _count_replicas(places)
     replacing = {item.node: item for item in cluster_map.replacements()}
-    nodes, shards = [], []
+    nodes, shards, closed = [], [], set()
     for node in registry.nodes():
         report, plan = reports.get(node), layout.plan(node)
         is_removed = shared.is_removed and node == config.node.id
@@ -202,6 +205,7 @@ def status_reply(
         )
         for row in report[1] if report is not None else ():
             fields = dict(zip(_SHARD_FIELDS + _NEWER_SHARD_FIELDS, row, strict=False))
+            closed.add(fields.pop("closed_port", 0))
             shards.append(_shard_row(node, fields))
     voters = shared.system_voters
     redundancy = yield from redundancy_of(registry, cluster_map, places, reports, voters)
@@ -216,6 +220,7 @@ def status_reply(
         b"replication": layout.replication or config.cluster.replication,
         b"system_voters": voters,
         b"system_usable": sorted(verdicts[0].usable.healthy),
+        b"closed_ports": _port_rows(registry, closed),
         b"critical_nodes": fatal_nodes,
         b"critical_zones": [*map(str.encode, fatal_zones)],
         b"leader_zones": ",".join(places.leader_zones).encode(),
@@ -332,6 +337,15 @@ def _node_row(info: NodeInfo, report: list[Any] | None) -> dict[bytes, Any]:
         b"sick": b"" if report is None else _sickness(report),
         b"certificate_expiry": 0 if report is None else _number_at(report, 5),
     }
+
+
+def _port_rows(registry: Registry, words: set[int]) -> list[dict[bytes, int]]:
+    known = registry.nodes()
+    return [
+        {b"node": node, b"port": registry.node_info(node).base_port + shard, b"source": source}
+        for source, node, shard in map(ClosedPort.unpack, sorted(words))
+        if node in known
+    ]
 
 
 def _group_rows(

@@ -40,6 +40,7 @@ from rafterd.serving.front import ClientFront
 from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.listeners import ClientListeners
 from rafterd.serving.node_status import StatusGatherer
+from rafterd.serving.port_watch import PortWatch
 from rafterd.serving.replica_watch import ReplicaWatch
 from rafterd.shard.address_space import AddressSpace
 from rafterd.shard.backups import ShardBackups
@@ -120,6 +121,7 @@ class ShardServices:
         slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
         self._status = self._make_status(slices)
         self._replica_watch = self._make_replica_watch()
+        self._port_watch = PortWatch(boot.shard, shared, self.host.registry, self.exchanger)
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
         self._evictor = self._make_evictor()
         self._address_space = self._make_address_space()
@@ -270,6 +272,7 @@ class ShardServices:
             self.places,
             slices,
             lambda: self._settings.overrides,
+            self._boot.shard,
         )
 
     def _make_messages(self, slices: Slices) -> MessageExchange:
@@ -595,6 +598,7 @@ class ShardServices:
         publish_peers(self._shared, self._boot.shard, self.exchanger)
         self._map.housekeep()
         self._replica_watch.housekeep()
+        self._port_watch.housekeep()
         if self._boot.shard == 0:
             self._status.publish_if_requested()
             present = self.exchanger.present_hellos()

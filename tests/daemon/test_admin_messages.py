@@ -21,7 +21,7 @@ from rafterd.multiraft.leaders.progress_watch import DelayReport
 from rafterd.multiraft.routing.time_exchange import Time
 from rafterd.sentinel.service import PackedReport, PackedView
 from rafterd.serving.node_redirects import Invalidate, TargetGone
-from rafterd.serving.node_status import StatusRequest
+from rafterd.serving.node_status import RelayedReport, StatusRequest
 from rafterd.serving.node_watch import Monitored
 from rafterd.serving.part_requests import PartAnswer, PartQuery
 from rafterd.serving.shard_queries import ShardAnswer, ShardQuery
@@ -47,6 +47,10 @@ SAMPLES: list[tuple[AdminMessage, str]] = [
     (Loads(is_request=0, numbers=[7, 64, 10, 500]), "93a56c6f616473009407400acd01f4"),
     (CatalogNews(packed=b"news"), "92a7636174616c6f67c4046e657773"),
     (StatusRequest(number=5), "92a673746174757305"),
+    (
+        RelayedReport(node=2, shard=1, report=["status-of", 5, "", [], []]),
+        "94aa7374617475732d766961020195a97374617475732d6f6605a09090",
+    ),
     (
         StatusReport(
             number=5,

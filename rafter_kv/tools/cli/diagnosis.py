@@ -105,11 +105,26 @@ def lacks_replica(status: ClusterStatus, group: Record) -> bool:
 
 
 def _problems(status: ClusterStatus) -> Iterator[Problem]:
+    yield from _port_problems(status)
     yield from _zone_problems(status)
     yield from _node_problems(status)
     yield from _replica_problems(status)
     yield from _group_problems(status)
     yield from _backup_problems(status)
+
+
+def _port_problems(status: ClusterStatus) -> Iterator[Problem]:
+    closed = records_of(status.others.get("closed_ports", []))
+    for node in sorted({number_of(row.get("node")) for row in closed}):
+        ports, sources = (
+            listed({number_of(row.get(field)) for row in closed if row.get("node") == node})
+            for field in ("port", "source")
+        )
+        yield Problem(
+            f"peer port {ports} of node {node} cannot be reached from node {sources}",
+            "Open one peer port per shard between all nodes, counting up from that of peer.listen. "
+            "If they are open, see `cannot connect` in the logs.",
+        )
 
 
 def _zone_problems(status: ClusterStatus) -> Iterator[Problem]:
