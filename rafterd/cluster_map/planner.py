@@ -228,7 +228,8 @@ class Presence:
     def awaits_zone(self, state: MapState) -> bool:
         """Return whether a node may be about to announce its zone, as others have.
 
-        Until then it would count as a zone of its own, and attract the replicas of another.
+        Until then it would count as a zone of its own, and attract the replicas of another. An
+        initial member that is late would lose its replicas, so it is awaited until it is lost.
         """
         now_seconds, joined = self._now_seconds(), self._joined_seconds
         new = [
@@ -237,5 +238,14 @@ class Presence:
             if record.incarnation
             and now_seconds < joined.setdefault(node, now_seconds) + ZONE_SECONDS
         ]
-        is_missing = any(not state.layout.plan(node).zone for node in new)
+        is_missing = any(not state.layout.plan(node).zone for node in new) or any(
+            self._is_late(state, node) for node in serving_nodes(state)
+        )
         return is_missing and any(plan.zone for plan in state.layout.plans.values())
+
+    def _is_late(self, state: MapState, node: int) -> bool:
+        if state.nodes[node].incarnation or node in state.replacements:
+            return False
+        now_seconds = self._now_seconds()
+        is_lost = 0 < self._away_seconds < now_seconds - self._seen_seconds.get(node, now_seconds)
+        return not is_lost and any(node in group.members for group in state.groups.values())

@@ -233,10 +233,16 @@ def _common_level(state: MapState, hellos: Mapping[int, Hello]) -> int:
     """Return the highest feature level that every node of the map knows.
 
     A node that is not connected, or whose incarnation is not the one of the map, counts as a node
-    of the oldest version: its data directory may be opened by any.
+    of the oldest version: its data directory may be opened by any. But a new cluster does not wait
+    for a minority that it has never seen. Such a node is refused later if it is older.
     """
+    counted = state.nodes
+    if not state.feature_level and not state.replacements:
+        founders = {node: record for node, record in state.nodes.items() if record.incarnation}
+        if 2 * len(founders) > len(state.nodes):
+            counted = founders
     levels = [FEATURE_LEVEL]
-    for node, record in state.nodes.items():
+    for node, record in counted.items():
         hello = hellos.get(node)
         if hello is None or hello.incarnation != record.incarnation:
             return 0

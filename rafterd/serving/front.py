@@ -251,13 +251,16 @@ class ClientFront:
         """Return the nodes that are down, or do not support a feature level.
 
         A node that has not connected yet is not among them in the first seconds after the start.
+        Nor is a minority that a new cluster has never seen, since the level rises without it.
         """
         registry, may_connect = self._registry, self._now_seconds() < self._connected_by_seconds
+        late = [node for node in registry.nodes() if not registry.node_info(node).incarnation]
+        is_founding = not self.feature_level and 2 * len(late) < len(registry.nodes())
         below = []
         for node in registry.nodes():
             known = registry.feature_level_of(node)
             if known is None:
-                is_below = not may_connect
+                is_below = not (may_connect or (is_founding and node in late))
             else:
                 is_below = known < level or not self._is_connected(node)
             if is_below:

@@ -15,6 +15,7 @@ from rafter_transport import Hello, NodeInfo
 from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.layout import LabelNode
 from rafterd.cluster_map.machine import ClusterMapMachine
+from rafterd.cluster_map.planner import Planner
 from rafterd.cluster_map.records import (
     Command,
     MapState,
@@ -30,7 +31,7 @@ from rafterd.cluster_map.sharding import CreateGroups, Mode, SetAutomatic
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.shared import SharedState
-from tests.daemon.cluster_map.kit import make_config
+from tests.daemon.cluster_map.kit import after, founded, make_config
 from tests.transport.support import make_hello
 
 CONFIG = make_config()
@@ -336,3 +337,36 @@ def test_committed_sharding_is_published_although_a_later_entry_never_commits() 
     bench.system.tick()
     publication = bench.distribution.publication
     assert (publication.version, publication.sharding.mode) == (5, Mode.AUTO)
+
+
+@pytest.mark.parametrize(
+    ("history", "levels", "expected"),
+    [
+        ([], [FEATURE_LEVEL], 0),
+        ([], [FEATURE_LEVEL, FEATURE_LEVEL], FEATURE_LEVEL),
+        ([], [FEATURE_LEVEL, 4], 4),
+        ([], [FEATURE_LEVEL, FEATURE_LEVEL, 4], 4),
+        ([UpdateNode(record_of_node(3))], [FEATURE_LEVEL, FEATURE_LEVEL], 0),
+        ([RaiseLevel(4)], [FEATURE_LEVEL, FEATURE_LEVEL], 4),
+    ],
+)
+def test_only_a_new_cluster_takes_its_level_from_a_majority(
+    history: list[Command], levels: list[int], expected: int
+) -> None:
+    bench = Bench([*map(pack_command, (create_map_command(make_config(3)), *history))])
+    bench.world.hellos = {
+        node: hello_of(node, feature_level=level) for node, level in enumerate(levels, 1)
+    }
+    bench.lead()
+    bench.settle()
+    assert bench.machine.state.feature_level == expected
+
+
+def test_a_late_initial_member_keeps_its_replicas_until_it_counts_as_lost() -> None:
+    state = after(founded(4), LabelNode(1, "a"), LabelNode(2, "b"), LabelNode(4, "a"))
+    state = state._replace(nodes={**state.nodes, 3: NodeRecord(3, 0, "host", 3)})
+    clock = [0.0]
+    planner = Planner(600, lambda: clock[-1])
+    for seconds in (0, 599, 601):
+        clock.append(seconds)
+        assert (planner.next_change(state, [1, 2, 4]) is not None) == (seconds > 600)

@@ -1,0 +1,62 @@
+"""A new cluster whose third node has not started yet."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import redis
+
+from tests.cluster.backups import cli
+from tests.cluster.kit import HOST, Cluster
+from tests.cluster.releases import RELEASES, packages_of
+from tests.cluster.resharding import cli_json
+from tests.support.waiting import wait_for
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """Yield a cluster that has served a transaction as soon as two nodes were ready."""
+    cluster = Cluster(tmp_path, groups=1)
+    try:
+        cluster[1].start()
+        cluster[2].start()
+        cluster[1].wait_ready()
+        with redis.Redis(HOST, cluster[1].client_port) as client:
+            assert client.pipeline().hset("a", "field", "value").execute() == [1]
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+def test_a_node_that_never_came_can_be_removed(cluster: Cluster) -> None:
+    assert b"Upgrade" not in cli(cluster, "status").stdout
+    cli_json(cluster, "replicas", "2", "--force")
+    cli_json(cluster, "node", "remove", "3")
+    wait_for(lambda: cli(cluster, "health").returncode == 0, "two nodes are healthy")
+
+
+@pytest.mark.long
+def test_a_latecomer_joins_a_cluster_that_has_changed_meanwhile(
+    cluster: Cluster,
+) -> None:
+    cli_json(cluster, "replicas", "2", "--force")
+    cli_json(cluster, "reshard", "2")
+    cluster[3].start()
+    cli_json(cluster, "replicas", "3")
+    wait_for(lambda: cli(cluster, "health").returncode == 0, "all groups are complete", 60)
+    assert [each["members"] for each in cli_json(cluster, "status")["groups"]] == [[1, 2, 3]] * 2
+
+
+@pytest.mark.long
+def test_an_older_latecomer_is_refused_until_it_is_upgraded(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    late = cluster[3]
+    late.start(packages=packages_of(RELEASES[5], tmp_path / "old"))
+    wait_for(lambda: "a version of rafter that is too old" in late.log(), "it is told why", 90)
+    assert not late.is_ready()
+    assert late.terminate() == 0
+    late.start()
+    late.wait_ready()
+    with redis.Redis(HOST, late.client_port) as client:
+        assert client.hget("a", "field") == b"value"
