@@ -71,3 +71,4 @@ JSON_LEVEL: Final = 5
 SEARCH_LEVEL: Final = 5
 
 STATUS_RELAY_LEVEL: Final = 6  # shard 0 passes status reports on to the shard that has asked
+SEARCH_RULES_LEVEL: Final = 6  # revised queries and scores; wide schemas; JSON.GET FORMAT

@@ -45,7 +45,7 @@ def _on_own(view: OverlayView, arguments: Arguments) -> Result:
     """Execute a write in an overlay, which has a copy of the definitions."""
     below = view.below()
     if deletes_documents(arguments) and below is not None:
-        schema = schema_of(catalog.resolve(view.own(), arguments[1])[1])
+        schema = schema_of(catalog.definition_to_drop(view.own(), arguments[1]))
         for number in range(BUCKET_COUNT):
             for key in view.finish(_documents_in(below, number, schema)):
                 view.shadow(key)
@@ -101,7 +101,7 @@ def drop_index(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Increm
     is_deleting = deletes_documents(arguments)
     if len(arguments) > 2 and not is_deleting:
         raise error(f"Unknown argument `{shown(arguments[-1])}`")
-    schema = schema_of(catalog.resolve(keyspace, arguments[1])[1])
+    schema = schema_of(catalog.definition_to_drop(keyspace, arguments[1]))
     catalog.drop(keyspace, arguments[1])
     for number in range(BUCKET_COUNT if is_deleting and keyspace.key_count else 0):
         for key in (yield from _documents_in(keyspace, number, schema)):

@@ -23,7 +23,7 @@ _TYPE_NAMES: Final = ("hash", "ReJSON-RL")
 Content: TypeAlias = dict[bytes, bytes] | HashValue | Document
 """A dict is a copy of a small hash without deadlines of fields."""
 Loaded: TypeAlias = dict[bytes, bytes | float]
-"""Values by name. Only the NUMERIC fields and the distances of an aggregation are floats."""
+"""Values by name. Only an aggregation has floats: numbers, distances and booleans."""
 
 
 def is_document(keyspace: KeySpace, key: bytes, schema: Schema) -> bool:
@@ -72,11 +72,17 @@ def loading_all(content: Content, now_ms: int) -> Incremental[Loaded]:
 
 
 def loading(
-    content: Content, schema: Schema, source: bytes, now_ms: int, is_typed: bool = False
+    content: Content,
+    schema: Schema,
+    source: bytes,
+    now_ms: int,
+    is_typed: bool = False,
+    is_revised: bool = True,
 ) -> Incremental[bytes | float | None]:
     """Return a field of the schema or of a hash, or the first match of a path.
 
-    With `is_typed`, a number is a float. Raises CommandError for an invalid path.
+    With `is_typed`, a number is a float, and so is a boolean if the request `is_revised`.
+    Raises CommandError for an invalid path.
     """
     field = schema.fields.get(source)
     if not isinstance(content, Document):
@@ -88,6 +94,8 @@ def loading(
         return None
     path = parse_path(source if field is None else field.source)
     nodes = yield from select(path, (yield from content.text()))
+    if nodes and is_typed and is_revised and nodes[0].kind == BOOLEAN:
+        return float(nodes[0].text() == b"true")
     return (yield from _value_of(nodes[0], is_typed)) if nodes else None
 
 

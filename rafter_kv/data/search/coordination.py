@@ -6,13 +6,23 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Any, Final
 
+from rafter_core.features import FEATURE_LEVEL, SEARCH_RULES_LEVEL
 from rafter_kv.costs import Incremental
-from rafter_kv.data.search.language.request import Request
-from rafter_kv.data.search.parts import Summary, decode, encode, summed, unpack_parts
+from rafter_kv.data.search.catalog import NO_SUCH_INDEX, UNKNOWN_TO_DROP, UNKNOWN_TO_INFO
+from rafter_kv.data.search.language.request import REVISED, Request
+from rafter_kv.data.search.parts import (
+    Summary,
+    decode,
+    decode_details,
+    encode,
+    summed,
+    unpack_parts,
+)
 from rafter_kv.data.search.protocol import (
     ALONE,
     ANSWER,
     CHECK,
+    DROPINDEX,
     INFO,
     LIST,
     MEASURE,
@@ -29,6 +39,7 @@ _DIFFERENT: Final = (
     "-ERR the groups have different definitions of the index, as after a recovery from quorum "
     "loss; drop it and create it again"
 )
+_UNKNOWN: Final = {INFO: UNKNOWN_TO_INFO, DROPINDEX: UNKNOWN_TO_DROP}
 
 
 class Isolation(Enum):
@@ -42,7 +53,8 @@ class Isolation(Enum):
 class Groups:
     """The groups that a search asks. Each context of a search implements it."""
 
-    def __init__(self, count: int, has_locks: bool) -> None:
+    def __init__(self, count: int, has_locks: bool, level: int = FEATURE_LEVEL) -> None:
+        self.level = level
         self.count = count
         many = Isolation.LOCKS if has_locks else Isolation.TICKETS
         self.isolation = Isolation.ONE_GROUP if count == 1 else many
@@ -61,6 +73,8 @@ def searching(
     """
     name = command[0]
     request = None if name in (INFO, LIST, TAGVALS) else Request(command)
+    if request is not None and groups.level >= SEARCH_RULES_LEVEL:
+        command = [*command[:3], REVISED, *command[3:]]
     step, contexts = ALONE, [b""] * groups.count
     if groups.isolation is not Isolation.ONE_GROUP and name not in (INFO, LIST):
         step = ANSWER
@@ -77,7 +91,8 @@ def searching(
         parts = [part for words in answers for part in unpack_parts(words)]
         return (yield from replying(request, parts, protocol))
     if name == INFO:
-        return information([Summary(*decode(words[0])) for words in answers])
+        details = [decode_details(words[1]) for words in answers if len(words) > 1]
+        return information([Summary(*decode(words[0])) for words in answers], details)
     if name == LIST:
         return [SET, *sorted({each for words in answers for each in decode(words[0])})]
     tags = yield from tag_values([page for words in answers for page in words])
@@ -96,7 +111,8 @@ def _asking(
     results = yield from groups.asking([[REQUEST, step, grants, c, *command] for c in contexts])
     errors = [result for result in results if isinstance(result, str)]
     if errors:
-        raise CommandError(next((line for line in errors if line != OUTDATED), OUTDATED))
+        line = next((each for each in errors if each != OUTDATED), OUTDATED)
+        raise CommandError(_UNKNOWN.get(command[0], line) if line.endswith(NO_SUCH_INDEX) else line)
     answers: list[Any] = []
     for result in results:
         answers.append((yield from whole(result)))  # noqa: PERF401 - it yields

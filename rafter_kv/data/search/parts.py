@@ -54,6 +54,36 @@ class Summary(NamedTuple):
     is_building: bool = False
 
 
+class Failure(NamedTuple):
+    """Why a key was not indexed: the field at `position` has an unsuitable value."""
+
+    unix_time: float
+    position: int
+    key: bytes
+    reason: str
+
+
+class Details(msgspec.Struct):
+    """More of FT.INFO, in a string after the `Summary`. Release 0.5 neither sends nor reads it."""
+
+    failures: dict[int, int] = {}
+    """By the position of a field, the documents that it keeps out of the index."""
+    last_failures: list[Failure] = []
+    searches: dict[int, int] = {}
+    """By dialect, those that this replica has answered."""
+    indexing_seconds: float = 0.0
+    tags: int = 0
+    positions: int = 0
+    """The words of all documents, with repetitions."""
+    key_bytes: int = 0
+    tag_bytes: int = 0
+    text_bytes: int = 0
+    sorted_bytes: int = 0
+
+
+decode_details: Final = msgspec.msgpack.Decoder(Details).decode
+
+
 class Ticket(NamedTuple):
     """A position in the history of one replica's index, and the time of the first round."""
 

@@ -51,7 +51,7 @@ def serving(
         LIBRARIES.start()
         return LOADING
     yield from LIBRARIES.loading()
-    from rafter_kv.data.search.evaluation import steps
+    from rafter_kv.data.search.evaluation import details, steps
 
     sources = [source for source in sources if source.keyspace.key_count] or sources[:1]
     followers = [_follower(source.keyspace, definition) for source in sources]
@@ -60,7 +60,9 @@ def serving(
     if any(each.unscanned(keyspace) > SCANNED_INLINE_MAX for each, keyspace in applied):
         if command[0] != INFO:
             return BUILDING
-        return [_digest(definition), encode(steps.summary_so_far(name, definition, pairs))]
+        summary = steps.summary_so_far(name, definition, pairs)
+        more = details.details_of([follower.index for follower in followers])
+        return [_digest(definition), encode(summary), encode(more)]
     pinned: list[Follower] = []
     try:
         for follower, source in pairs:

@@ -47,7 +47,7 @@ class _Round(Groups):
     def __init__(self, connection: ClientConnection, fiber: Fiber) -> None:
         self._connection, self._fiber = connection, fiber
         self._table = connection.groups.table
-        super().__init__(len(self._table.groups), False)
+        super().__init__(len(self._table.groups), False, connection.front_end.feature_level)
 
     def asking(self, requests: list[list[bytes]]) -> Incremental[list[Result]]:
         yield len(requests)

@@ -347,8 +347,8 @@ class Evaluator(ScriptData):
         return result if spec.combine is None else combined(spec, command, [result])
 
     def locked_groups(self, database: int) -> LockedGroups:
-        spec = DATA_COMMANDS[REQUEST]
-        return LockedGroups(1, lambda requests: [self.call(database, spec, requests[0])])
+        spec, level = DATA_COMMANDS[REQUEST], self._environment.front_end.feature_level
+        return LockedGroups(1, level, lambda requests: [self.call(database, spec, requests[0])])
 
     def _scan(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         """Scan the only group, with cursors that stay valid when slots move."""

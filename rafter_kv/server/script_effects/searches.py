@@ -39,8 +39,10 @@ def grants_of(user: User | None, command: Arguments) -> bytes:
 class LockedGroups(Groups):
     """The groups of a transaction. `ask` runs a request in each, and may suspend the fiber."""
 
-    def __init__(self, count: int, ask: Callable[[list[list[bytes]]], list[Result]]) -> None:
-        super().__init__(count, True)
+    def __init__(
+        self, count: int, level: int, ask: Callable[[list[list[bytes]]], list[Result]]
+    ) -> None:
+        super().__init__(count, True, level)
         self._ask = ask
 
     def asking(self, requests: list[list[bytes]]) -> Incremental[list[Result]]:

@@ -120,7 +120,7 @@ class ClusterData(ScriptData):
         def ask(requests: list[list[bytes]]) -> list[Result]:
             return self.dispatcher.ask(database, [(groups[at], r) for at, r in enumerate(requests)])
 
-        return LockedGroups(len(groups), ask)
+        return LockedGroups(len(groups), self.participants.front_end.feature_level, ask)
 
     def publish(self, command: list[bytes]) -> None:
         if self.messages is None:

@@ -10,6 +10,7 @@ from rafter_kv.data.search.language.query import Query
 from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.schema import Schema
 from rafter_kv.data.search.language.steps import KEY, SCORE
+from rafter_kv.data.search.language.tokens import folded
 from rafter_kv.data.search.parts import check_size
 from rafter_kv.data.state.keyspace import KeySpace
 
@@ -20,6 +21,8 @@ class Loader:
     def __init__(self, request: Request, query: Query, schema: Schema) -> None:
         self._schema = schema
         self._is_typed = request.pipeline is not None
+        self._is_revised = request.is_revised
+        self._folded: set[bytes] = set()
         targets = {target.name for target in query.targets}
         wanted: dict[bytes, bytes] = {}
         if request.pipeline is not None:
@@ -29,6 +32,9 @@ class Loader:
                 if name not in schema.fields and name not in known and not pipeline.loads_all:
                     raise error(f"Property `{shown(name)}` not loaded nor in schema")
             self._is_whole = pipeline.loads_all
+            if request.is_revised and not (schema.is_json or pipeline.loads_all):
+                fields = filter(None, map(schema.fields.get, pipeline.implied))
+                self._folded = {field.name for field in fields if field.is_normalized}
             names = [*[target.name for target in query.targets], *pipeline.implied]
             wanted = {name: name for name in names if name != SCORE} | pipeline.loaded
         else:
@@ -63,7 +69,11 @@ class Loader:
             elif source == KEY:
                 value = key
             elif content is not None:
-                value = yield from loading(content, schema, source, now_ms, self._is_typed)
+                value = yield from loading(
+                    content, schema, source, now_ms, self._is_typed, self._is_revised
+                )
+                if name in self._folded and isinstance(value, bytes):
+                    value = folded(value)
                 if schema.is_json and isinstance(value, bytes):  # each is a copy
                     size_bytes += len(value)
                     check_size(size_bytes=size_bytes)

@@ -7,6 +7,7 @@ from typing import TypeAlias
 
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.search.evaluation.answers import Search
+from rafter_kv.data.search.evaluation.details import details_of
 from rafter_kv.data.search.evaluation.views import View, views_of
 from rafter_kv.data.search.indexing.follower import Follower
 from rafter_kv.data.search.indexing.history import Change
@@ -57,7 +58,9 @@ class Steps:
             summary = summary_so_far(self._name, self._definition, self._followed)
             documents = sum([len(view.visible) for view in views])
             failures = sum([len(view.failed) for view in views])
-            return [encode(summary._replace(documents=documents, failures=failures))]
+            summary = summary._replace(documents=documents, failures=failures)
+            details = details_of([follower.index for follower, _ in self._followed], views)
+            return [encode(summary), encode(details)]
         if step in (MEASURE, OPEN):
             return [encode((yield from self._opening(step == OPEN)))]
         ticket, statistics = decode(context) if step == ANSWER else (None, None)
@@ -68,12 +71,14 @@ class Steps:
             raise CommandError(OUTDATED)
         if name == TAGVALS:
             return (yield from self._listing_tags(changes))
-        search = yield from self._search(Request(self._command))
+        request = Request(self._command)
+        search = yield from self._search(request)
         if changes and (yield from search.is_affected_by(changes, is_answered=False)):
             raise CommandError(OUTDATED)
         parts = yield from search.answering(statistics)
         if changes and (yield from search.is_affected_by(changes, is_answered=True)):
             raise CommandError(OUTDATED)
+        self._followed[-1][0].index.searches[request.dialect] += 1
         return pack_parts(parts)
 
     def _views(self) -> Incremental[list[View]]:

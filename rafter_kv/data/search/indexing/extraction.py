@@ -23,7 +23,7 @@ from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.json.paths import select
 from rafter_kv.data.search.contents import content_at
 from rafter_kv.data.search.indexing.vectors import vector_of_blob, vector_of_numbers
-from rafter_kv.data.search.language.arguments import number_of
+from rafter_kv.data.search.language.arguments import number_of, shown
 from rafter_kv.data.search.language.points import point_of
 from rafter_kv.data.search.language.schema import Field, Kind, Schema, VectorFormat
 from rafter_kv.data.search.language.tokens import folded, splitting, words_of
@@ -65,10 +65,12 @@ class Extract:
     deadline_ms: int = 0
     """When the key or one of its fields expires; 0 for never."""
     has_field_deadline: bool = False
+    fault: tuple[int, str] = (0, "")
+    """Without `entries`: the position of the field, and what is wrong with its value."""
 
 
 class _Unsuitable(Exception):
-    """A value does not suit its field."""
+    """A value does not suit its field. The argument is the reason, for FT.INFO."""
 
 
 def sort_text(field: Field, text: bytes) -> bytes:
@@ -93,16 +95,16 @@ class Extractor:
             return None
         key_ms = keyspace.table.found_ms
         field_ms = 0 if isinstance(content, dict) else content.first_deadline_ms()
-        entries: list[Any] | None
+        entries: list[Any] = []
+        extract = Extract(entries, min(key_ms or field_ms, field_ms or key_ms), field_ms > 0)
         try:
             if isinstance(content, Document):
-                entries = yield from self._of_json((yield from content.text()))
+                yield from self._of_json((yield from content.text()), entries)
             else:
                 if isinstance(content, dict):
                     values = [*map(content.get, self._sources)]
                 else:
                     values = [content.get_at(source, now_ms) for source in self._sources]
-                entries = []
                 for field, convert, value in zip(
                     self._fields, self._converters, values, strict=True
                 ):
@@ -112,27 +114,26 @@ class Extractor:
                         entries.append(convert(value))
                     else:
                         entries.append((yield from _entry(field, [value], self._schema)))
-        except (_Unsuitable, CommandError):
-            entries = None
-        return Extract(entries, min(key_ms or field_ms, field_ms or key_ms), field_ms > 0)
+        except (_Unsuitable, CommandError) as fault:
+            reason = fault.line if isinstance(fault, CommandError) else str(fault)
+            extract.entries, extract.fault = None, (len(entries), reason.removeprefix("-ERR "))
+        return extract
 
-    def _of_json(self, text: bytes) -> Incremental[list[Any]]:
-        entries: list[Any] = []
+    def _of_json(self, text: bytes, entries: list[Any]) -> Incremental[None]:
         for field in self._fields:
             values = yield from _json_values(text, field)
             entries.append((yield from _entry(field, values, self._schema)) if values else None)
-        return entries
 
 
 def _converter(field: Field, schema: Schema) -> Callable[[bytes], object]:
     """Return the function that makes the entry of one short value."""
     vector, stop_words = field.vector, schema.stop_words
     if vector is not None:
-        return lambda value: [_suitable(vector_of_blob(value, vector))]
+        return lambda value: [_vector(vector_of_blob(value, vector), vector)]
     if field.kind is Kind.NUMERIC:
-        return lambda value: [_suitable(number_of(value.strip()))]
+        return lambda value: [_suitable(number_of(value.strip()), "numeric", value)]
     if field.kind is Kind.GEO:
-        return lambda value: [_suitable(point_of(value))]
+        return lambda value: [_suitable(point_of(value), "geo", value)]
     if field.kind is Kind.TAG:
         return lambda value: _tags_of(field, value)
     if field.flags & {b"NOINDEX", b"INDEXEMPTY", b"SORTABLE"}:
@@ -140,10 +141,21 @@ def _converter(field: Field, schema: Schema) -> Callable[[bytes], object]:
     return lambda value: Text([words_of(value, stop_words)], b"")
 
 
-def _suitable(value: object) -> object:
+def _suitable(value: object, kind: str, text: bytes) -> object:
     if value is None:
-        raise _Unsuitable
+        raise _Unsuitable(f"Invalid {kind} value: '{shown(text)}'")
     return value
+
+
+def _vector(vector: object, form: VectorFormat) -> object:
+    if vector is None:
+        raise _no_vector(form)
+    return vector
+
+
+def _no_vector(form: VectorFormat) -> _Unsuitable:
+    element = form.element.decode()
+    return _Unsuitable(f"Invalid vector: expected {form.dimensions} finite {element} elements")
 
 
 def _entry(field: Field, values: list[Any], schema: Schema) -> Incremental[object]:
@@ -155,7 +167,7 @@ def _entry(field: Field, values: list[Any], schema: Schema) -> Incremental[objec
         return values
     points: list[object] = []
     for value in values:
-        points.append(_suitable(point_of(value)))
+        points.append(_suitable(point_of(value), "geo", value))
         yield _VALUE_COST
     return points
 
@@ -177,7 +189,7 @@ def _tags(field: Field, values: list[bytes]) -> Incremental[list[bytes]]:
     for value in values:
         tags.update(dict.fromkeys(_tags_of(field, value)))
         if len(tags) > VALUES_MAX:
-            raise _Unsuitable
+            raise _Unsuitable(f"More than {VALUES_MAX} tags")
         yield _VALUE_COST + len(value) // COMPARED_PER_STEP
     return [*tags]
 
@@ -187,7 +199,7 @@ def _tags_of(field: Field, value: bytes) -> list[bytes]:
     separator, flags = field.separator, field.flags
     tags = value.split(separator, VALUES_MAX) if separator else [value]
     if len(tags) > VALUES_MAX or len(value) > TAGS_BYTES_MAX:
-        raise _Unsuitable
+        raise _Unsuitable(f"More than {VALUES_MAX} tags, or {TAGS_BYTES_MAX} bytes of them")
     stripped = map(bytes.strip, tags) if separator else tags
     distinct = dict.fromkeys(stripped if b"CASESENSITIVE" in flags else map(folded, stripped))
     if b"" in distinct and b"INDEXEMPTY" not in flags:
@@ -202,14 +214,14 @@ def _json_values(text: bytes, field: Field) -> Incremental[list[Any]]:
         if field.vector is not None:
             values += yield from _json_vectors(node, field.vector)
             if len(values) * field.vector.dimensions > VECTOR_ELEMENTS_MAX:
-                raise _Unsuitable
+                raise _Unsuitable(f"More than {VECTOR_ELEMENTS_MAX} elements of vectors")
             continue
         for page in child_pages(node) if node.is_array else [[node]]:
             for item in page:
                 if item.kind != NULL:
                     values.append((yield from _json_scalar(item, field.kind)))
             if len(values) > VALUES_MAX:
-                raise _Unsuitable
+                raise _Unsuitable(f"More than {VALUES_MAX} values")
             yield page_cost(page)
     return values
 
@@ -222,17 +234,17 @@ def _json_scalar(node: Node, kind: Kind) -> Incremental[bytes | float]:
         return (yield from content_of(node))
     elif node.kind == BOOLEAN and kind is Kind.TAG:
         return node.text()
-    raise _Unsuitable
+    raise _Unsuitable(f"Invalid JSON type for a {kind.name} field")
 
 
 def _json_vectors(node: Node, form: VectorFormat) -> Incremental[list[object]]:
     if node.kind == NULL:
         return []
     if node.size > 2 + _NUMBER_BYTES_MAX * form.dimensions:
-        raise _Unsuitable
+        raise _no_vector(form)
     try:
         numbers = np.array(_decode_numbers(node.text()))
     except msgspec.DecodeError:
-        raise _Unsuitable from None
+        raise _no_vector(form) from None
     yield _VALUE_COST + form.dimensions // 8
-    return [_suitable(vector_of_numbers(numbers, form))]
+    return [_vector(vector_of_numbers(numbers, form), form)]

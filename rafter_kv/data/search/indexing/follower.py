@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from time import perf_counter
 from typing import Any
 
 from rafter_kv.costs import Incremental, pages_of
@@ -80,7 +81,9 @@ class Follower:
         while not (self.readers or self.is_released):
             work = self._work
             if work is not None:
+                began = perf_counter()
                 cost = next(work, None)
+                self.index.indexing_seconds += perf_counter() - began
                 if cost is None:
                     self._work = None
                 else:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+from collections import Counter, defaultdict
 from typing import Final, TypeAlias
 
 import numpy as np
@@ -15,6 +17,7 @@ from rafter_kv.data.search.indexing.row_columns import GeoColumn, NumericColumn,
 from rafter_kv.data.search.indexing.vectors import VectorColumn
 from rafter_kv.data.search.indexing.word_columns import TagColumn, TextColumn
 from rafter_kv.data.search.language.schema import Field, Kind, Schema
+from rafter_kv.data.search.parts import Failure
 from rafter_kv.slots import slot_of
 
 Column: TypeAlias = TagColumn | TextColumn | RowColumn
@@ -47,6 +50,12 @@ class Index:
         """The documents that can be found."""
         self.failed = BitMap()
         """Those with a value that does not suit its field."""
+        self.failed_by_field: defaultdict[int, BitMap] = defaultdict(BitMap)
+        self.last_failures: dict[int, Failure] = {}
+        """By the position of the field. As in Redis, one stays after its key is corrected."""
+        self.searches: Counter[int] = Counter()
+        """By dialect. This and `indexing_seconds` are counted by the callers, for FT.INFO."""
+        self.indexing_seconds = 0.0
         self.with_field_deadline = BitMap()
         self.lengths = np.zeros(0, np.int64)
         """The words in all TEXT fields of each document."""
@@ -55,7 +64,7 @@ class Index:
         self._slots = np.zeros(0, np.uint16)
         self._numbers: list[dict[bytes, int]] = [{} for _ in range(_TABLES)]
         self._free: list[int] = []
-        self._key_bytes = 0
+        self.key_bytes = 0
         self._mask = b""
         self._masked = BitMap()
 
@@ -63,7 +72,7 @@ class Index:
     def used_bytes(self) -> int:
         """An estimate of its memory."""
         columns = sum([column.used_bytes for column in self.columns])
-        return columns + self._key_bytes + _DOCUMENT_BYTES * len(self.keys)
+        return columns + self.key_bytes + _DOCUMENT_BYTES * len(self.keys)
 
     def allocations(self) -> list[object]:
         """Return the parts to free one by one."""
@@ -90,6 +99,9 @@ class Index:
             self.with_field_deadline.add(number)
         if extract.entries is None:
             self.failed.add(number)
+            position, reason = extract.fault
+            self.failed_by_field[position].add(number)
+            self.last_failures[position] = Failure(time.time(), position, key, reason)
             yield _DOCUMENT_COST
             return
         length = values = 0
@@ -131,12 +143,14 @@ class Index:
             self.lengths = grown(self.lengths, 2 * number + 8)
             self.deadlines = grown(self.deadlines, 2 * number + 8)
         self._slots[number] = slot
-        self._key_bytes += len(key)
+        self.key_bytes += len(key)
         if self._mask and self._mask[slot]:
             self._masked.add(number)
         return number
 
     def _removing(self, number: int) -> Incremental[None]:
+        for documents in self.failed_by_field.values() if number in self.failed else ():
+            documents.discard(number)
         for documents in (self.live, self.failed, self.with_field_deadline, self._masked):
             documents.discard(number)
         for column in self.columns:
@@ -146,7 +160,7 @@ class Index:
                 yield from column.removing(number)
         self.total_length -= int(self.lengths[number])
         self.lengths[number] = self.deadlines[number] = 0
-        self._key_bytes -= len(self.keys[number])
+        self.key_bytes -= len(self.keys[number])
         self.keys[number] = b""
         self._free.append(number)
         yield _DOCUMENT_COST + len(self.columns)

@@ -116,6 +116,7 @@ class TextColumn(WordColumn):
         self._repeats: dict[int, list[BitMap]] = {}
         """By word, the documents for each binary digit of its count less one."""
         self._sort_values: list[bytes] = []
+        self.sorted_bytes = 0
         self._unposted: dict[int, None] = {}
         self._unposted_ids = 0
         self._unused: set[int] = set()
@@ -144,6 +145,7 @@ class TextColumn(WordColumn):
             self._sort_values += [b""] * (number + 1 - len(self._sort_values))
             self._sort_values[number] = text.sort_value
             self._bytes += _DOCUMENT_BYTES + len(text.sort_value)
+            self.sorted_bytes += len(text.sort_value)
         return len(ids) - gaps
 
     @property
@@ -201,6 +203,7 @@ class TextColumn(WordColumn):
         if value := self.sort_value(number):
             self._sort_values[number] = b""
             self._bytes -= _DOCUMENT_BYTES + len(value)
+            self.sorted_bytes -= len(value)
         ids = self._take(number)
         if number in self._unposted:
             del self._unposted[number]

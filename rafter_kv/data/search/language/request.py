@@ -11,6 +11,11 @@ from rafter_kv.results import Arguments
 
 SEARCH: Final = b"FT.SEARCH"
 AGGREGATE: Final = b"FT.AGGREGATE"
+REVISED: Final = b"RAFTER.REVISED"
+"""From SEARCH_RULES_LEVEL on, the client's shard puts this word after the query.
+
+Without it a group parses, scores and loads as release 0.5 does, since other groups may run that.
+"""
 
 _SCORERS: Final = (
     b"BM25STD", b"BM25", b"BM25STD.NORM", b"BM25STD.TANH", b"TFIDF", b"TFIDF.DOCNORM", b"DISMAX",
@@ -45,7 +50,8 @@ class Request:
         self.returned: list[tuple[bytes, bytes]] | None = None
         """The source and the name of each value to return; None for whole documents."""
 
-        reader = Reader(command, 3)
+        self.is_revised = REVISED in command[3:4]
+        reader = Reader(command[self.is_revised :], 3)
         while reader:
             option = reader.keyword("an option")
             if self._take_common(option, reader):

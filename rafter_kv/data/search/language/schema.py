@@ -20,7 +20,7 @@ Definition: TypeAlias = tuple[bytes, ...]
 DEFINITION_BYTES_MAX: Final = 64 << 10
 FIELDS_MAX: Final = 1024
 TEXT_FIELDS_MAX: Final = 32
-"""Without MAXTEXTFIELDS, as in Redis."""
+"""As in Redis, FT.ALTER takes an index past this number only if it has MAXTEXTFIELDS."""
 DIMENSIONS_MAX: Final = 32768
 ELEMENT_BYTES: Final = {b"FLOAT16": 2, b"BFLOAT16": 2, b"FLOAT32": 4, b"FLOAT64": 8}
 LANGUAGES: Final = frozenset((
@@ -97,6 +97,12 @@ class Field:
     separator: bytes
     vector: VectorFormat | None
 
+    @property
+    def is_normalized(self) -> bool:
+        """Whether aggregations see this field of a hash in lower case, unless they LOAD it."""
+        is_sortable = self.kind in (Kind.TAG, Kind.TEXT) and b"SORTABLE" in self.flags
+        return is_sortable and self.flags.isdisjoint((b"UNF", b"CASESENSITIVE"))
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Schema:
@@ -152,7 +158,7 @@ def schema_of(definition: Definition) -> Schema:
             raise error(f"Unknown argument `{shown(option)}`")
     if not 0 <= score <= 1:
         raise error("Bad arguments for SCORE: it must be between 0 and 1")
-    fields = _fields(reader, is_json, b"MAXTEXTFIELDS" in flags)
+    fields = _fields(reader, is_json)
     return Schema(is_json, prefixes or (b"",), language, score, stop_words, tuple(flags), fields)
 
 
@@ -163,7 +169,7 @@ def _choice(word: bytes, what: str, choices: tuple[bytes, ...]) -> bytes:
     return word
 
 
-def _fields(reader: Reader, is_json: bool, has_many_texts: bool) -> dict[bytes, Field]:
+def _fields(reader: Reader, is_json: bool) -> dict[bytes, Field]:
     fields: dict[bytes, Field] = {}
     while reader:
         field = _field(reader, len(fields), is_json)
@@ -173,9 +179,6 @@ def _fields(reader: Reader, is_json: bool, has_many_texts: bool) -> dict[bytes, 
             raise error(f"Schema is limited to {FIELDS_MAX} fields")
     if not fields:
         raise error("Fields arguments are missing")
-    texts = sum(field.kind is Kind.TEXT for field in fields.values())
-    if texts > TEXT_FIELDS_MAX and not has_many_texts:
-        raise error(f"Schema is limited to {TEXT_FIELDS_MAX} TEXT fields without MAXTEXTFIELDS")
     return fields
 
 

@@ -39,10 +39,9 @@ class Filter:
 
 @dataclass(frozen=True, slots=True)
 class Sort:
-    """Sorts rows, and keeps the first `count` unless that is 0."""
+    """Sorts rows."""
 
     order: Order
-    count: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,18 +103,10 @@ class Pipeline:
         self.names: dict[bytes, None] = {}
         """The properties that rows have after the last step, in the order of the reply."""
         self.is_grouped = False
+        self.depends_on_order = True
+        """Whether the order of the documents may change the result. All versions must agree."""
+        self._has_limit = False
         self._count = self._expression_bytes = 0
-
-    @property
-    def depends_on_order(self) -> bool:
-        """Whether the order of the documents may change the result."""
-        for step in self.steps:
-            if isinstance(step, Limit):
-                break
-            if isinstance(step, Group):
-                ordered = (b"FIRST_VALUE", b"TOLIST", b"RANDOM_SAMPLE")
-                return any(each.function in ordered for each in step.reducers)
-        return True
 
     def take(self, option: bytes, reader: Reader) -> bool:
         """Parse the step that an option begins; return False if it begins none."""
@@ -129,9 +120,10 @@ class Pipeline:
         elif option == b"FILTER":
             self._add(Filter(self._expression(reader.word("FILTER"))))
         elif option == b"SORTBY":
-            order = self._order(Reader(reader.counted("SORTBY")))
-            self._add(Sort(order, reader.count("MAX") if reader.accept(b"MAX") else 0))
+            self._sort(reader)
         elif option == b"LIMIT":
+            self._has_limit = True
+            self._take_limit()
             self._add(Limit(reader.count("LIMIT"), reader.count("LIMIT")))
         elif option == b"GROUPBY":
             self._group(reader)
@@ -146,6 +138,24 @@ class Pipeline:
         self._count += 1 + (len(step.reducers) if isinstance(step, Group) else 0)
         if self._count > STEPS_MAX:
             raise error(f"an aggregation has at most {STEPS_MAX} steps and reducers")
+
+    def _take_limit(self) -> Limit | None:
+        """Remove and return the last step if it is a limit."""
+        last = self.steps[-1] if self.steps else None
+        if not isinstance(last, Limit):
+            return None
+        self.steps.pop()
+        return last
+
+    def _sort(self, reader: Reader) -> None:
+        """Add a SORTBY. A LIMIT just before it applies afterwards, unless it ends another sort."""
+        is_sorted = len(self.steps) > 1 and isinstance(self.steps[-2], Sort)
+        limit = None if is_sorted else self._take_limit()
+        self._add(Sort(self._order(Reader(reader.counted("SORTBY")))))
+        if reader.accept(b"MAX") and (count := reader.count("MAX")):
+            limit = Limit(0 if limit is None else limit.offset, count)
+        if limit is not None:
+            self.steps.append(limit)
 
     def _use(self, names: Iterable[bytes]) -> None:
         for name in names:
@@ -188,6 +198,9 @@ class Pipeline:
             reducers.append(self._reducer(reader))
         self._add(Group(names, tuple(reducers)))
         self.names = dict.fromkeys([*names, *[each.name for each in reducers]])
+        if not (self.is_grouped or self._has_limit):
+            ordered = (b"FIRST_VALUE", b"TOLIST", b"RANDOM_SAMPLE")
+            self.depends_on_order = any(each.function in ordered for each in reducers)
         self.is_grouped = True
 
     def _reducer(self, reader: Reader) -> Reducer:

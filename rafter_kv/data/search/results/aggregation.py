@@ -32,6 +32,11 @@ class _Stage:
 
     def __init__(self) -> None:
         self.rows: list[Row] = []
+        self.omitted = 0
+        """The rows that limits have left out since the last GROUPBY."""
+
+    def omit(self, count: int) -> None:
+        self.omitted += count
 
     def adding(self, rows: list[Row]) -> Incremental[None]:
         self.rows += rows
@@ -45,6 +50,9 @@ class _Stage:
 class _Passing(_Stage):
     def __init__(self, following: _Stage) -> None:
         self._following = following
+
+    def omit(self, count: int) -> None:
+        self._following.omit(count)
 
     def ending(self) -> Incremental[None]:
         return self._following.ending()
@@ -86,6 +94,7 @@ class _Limiting(_Passing):
     def adding(self, rows: list[Row]) -> Incremental[None]:
         kept = rows[self._begin : self._end]
         self._begin, self._end = max(0, self._begin - len(rows)), max(0, self._end - len(rows))
+        self.omit(len(rows) - len(kept))
         return self._following.adding(kept)
 
 
@@ -104,6 +113,7 @@ class _Sorting(_Passing):
         yield len(rows) * (2 + len(order))
 
     def ending(self) -> Incremental[None]:
+        self.omit(max(0, self._seen - self._count))
         pages = yield from self._selection.ordered()
         rows = (item[-1] for page in draining(pages) for item in page)
         yield from self._passing_all(row for row, _ in zip(rows, range(self._count), strict=False))
@@ -116,6 +126,9 @@ class _Grouping(_Passing):
         self._groups: dict[tuple[Value, ...], list[Accumulator]] = {}
         self._kept_bytes = 0
         """Values count in each group that has them, since each may be printed."""
+
+    def omit(self, count: int) -> None:
+        """Ignore the rows, since the total now counts groups."""
 
     def adding(self, rows: list[Row]) -> Incremental[None]:
         names, reducers = self._step.names, self._step.reducers
@@ -168,7 +181,7 @@ def _stages(steps: Sequence[Step], last: _Stage) -> _Stage:
     wanted = 1 << 62
     for step in reversed(steps):
         if isinstance(step, Sort):
-            stage = _Sorting(step, min(wanted, step.count or wanted), stage)
+            stage = _Sorting(step, wanted, stage)
         elif isinstance(step, Limit):
             stage = _Limiting(step, stage)
         elif isinstance(step, Group):
@@ -179,8 +192,8 @@ def _stages(steps: Sequence[Step], last: _Stage) -> _Stage:
     return stage
 
 
-def aggregating(request: Request, parts: Sequence[Part]) -> Incremental[list[Row]]:
-    """Return the rows of the reply. Raises CommandError."""
+def aggregating(request: Request, parts: Sequence[Part]) -> Incremental[tuple[int, list[Row]]]:
+    """Return the number of rows before any limit, and those of the reply. Raises CommandError."""
     assert request.pipeline is not None
     check_size(rows=total_of(parts))
     last = _Stage()
@@ -190,4 +203,4 @@ def aggregating(request: Request, parts: Sequence[Part]) -> Incremental[list[Row
         yield from first.adding(cast("list[Row]", rows))
         yield HIT_COST * len(hits)
     yield from first.ending()
-    return last.rows
+    return len(last.rows) + last.omitted, last.rows

@@ -25,8 +25,7 @@ def replying(request: Request, parts: Sequence[Part], protocol: int) -> Incremen
         total = total_of(parts)
         items = yield from page_of(request, parts)
     else:
-        items = yield from aggregating(request, parts)
-        total = len(items)
+        total, items = yield from aggregating(request, parts)
     if protocol != BOTH:
         return (yield from _shaping(request, total, draining(items), protocol))
     old = yield from _shaping(request, total, items, 2)

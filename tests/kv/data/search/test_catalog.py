@@ -1,5 +1,6 @@
 import pytest
 
+from rafter_core.features import SEARCH_LEVEL, SEARCH_RULES_LEVEL
 from tests.kv.data.search.kit import Store, indexed
 
 
@@ -40,3 +41,37 @@ def test_a_refused_definition_changes_nothing() -> None:
     assert store.write("FT.CREATE i SCHEMA t TAG u").startswith("-ERR")
     assert store.write("FT.DROPINDEX i") == "-ERR i: no such index"
     assert store.ask("FT._LIST") == []
+
+
+def at_level(level: int) -> Store:
+    store = Store()
+    store.groups[0].trailer = [0, [], level]
+    return store
+
+
+def texts(count: int) -> str:
+    return " ".join(f"f{number} TEXT" for number in range(count))
+
+
+def test_each_command_names_a_missing_index_as_redis_does() -> None:
+    store = at_level(SEARCH_RULES_LEVEL)
+    assert store.write("FT.DROPINDEX i") == "-Unknown Index name"
+    assert store.write("FT.DROPINDEX i DD") == "-Unknown Index name"
+    assert store.ask("FT.INFO i") == "-Unknown index name"
+    assert store.ask("FT.AGGREGATE i *") == store.keys("*") == "-ERR i: no such index"
+
+
+def test_only_alter_needs_an_option_to_pass_32_text_fields() -> None:
+    store = at_level(SEARCH_RULES_LEVEL)
+    store.write(f"FT.CREATE i SCHEMA {texts(33)}", "FT.ALTER i SCHEMA ADD more TEXT")
+    store.write("HSET a f32 red more fox", f"FT.CREATE j SCHEMA {texts(32)}")
+    assert store.keys("red fox") == ["a"]
+    assert "MAXTEXTFIELDS" in store.write("FT.ALTER j SCHEMA ADD more TEXT")
+
+
+def test_entries_of_level_5_keep_their_results() -> None:
+    store = at_level(SEARCH_LEVEL)
+    assert store.write(f"FT.CREATE i SCHEMA {texts(33)}") == (
+        "-ERR Schema is limited to 32 TEXT fields without MAXTEXTFIELDS"
+    )
+    assert store.write("FT.DROPINDEX i") == "-ERR i: no such index"

@@ -70,7 +70,7 @@ def text_of(value: object) -> str:
             "[a 3 b 2]",
         ),
         ("GROUPBY 0 REDUCE TOLIST 1 @kind AS a", "[a [fruit seed]]"),
-        ("GROUPBY 0 REDUCE FIRST_VALUE 4 @name BY @cost DESC AS a", "[a Cherry]"),
+        ("GROUPBY 0 REDUCE FIRST_VALUE 4 @name BY @cost DESC AS a", "[a cherry]"),
         ("APPLY 'split(\"x,y\")' AS s GROUPBY 1 @s REDUCE COUNT 0 AS n", "[s x n 4] [s y n 4]"),
         (
             "GROUPBY 1 @kind REDUCE COUNT 0 AS n GROUPBY 1 @n REDUCE COUNT 0 AS m",
@@ -94,7 +94,7 @@ def test_a_cursor_has_all_rows_at_once(hashes: Store) -> None:
         ("FT.AGGREGATE i * APPLY @note AS x", "Property `note` not loaded nor in schema"),
         ("FT.AGGREGATE i * GROUPBY 1 @kind SORTBY 1 @cost", "`cost` not loaded nor in pipeline"),
         ("FT.AGGREGATE i * GROUPBY 0 REDUCE HLL 1 @cost", "REDUCE HLL is not supported"),
-        ("FT.AGGREGATE i * APPLY @name+1 AS x", "Could not convert `Apple`"),
+        ("FT.AGGREGATE i * APPLY @name+1 AS x", "Could not convert `apple`"),
         ("FT.TAGVALS i name", "Not a tag field"),
     ],
 )
