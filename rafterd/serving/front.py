@@ -46,6 +46,7 @@ from rafterd.kv_service.rerouter import Rerouter
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.client_budget import ClientBudget
+from rafterd.serving.client_ids import ClientIds
 from rafterd.serving.counts import ClientCounts
 from rafterd.serving.information import node_information
 from rafterd.serving.leader_moves import LeaderMoves
@@ -166,7 +167,7 @@ class ClientFront:
         """The settings in force, by their names in CONFIG GET. Replaced when one changes."""
         self._budget = self._make_budget(router)
         self.watch = self._make_watch(links, call_later)
-        self.client_number, self._places = 0, places
+        self.client_ids, self._places = ClientIds(config.node.id, shard, shared.shards), places
 
     def use_table(self, table: SlotTable) -> None:
         """Route commands by the new table of the rerouter."""
@@ -317,9 +318,8 @@ class ClientFront:
         self._log.report(host, reason, event)
 
     def next_client_id(self) -> int:
-        """Return a client id that is unique on this node: the ids of its shards interleave."""
-        self.client_number += 1
-        return self.client_number * self._shared.shards + self._shard
+        """Return a client ID that is unique in the cluster."""
+        return self.client_ids.take(self.clients.connections)
 
     def cluster_view(self) -> ClusterView:
         """Return the nodes and groups that this shard knows now."""

@@ -67,9 +67,9 @@ class ClientListeners:
         """
         boot, front = self._boot, self._front
         client, mailboxes = boot.config.client, boot.mailboxes
+        highest_id = 0 if mailboxes is None else mailboxes.highest_id[boot.shard]
+        front.client_ids.start(self._environment.wall_seconds(), highest_id)
         if mailboxes is not None and boot.shared.shards > 1:
-            # Clients from before a restart of this shard may live on at another.
-            front.client_number = mailboxes.highest_id[boot.shard] // boot.shared.shards
             self._mover = ConnectionMover(
                 config=boot.config,
                 shard=boot.shard,
