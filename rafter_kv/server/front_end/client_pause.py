@@ -22,12 +22,17 @@ class ClientPause:
     With `holds_all` every command has to wait, otherwise those that write.
     """
 
-    __slots__ = ("_connections", "_held", "_timer", "_until_seconds", "holds_all")
+    __slots__ = (
+        "_connections", "_held", "_is_scheduled", "_released", "_timer", "_until_seconds",
+        "holds_all",
+    )  # fmt: skip
 
     def __init__(self, connections: Mapping[int, CommandSource]) -> None:
         """Start unpaused. `connections` are the shard's connections, by ID."""
         self._connections = connections
         self._held: deque[Callable[[], None]] = deque()
+        self._released: deque[Callable[[], None]] = deque()
+        self._is_scheduled = False
         self._until_seconds = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self.holds_all = False
@@ -55,17 +60,27 @@ class ClientPause:
         self._held.append(go_on)
 
     def end(self) -> None:
-        """Resume all connections, incrementally."""
+        """Resume all connections in later iterations of the event loop.
+
+        No command runs within this call, since its caller may be a command too.
+        """
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        self._release()
+        self._released += self._held
+        self._held.clear()
+        self._schedule_release()
+
+    def _schedule_release(self) -> None:
+        if self._released and not self._is_scheduled:
+            self._is_scheduled = True
+            _loop().call_soon(self._release)
 
     def _release(self) -> None:
-        for _ in range(min(len(self._held), _RELEASED_AT_ONCE)):
-            self._held.popleft()()
-        if self._held and not self.is_on:
-            _loop().call_soon(self._release)
+        for _ in range(min(len(self._released), _RELEASED_AT_ONCE)):
+            self._released.popleft()()
+        self._is_scheduled = False
+        self._schedule_release()
 
 
 def _loop() -> asyncio.AbstractEventLoop:
