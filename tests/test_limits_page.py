@@ -89,7 +89,7 @@ SOURCE: dict[str, list[float]] = {
     "Connections per shard": [CLIENT.connections_max],
     "Time for a command": [CLIENT.request_timeout_seconds],
     "Unanswered commands": [CLIENT.pipeline_commands_max],
-    "Commands that return data": [reply_queue.WINDOW_COMMANDS_MAX],
+    "Commands that return data": [reply_queue.WINDOW_COMMANDS_MAX, reply_queue.WINDOW_SCALE_MAX],
     "Unread replies": [CLIENT.output_buffer_bytes_max],
     "Name of a client": [connection_commands._NAME_BYTES_MAX],
     "Estimated growth": [growth.GROWTH_BYTES_MAX],

@@ -26,14 +26,19 @@ COMMAND_BYTES: Final = 256
 WINDOW_COMMANDS_FIRST: Final = 32
 WINDOW_COMMANDS_MAX: Final = 256
 """A window lets this many commands with replies of unknown size be executed at a time."""
+WINDOW_SCALE_MAX: Final = 64
+"""While memory is free, the window of a long pipeline grows by up to this factor."""
+_BYTES_SCALE_MAX: Final = 8
+_FREE_BYTES_PER_SCALE: Final = 32 << 20
+"""Leaves 128 KiB for each reply of a scaled window, in case they suddenly get larger."""
 
 
 class ReplyQueue:
     """The commands of one read share a slot. A slot leaves when it and all before are complete."""
 
     __slots__ = (
-        "_memory", "_push_bytes_max", "_slices", "_statistics", "awaited", "commands", "pushes",
-        "reply_bytes", "request_bytes", "slots", "window",
+        "_memory", "_pipelined", "_push_bytes_max", "_slices", "_statistics", "awaited",
+        "commands", "pushes", "reply_bytes", "request_bytes", "slots", "window",
     )  # fmt: skip
 
     def __init__(self, front_end: FrontEnd) -> None:
@@ -52,6 +57,7 @@ class ReplyQueue:
         """The sum of `window_count` of the incomplete slots."""
         self.window = WINDOW_COMMANDS_FIRST
         """The limit of `awaited`: about as many replies like the last as fit `WINDOW_BYTES`."""
+        self._pipelined = 0  # commands that have left the window since the queue was empty
 
     @property
     def is_ready(self) -> bool:
@@ -86,9 +92,20 @@ class ReplyQueue:
         count = slot.window_count
         if count:
             self.awaited -= count
-            grown = min(max(self.window + 3 * count, WINDOW_COMMANDS_FIRST), WINDOW_COMMANDS_MAX)
-            fitting = WINDOW_BYTES * count // (1 + slot.held_bytes + slot.sent_bytes)
+            self._pipelined += count
+            scale = self._window_scale()
+            grown = max(self.window + 3 * count, WINDOW_COMMANDS_FIRST)
+            grown = min(grown, WINDOW_COMMANDS_MAX * scale)
+            window_bytes = WINDOW_BYTES * min(scale, _BYTES_SCALE_MAX)
+            fitting = window_bytes * count // (1 + slot.held_bytes + slot.sent_bytes)
             self.window = max(1, min(grown, fitting))
+
+    def _window_scale(self) -> int:
+        """Return a factor for the window's limits, by the pipeline's length and the free memory."""
+        wanted = min(4 * self._pipelined // WINDOW_COMMANDS_MAX, WINDOW_SCALE_MAX)
+        if wanted <= 1:
+            return 1
+        return max(1, min(wanted, self._memory.free_share_bytes // _FREE_BYTES_PER_SCALE))
 
     def count_incomplete(self, slot: ReplySlot) -> None:
         """Count the replies that a slot has so far, and let the first of them be sent."""
@@ -117,6 +134,10 @@ class ReplyQueue:
         slot.requests = requests
         slot.began_seconds = connection.last_seconds
         slot.database = connection.database
+        if self._pipelined and not self.commands:
+            # Memory may have run short since the last pipeline.
+            self.window = min(self.window, WINDOW_COMMANDS_MAX * self._window_scale())
+            self._pipelined = 0
         self.slots.append(slot)
         self.commands += count
         self.request_bytes += request_bytes

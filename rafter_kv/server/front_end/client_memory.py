@@ -127,6 +127,11 @@ class ClientMemory:
         """What the backlogs of the node leave of the budget; negative if they exceed it."""
         return self.limit_bytes - self.backlog_bytes - self.other_backlog_bytes
 
+    @property
+    def free_share_bytes(self) -> int:
+        """An equal part of `free_bytes` for each connection whose backlog is large or changing."""
+        return self.free_bytes // max(1, len(self._polled))
+
     # Measuring --------------------------------------------------------------------------------
 
     def watch(self, connection: MemoryHolder) -> None:
