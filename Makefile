@@ -147,7 +147,7 @@ test-lowest test-lowest-sample: tools
 
 # Tests use programs that are not Python packages. In CI (CI=true) they are installed here, and a
 # missing one is an error. Elsewhere its tests are skipped. Each entry is COMMAND:DEBIAN-PACKAGE.
-TOOLS := chromium:chromium etcd:etcd-server node:nodejs npm:npm openssl:openssl prometheus:prometheus \
+TOOLS := chromium:chromium etcd:etcd-server haproxy:haproxy node:nodejs npm:npm openssl:openssl prometheus:prometheus \
   redis-cli:redis-tools redis-server:redis-server sidekiq:ruby-sidekiq strace:strace systemd-analyze:systemd
 # Downloads get three attempts.
 RETRY := sh -c '"$$@" || { sleep 5; "$$@"; } || { sleep 30; "$$@"; }' retry

@@ -6,3 +6,6 @@ from rafter_core.release import VERSION
 
 REDIS_VERSION: Final = "7.4.0"
 RAFTER_VERSION: Final = VERSION
+
+CLIENT_NAME = b"rafter-client"
+"""The connection name of rafter's own client. A node that is cut off still answers it."""

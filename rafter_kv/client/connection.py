@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import hiredis
 
+from rafter_kv.version import CLIENT_NAME
+
 if TYPE_CHECKING:
     import ssl
 
@@ -164,7 +166,9 @@ class Connection:
 
     def _log_in(self, deadline: float, password: bytes | None, user: bytes) -> None:
         credentials = () if password is None else (b"AUTH", user, password)
-        reply = self.exchange(pack_command((b"HELLO", 3, *credentials)), deadline)
+        reply = self.exchange(
+            pack_command((b"HELLO", 3, *credentials, b"SETNAME", CLIENT_NAME)), deadline
+        )
         if not isinstance(reply, ServerError):
             self.protocol = 3
             return

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from tests.cluster.kit import HOST, Cluster
-from tests.faults.proxy import Proxy
+from tests.faults.proxy import CUT, Proxy
 
 PROXY_HOST = "127.0.0.2"
 
@@ -24,6 +24,17 @@ class Network:
         """All of them."""
         for proxies in self.to.values():
             yield from proxies
+
+    def cut_off(self, node: int) -> None:
+        """Silently drop all traffic between a node and the others."""
+        for target, proxies in self.to.items():
+            for proxy in proxies:
+                proxy.set(CUT, CUT, node=None if target == node else node)
+
+    def heal(self) -> None:
+        """End all faults."""
+        for proxy in self:
+            proxy.heal()
 
 
 def proxy_before(port: int) -> Proxy:

@@ -5,6 +5,7 @@ metadata:
   labels: {{- include "rafter.labels" . | nindent 4 }}
 spec:
   selector: {{- include "rafter.selector" . | nindent 4 }}
+  sessionAffinity: {{ .Values.sessionAffinity | default "ClientIP" }}
   ports:
     - {name: client, port: 7379}
 ---

@@ -33,6 +33,7 @@ from rafter_kv.server.connection.command_order import (
     has_outage,
     is_ordered,
 )
+from rafter_kv.server.connection.cut_off_node import close_unless_rejoined, take_unservable
 from rafter_kv.server.connection.execution import run_handler, submit_held
 from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.connection.queueing import queue_commands
@@ -120,25 +121,29 @@ class CommandDispatcher:
     def dispatch_checked(
         self, connection: ClientConnection, commands: list[list[bytes]], request_bytes: int
     ) -> None:
-        """Do as `dispatch`, subject to permissions, CLIENT PAUSE and the feature level.
+        """Do as `dispatch`, subject to permissions, CLIENT PAUSE, partitions and the level.
 
         If the cluster is about to have a command's level, as just after its start, that waits.
         """
         front_end = connection.front_end
         pause, lacks_level = front_end.clients.pause, front_end.feature_level < FEATURE_LEVEL
-        connection.is_checked = lacks_level or pause.is_on or connection.user.is_restricted
+        is_cut_off = front_end.clients.is_cut_off
+        connection.is_checked = (
+            lacks_level or is_cut_off or pause.is_on or connection.user.is_restricted
+        )
         checked = refuse_forbidden(connection, commands)
         after_login = commands[checked:]
         del commands[checked:]
+        unservable = take_unservable(connection, commands) if is_cut_off else []
         paused = take_paused(commands, pause) if pause.is_on else []
         waiting: list[list[bytes]] = []
         if lacks_level:
             waiting = refuse_above_level(commands, front_end, self.level_polls < _LEVEL_POLLS_MAX)
         if commands:
             self.dispatch(connection, commands, request_bytes)
-        if not (connection.state.is_open and (waiting or paused or after_login)):
+        if not (connection.state.is_open and (waiting or paused or unservable or after_login)):
             return
-        self.held += waiting + paused + after_login
+        self.held += waiting + paused + unservable + after_login
         if connection.state.is_held:
             return
         if waiting:
@@ -147,6 +152,8 @@ class CommandDispatcher:
             connection.call_later(_LEVEL_POLL_SECONDS, hold.end)
         elif paused:
             pause.wait(connection.hold(HoldReason.CLIENT_PAUSE).end)
+        elif unservable:
+            close_unless_rejoined(connection)
         else:
             connection.call_later(0.0, connection.hold(HoldReason.TURN).end)
 

@@ -96,20 +96,20 @@ def refuse_above_level(
         route = valid_route(command)
         if (clients.is_shut_out or clients.awaits_users) and route and _needs_cluster(route.spec):
             if may_wait and not clients.is_shut_out:
-                return _take_from(commands, position)
+                return take_from(commands, position)
             commands[position] = _SHUT_OUT if clients.is_shut_out else _NO_USERS
             continue
         level = 0 if route is None else route.spec.needed_level(command)
         if level <= front_end.feature_level:
             continue
         if may_wait and not front_end.nodes_below(level):
-            return _take_from(commands, position)
+            return take_from(commands, position)
         if command[0].upper() != b"MULTI":
             commands[position] = RefusedCommand(level_refusal(command, level, front_end))
     return []
 
 
-def _take_from(commands: list[list[bytes]], position: int) -> list[list[bytes]]:
+def take_from(commands: list[list[bytes]], position: int) -> list[list[bytes]]:
     """Remove and return the commands from a position on, or from the MULTI that is open there.
 
     Commands that were held apart from their MULTI would be executed instead of queued.
@@ -185,5 +185,5 @@ def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[by
             or "write" in route.spec.flags
             or route.name in _REPLICATED
         ):
-            return _take_from(commands, position)
+            return take_from(commands, position)
     return []

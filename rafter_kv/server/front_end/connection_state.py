@@ -59,6 +59,8 @@ class HoldReason(Enum):
     MESSAGES = auto()
     """The delivery of the messages that the shard has queued."""
     CLIENT_PAUSE = auto()
+    CUT_OFF = auto()
+    """Contact with the cluster, or else the end of the connection: see `cut_off_node`."""
     FEATURE_LEVEL = auto()
     WRONG_PASSWORD = auto()
 

@@ -290,6 +290,7 @@ class ClientRegistry:
         "connections",
         "connections_max",
         "connections_total",
+        "is_cut_off",
         "is_shut_out",
         "kept_users",
         "memory",
@@ -328,6 +329,8 @@ class ClientRegistry:
         """Whether this node is empty, and may belong to a cluster with other users."""
         self.is_shut_out = False
         """Whether the cluster rejects this node, which therefore cannot know its users."""
+        self.is_cut_off = False
+        """Whether this node has lost contact with the cluster, and disconnects its clients."""
         self.pause = ClientPause(self.connections)
         self.watch = CommandWatch(self.statistics, self.pause, WatchSettings())
 
@@ -338,7 +341,7 @@ class ClientRegistry:
             self.rejected_total += 1
             return False
         self.connections[client_id] = connection
-        connection.is_checked |= self.pause.is_on
+        connection.is_checked |= self.pause.is_on or self.is_cut_off
         return True
 
     def use_users(self, users: Mapping[bytes, User], keeps_changed: bool = False) -> None:
@@ -545,4 +548,4 @@ class FrontEnd(Groups, Protocol):
         """Log why a connection is closed; the same reason of one host is not logged each time."""
 
     def next_client_id(self) -> int:
-        """Return a positive id that no other connection of this node has had."""
+        """Return a positive ID that no other connection of the cluster has."""

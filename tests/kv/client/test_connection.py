@@ -65,7 +65,7 @@ def test_a_user_other_than_the_default_is_named_to_any_server() -> None:
             connection.greet(time.monotonic() + 10, b"secret", user=b"bob")
             connection.close()
             login = [b"AUTH", b"bob", b"secret"]
-            assert server.commands[0] == [b"HELLO", b"3", *login]
+            assert server.commands[0] == [b"HELLO", b"3", *login, b"SETNAME", b"rafter-client"]
             assert server.commands[1:] == ([] if speaks_resp3 else [login])
 
 

@@ -29,6 +29,8 @@ class SentinelView(msgspec.Struct, frozen=True):
     others: tuple[SentinelNode, ...] = ()
     quorum: int = 1
     down_after_ms: int = 0
+    is_cut_off: bool = False
+    """Whether this node reaches neither a majority of the nodes nor any leader."""
 
 
 def switch_message(before: SentinelView, after: SentinelView) -> bytes | None:

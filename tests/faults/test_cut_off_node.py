@@ -1,0 +1,74 @@
+"""The clients of a node that has lost contact with the others."""
+
+from contextlib import ExitStack
+
+import pytest
+
+from rafter_kv.client.client import Client, Endpoint, Unavailable
+from tests.cluster.kit import HOST, running_cluster
+from tests.faults.cluster import cluster_behind_proxies
+from tests.support.raw_client import RawClient
+from tests.support.waiting import wait_for
+
+pytestmark = pytest.mark.slow
+
+LATER = (b"INCR lost", b"SUBSCRIBE news", b"PUBLISH news x", b"MULTI\r\nINCR lost\r\nEXEC")
+
+
+def first_reply(node, *command):
+    with RawClient(node.client_port, 30) as client:
+        try:
+            return client.command(*command)
+        except EOFError:
+            return None
+
+
+def test_only_the_cut_off_node_disconnects_its_clients_and_only_until_it_is_back(tmp_path):
+    with (
+        cluster_behind_proxies(tmp_path, shards=2, groups=1) as (cluster, network),
+        ExitStack() as stack,
+    ):
+
+        def connect(port):
+            return stack.enter_context(RawClient(port, 40))
+
+        node = cluster[wait_for(lambda: cluster.leader_of(1))]
+        others = [connect(each.client_port) for each in cluster if each is not node]
+        idle, worker, subscriber = (connect(node.client_port + at) for at in range(3))
+        subscriber.command(b"SUBSCRIBE", b"news")
+        worker.send(b"BLPOP jobs 0\r\n")
+        wait_for(lambda: b"blocked_clients:1" in idle.command(b"INFO", b"clients"))
+        network.cut_off(node.node)
+        assert idle.rest() == subscriber.rest() == b""
+        worker.rest()
+
+        operator = connect(node.client_port)
+        later = [connect(node.client_port + at % 3) for at in range(len(LATER))]
+        for client, line in zip(later, LATER, strict=True):
+            client.send(b"PING\r\n%b\r\nPING\r\n" % line)
+        assert [client.rest() for client in later] == [b"+PONG\r\n"] * len(LATER)
+        assert b"groups" in operator.command(b"RAFTER.STATUS")
+        with (
+            Client([Endpoint(HOST, node.client_port)], timeout_seconds=30) as tool,
+            pytest.raises(Unavailable),
+        ):
+            tool.call("INCR", "lost")
+
+        network.heal()
+        wait_for(lambda: first_reply(node, b"SET", b"k", b"v") == b"+OK\r\n", "it serves", 60)
+        for client in (operator, *others):
+            assert client.command(b"GET", b"lost") == b"$-1\r\n"
+
+
+def test_a_node_can_be_told_to_keep_its_clients(tmp_path):
+    extra = {1: {"client": "close_when_cut_off = false"}}
+    with (
+        running_cluster(tmp_path, 4, groups=1, replication=4, extra_of_node=extra) as cluster,
+        RawClient(cluster[1].client_port, 40) as kept,
+        RawClient(cluster[2].client_port, 40) as closed,
+    ):
+        cluster[3].kill()
+        cluster[4].kill()
+        assert closed.rest() == b""
+        assert kept.command(b"GET", b"k").startswith(b"-CLUSTERDOWN")
+        assert kept.command(b"PING") == b"+PONG\r\n"
