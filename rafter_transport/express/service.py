@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from rafter_transport.dial import Connect, dial
-from rafter_transport.express.context import TransferContext
+from rafter_transport.express.context import Throttle, TransferContext
 from rafter_transport.express.limits import ExpressLimits
 from rafter_transport.express.messages import BUSY, NUMBER_MAX, Offer
 from rafter_transport.express.receive_transfer import ReceiveTransfer
@@ -69,9 +69,13 @@ class Express:
     generator: random.Random = field(default_factory=random.Random)
     tls: PeerTls | None = None
     connect: Connect | None = None
+    throttle: Throttle | None = None
+    """Replaces the fixed rate. It must allow at least `limits.bytes_per_second`."""
 
     def __post_init__(self) -> None:
         self._context = TransferContext(self.hello.node_id, self.limits, self.loop)
+        if self.throttle is not None:
+            self._context.throttle = self.throttle
         self.counters = self._context.counters
         self._sends: dict[tuple[int, int], SendTransfer] = {}
         self._waiting: deque[SendTransfer] = deque()

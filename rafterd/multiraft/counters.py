@@ -188,6 +188,8 @@ class Counter(CounterTable):
         "Bytes of snapshots received from other nodes.", "snapshot_received_bytes"
     )
     SNAPSHOT_TRANSFERS = counter("Incoming and outgoing snapshot transfers, active or queued.")
+    SNAPSHOT_SENDS_UNTIL_MS = counter()
+    """The loop time until which the shard takes a share of `snapshot.bytes_per_second`."""
 
 
 class GroupCounter(CounterTable):

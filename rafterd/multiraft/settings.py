@@ -227,7 +227,7 @@ class SnapshotSection(Section, frozen=True):
     transfers_max: Annotated[int, Meta(ge=1, le=64)] = 4
     """Concurrent snapshot transfers per shard, in each direction."""
     bytes_per_second: Annotated[int, Meta(ge=0, le=1 << 40)] = 0
-    """Rate limit for sending snapshots, divided evenly among the shards; 0 is unlimited."""
+    """Rate limit for the snapshots that the node sends, on all shards together; 0 is unlimited."""
 
 
 class HostConfig(Section, frozen=True, kw_only=True):
@@ -249,7 +249,7 @@ class HostConfig(Section, frozen=True, kw_only=True):
 
     @property
     def express_limits(self) -> ExpressLimits:
-        """The bounds of one shard for snapshots. The shards share `bytes_per_second` evenly."""
+        """The bounds of one shard for snapshots. The rate is its share while all shards send."""
         section, rate = self.snapshot, self.snapshot.bytes_per_second
         defaults = ExpressLimits()
         return defaults._replace(

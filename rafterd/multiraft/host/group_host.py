@@ -44,6 +44,7 @@ from rafterd.multiraft.routing.requests import (
 from rafterd.multiraft.routing.router import Router
 from rafterd.multiraft.routing.time_exchange import TimeExchange
 from rafterd.multiraft.routing.waves import Waves
+from rafterd.multiraft.snapshot.node_throttle import NodeThrottle
 from rafterd.multiraft.snapshot.service import SnapshotService, open_snapshots
 
 Service = TypeVar("Service", bound=GroupService)
@@ -172,6 +173,7 @@ class GroupHost:
         )
 
     def _make_snapshots(self, groups_max: int) -> SnapshotService:
+        rate, now_seconds = self._config.snapshot.bytes_per_second, self._loop.time()
         return SnapshotService(
             config=self._config,
             hello=self._surroundings.hello,
@@ -182,6 +184,7 @@ class GroupHost:
             engine=self.engine,
             store=self.snapshot_store,
             groups_max=groups_max,
+            throttle=NodeThrottle(rate, now_seconds, self._shared, self._shard) if rate else None,
             loop=self._loop,
             counters=self._counters,
             generator=self._new_generator(),

@@ -17,6 +17,7 @@ from rafter_storage.group_log import GroupLog
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
 from rafter_transport.exchanger import Exchanger
+from rafter_transport.express.context import Throttle
 from rafter_transport.express.service import Express
 from rafter_transport.handshake import Hello, Lane
 from rafter_transport.limits import Limits
@@ -161,6 +162,7 @@ class SnapshotService:
         counters: memoryview,
         generator: random.Random,
         on_fatal: Callable[[BaseException], None],
+        throttle: Throttle | None,
         buggify: Buggify = never,
     ) -> None:
         """Register as the engine's `SnapshotHandler`, and accept snapshots of other nodes."""
@@ -196,6 +198,7 @@ class SnapshotService:
             loop=loop,
             generator=generator,
             tls=tls,
+            throttle=throttle,
         )
         engine.snapshots = sender
         exchanger.serve_lane(Lane.EXPRESS, self._express.open_lane)
