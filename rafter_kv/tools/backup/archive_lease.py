@@ -330,9 +330,11 @@ class _FencedStore(FileStore):
     def names(self, prefix: str = "") -> list[StoredFile]:
         return self._store.names(prefix)
 
-    def write(self, name: str, fence: Fence | None = None) -> AbstractContextManager[BinaryIO]:
+    def write(
+        self, name: str, fence: Fence | None = None, expected_bytes: int = 0
+    ) -> AbstractContextManager[BinaryIO]:
         assert fence is None, "the lease is the fence"
-        return self._store.write(name, self._lease.fence)
+        return self._store.write(name, self._lease.fence, expected_bytes)
 
     def read(self, name: str) -> BinaryIO:
         self._lease.show_life()

@@ -61,7 +61,9 @@ class FileStore(ABC):
         return True
 
     @abstractmethod
-    def write(self, name: str, fence: Fence | None = None) -> AbstractContextManager[BinaryIO]:
+    def write(
+        self, name: str, fence: Fence | None = None, expected_bytes: int = 0
+    ) -> AbstractContextManager[BinaryIO]:
         """Open a file for sequential writing.
 
         When the block ends, it durably replaces any older file. If the block raises, nothing
@@ -70,6 +72,8 @@ class FileStore(ABC):
         `fence` is called after the block, with a handle that begins with `name`. Once any process
         has passed that to `remove_unfinished`, the file cannot be completed. With a fence, the
         name must be unused: storage that cannot promise the former may raise FileExistsError.
+
+        `expected_bytes` is a rough size, without which S3 takes at most 312 GiB.
         """
 
     @abstractmethod
@@ -106,8 +110,11 @@ class LocalFolder(FileStore):
         return [found for found in self._list(prefix) if not found.name.endswith(_PARTIAL)]
 
     @contextmanager
-    def write(self, name: str, fence: Fence | None = None) -> Iterator[BinaryIO]:
+    def write(
+        self, name: str, fence: Fence | None = None, expected_bytes: int = 0
+    ) -> Iterator[BinaryIO]:
         """See `FileStore`. A symbolic link stays, and its target is replaced."""
+        del expected_bytes
         self._make_folders(name)
         path = os.path.realpath(self._path_of(name))
         # A former writer of the same name must not touch this one's file.
@@ -189,10 +196,14 @@ class S3Folder(FileStore):
         except PermissionError:
             return False
 
-    def write(self, name: str, fence: Fence | None = None) -> AbstractContextManager[BinaryIO]:
+    def write(
+        self, name: str, fence: Fence | None = None, expected_bytes: int = 0
+    ) -> AbstractContextManager[BinaryIO]:
         if fence is None:
-            return self._bucket.upload(self._prefix + name)
-        return self._bucket.upload(self._prefix + name, lambda id_: fence(name + _UPLOAD + id_))
+            return self._bucket.upload(self._prefix + name, None, expected_bytes)
+        return self._bucket.upload(
+            self._prefix + name, lambda id_: fence(name + _UPLOAD + id_), expected_bytes
+        )
 
     def read(self, name: str) -> BinaryIO:
         return self._bucket.download(self._prefix + name)

@@ -28,8 +28,11 @@ if TYPE_CHECKING:
     from _typeshed import ReadableBuffer, WriteableBuffer
 
 PART_BYTES: Final = 32 << 20
-"""The size of upload parts. R2 requires that all but the last are equal."""
+"""The least size of upload parts. R2 requires that all but the last are equal."""
+_PART_BYTES_MAX: Final = 5 << 30
 _PARTS_MAX: Final = 10_000
+_MARGIN: Final = 3
+"""An object may be this many times as large as expected."""
 _READ_BYTES: Final = 1 << 18
 _TRIES: Final = 5
 """Attempts to resume a download without progress. Each request also retries by itself."""
@@ -116,13 +119,17 @@ class Bucket:
                         yield found
 
     @contextmanager
-    def upload(self, key: str, fence: Callable[[str], None] | None = None) -> Iterator[BinaryIO]:
+    def upload(
+        self, key: str, fence: Callable[[str], None] | None = None, expected_bytes: int = 0
+    ) -> Iterator[BinaryIO]:
         """Open an object that appears when the block ends. If the block raises, nothing changes.
 
         Buffers two parts, one of which is in flight. `fence` is called after the block, with the id
-        by which others can still abort the upload.
+        by which others can still abort the upload. The number of parts is limited, so their size
+        follows `expected_bytes`.
         """
-        upload = _Upload(self, key)
+        needed_mib = (_MARGIN * expected_bytes // _PARTS_MAX >> 20) + 1
+        upload = _Upload(self, key, min(max(PART_BYTES, needed_mib << 20), _PART_BYTES_MAX))
         try:
             yield cast("BinaryIO", upload)
             upload.finish(fence)
@@ -189,7 +196,8 @@ class Bucket:
 class _Upload(io.BufferedIOBase):
     """An upload: one request for a small object, otherwise multipart."""
 
-    def __init__(self, bucket: Bucket, key: str) -> None:
+    def __init__(self, bucket: Bucket, key: str, part_bytes: int) -> None:
+        self._part_bytes = part_bytes
         self._bucket = bucket
         self._key = key
         self._gathered = bytearray()
@@ -203,7 +211,7 @@ class _Upload(io.BufferedIOBase):
     def write(self, data: ReadableBuffer) -> int:
         """Buffer all the data, waiting while the previous part is in flight."""
         self._gathered += data
-        while len(self._gathered) >= PART_BYTES:
+        while len(self._gathered) >= self._part_bytes:
             self._send_part()
         return memoryview(data).nbytes
 
@@ -239,9 +247,11 @@ class _Upload(io.BufferedIOBase):
         if self._parts:
             self._parts[-1].result()
         if len(self._parts) == _PARTS_MAX:
-            raise OSError(errno.EFBIG, f"it has more than {_PARTS_MAX * PART_BYTES >> 30} GiB")
-        data = self._gathered[:PART_BYTES]
-        del self._gathered[:PART_BYTES]
+            raise OSError(
+                errno.EFBIG, f"it exceeds {_PARTS_MAX:,} parts of {self._part_bytes >> 20} MiB"
+            )
+        data, self._gathered = self._gathered, self._gathered[self._part_bytes :]
+        del data[self._part_bytes :]
         self._parts.append(self._thread.submit(self._send, len(self._parts) + 1, data))
 
     def _send(self, number: int, data: bytearray) -> dict[str, Any]:

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
+from rafter_kv.client.client import Client
+from rafter_kv.client.cluster_status import fetch_status, number_of
 from rafter_kv.terminal.printing import PrintingGroup, complain, printable
 from rafter_kv.tools.backup.backup_settings import users_for_backup
 from rafter_kv.tools.backup.file_store import file_store, is_remote, split_location
@@ -87,7 +89,7 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
         moment_ms = source.prepare()
         if store is not None:
             name = os.path.join(name, unused_name(store, moment_ms))
-        with opened_output(name) as file:
+        with opened_output(name, _expected_bytes(client, name)) as file:
             header = Header(
                 moment_ms,
                 len(source.groups),
@@ -119,6 +121,12 @@ def print_summary(
     else:
         record = {"keys": keys, "moment_ms": moment_ms, "bytes": size_bytes}
         settings.output().fields({**record, "seconds": round(seconds, 3)}, plain=text)
+
+
+def _expected_bytes(client: Client, name: str) -> int:
+    """Return the size of the cluster's data, if the destination needs it in advance."""
+    groups = fetch_status(client).groups if is_remote(name) else []
+    return sum(number_of(group.get("data_bytes")) for group in groups)
 
 
 def _may_be_folder(name: str, expected: bool) -> bool:
@@ -285,7 +293,7 @@ def export(settings: Settings, name: str, valkey: bool) -> None:
     if name == "-" and sys.stdout.isatty():
         raise click.UsageError("cannot write an RDB file to a terminal: name a file, or use a pipe")
     started = time.monotonic()
-    with settings.client() as client, opened_output(name) as file:
+    with settings.client() as client, opened_output(name, _expected_bytes(client, name)) as file:
         writer = RdbWriter(file.write, for_valkey=valkey)
         try:
             keys, moment_ms = export_cluster(client, writer)

@@ -76,7 +76,7 @@ def _open_input(name: str) -> BinaryIO:
 
 
 @contextmanager
-def opened_output(name: str) -> Iterator[BinaryIO]:
+def opened_output(name: str, expected_bytes: int = 0) -> Iterator[BinaryIO]:
     """Open a file that durably gets its name when the block ends without an error."""
     if name == "-":
         yield sys.stdout.buffer
@@ -88,7 +88,7 @@ def opened_output(name: str) -> Iterator[BinaryIO]:
                 yield file
             return
         folder, last = split_location(name)
-        with file_store(folder).write(last) as file:
+        with file_store(folder).write(last, expected_bytes=expected_bytes) as file:
             yield file
     except OSError as error:
         fail(f"{printable(name)} cannot be written: {error.strerror}")

@@ -18,6 +18,7 @@ import pytest
 from rafter_kv.tools.backup.archive_check import ArchiveCheck
 from rafter_kv.tools.backup.archive_folder import ArchiveFolder
 from rafter_kv.tools.backup.file_store import FileStore, file_store, is_folder
+from rafter_kv.tools.cli.opened_files import opened_output
 from tests.faults.proxy import Faults, Proxy
 from tests.kv.data.rdb.kit import rdb_file
 from tests.kv.tools.backup.archives import Bench, deny
@@ -366,3 +367,17 @@ def test_storage_without_conditional_writes_is_fenced_by_aborts_alone(
 
     monkeypatch.setattr(Bucket, "ask", refuse_conditions)
     check_fencing(store)
+
+
+@pytest.mark.slow
+def test_parts_grow_with_the_expected_size(
+    store: FileStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("rafter_kv.tools.backup.s3_bucket._PARTS_MAX", 2)
+    data = os.urandom(2 * PART_BYTES + 1)
+    with pytest.raises(OSError, match="exceeds 2 parts of 5 MiB"), store.write("large") as file:
+        file.write(data)
+    with opened_output(f"{store.location.split()[0]}/large", len(data) // 2) as file:
+        file.write(data)
+    with store.read("large") as read:
+        assert read.read() == data
