@@ -6,7 +6,7 @@ import struct
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 Document = dict[str, Any]
 Documents = Mapping[bytes, Document]
@@ -94,7 +94,7 @@ def _kilometers(place: str, longitude: int, latitude: int) -> float:
     return _EARTH_KM * math.acos(min(1, cosine))
 
 
-def _edits(one: str, other: str) -> int:
+def edits_between(one: str, other: str) -> int:
     row: list[int] = [*range(len(other) + 1)]
     for at, letter in enumerate(one, 1):
         above: list[int] = row
@@ -106,13 +106,33 @@ def _edits(one: str, other: str) -> int:
     return row[-1]
 
 
+class Scored(NamedTuple):
+    """A word or tag that adds to the scores of the documents that meet all its conditions."""
+
+    uses: Callable[[Document], float]
+    weight: float = 1.0
+    is_tag: bool = False
+    conditions: tuple[Callable[[Document], bool], ...] = ()
+
+
 @dataclass
 class Clause:
-    """A part of a query. Each of `terms` returns the weighted uses of a word, and has a weight."""
+    """A part of a query. Its terms count only where it matches."""
 
     text: str
     matches: Callable[[Document], bool]
-    terms: list[tuple[Callable[[Document], float], float]] = field(default_factory=list)
+    terms: list[Scored] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self.terms = [t._replace(conditions=(*t.conditions, self.matches)) for t in self.terms]
+
+
+def _tag_clause(text: str, name: str, *tests: Callable[[str], bool]) -> Clause:
+    def term(fits: Callable[[str], bool]) -> Scored:
+        return Scored(lambda document: any(map(fits, document.get(name, ()))), is_tag=True)
+
+    terms = [*map(term, tests)]
+    return Clause(f"@{name}:{{{text}}}", lambda d: any(each.uses(d) for each in terms), terms)
 
 
 def _uses(names: list[str], fits: Callable[[str], bool]) -> Callable[[Document], float]:
@@ -123,11 +143,13 @@ def _text_clause(rng: Random) -> Clause:
     names = rng.choice([["title"], ["body"], ["title", "body"]])
     scope = "" if len(names) > 1 and rng.random() < 0.7 else f"@{'|'.join(names)}:"
     word, other = rng.choices(WORDS, k=2)
+    if rng.random() < 0.08:
+        return Clause(scope + rng.choice(['"The"', "$stop", f'"the {word}"']), lambda _: False)
     if rng.random() < 0.2:
         return Clause(
             f'{scope}"{word} {other}"',
             lambda d: any(f" {word} {other} " in f" {' '.join(_words(d, n))} " for n in names),
-            [(_uses(names, each.__eq__), 1.0) for each in (word, other)],
+            [Scored(_uses(names, each.__eq__)) for each in (word, other)],
         )
     forms: list[tuple[str, Callable[[str], bool]]] = [
         (word.upper(), lambda each: STEMS[each] == STEMS[word]),
@@ -136,25 +158,28 @@ def _text_clause(rng: Random) -> Clause:
         (f"{word[:2]}*", lambda each: each.startswith(word[:2])),
         (f"*{word[-2:]}", lambda each: each.endswith(word[-2:])),
         (f"*{word[1:3]}*", lambda each: word[1:3] in each),
-        (f"%{word}%", lambda each: _edits(word, each) <= 1),
+        (f"%{word}%", lambda each: edits_between(word, each) <= 1),
         ("w'?o*'", lambda each: each[1] == "o"),
     ]
     text, fits = rng.choice(forms)
     uses = _uses(names, fits)
-    return Clause(scope + text, lambda document: uses(document) > 0, [(uses, 1.0)])
+    halves = [Scored(uses, 0.5), Scored(_uses(names, word.__eq__), 0.5)]
+    terms = halves if text.lower() == word else [Scored(uses)]
+    return Clause(scope + text, lambda document: uses(document) > 0, terms)
 
 
 def _other_clause(rng: Random, metric: str, parameters: dict[str, bytes]) -> Clause:
     tags, low = rng.sample(TAGS, 2), rng.randint(-6, 4)
-    lower, high = {tag.lower() for tag in tags}, low + rng.randint(0, 6)
+    (one, other), high = map(str.lower, tags), low + rng.randint(0, 6)
     escaped = " | ".join(tag.replace("-", "\\-") for tag in tags)
     name, vector, radius = f"p{len(parameters)}", _vector(rng), rng.randint(0, 9) / 3 + 0.01
     parameters |= {name: tags[0].encode(), f"v{name}": _blob(vector)}
     east, north, reach = rng.randint(0, 5), rng.randint(40, 45), rng.randint(1, 400)
     return rng.choice([
-        Clause(f"@tag:{{{escaped}}}", lambda d: any(t.lower() in lower for t in d.get("tag", ()))),
-        Clause("@tag:{gr*}", lambda d: any(t.startswith("gr") for t in d.get("tag", ()))),
-        Clause(f"@exact:{{${name}}}", lambda d: tags[0] in d.get("exact", ())),
+        _tag_clause(escaped, "tag", lambda t: t.lower() == one, lambda t: t.lower() == other),
+        _tag_clause("gr*", "tag", lambda tag: tag.startswith("gr")),
+        _tag_clause('"a-"*', "tag", lambda tag: tag.startswith("a-")),
+        _tag_clause(f"${name}", "exact", tags[0].__eq__),
         Clause("ismissing(@exact)", lambda d: "exact" not in d),
         Clause(f"@n:[{low} ({high}]", lambda d: low <= d.get("n", math.nan) < high),
         Clause(f"@n:[({low} +inf]", lambda d: low < d.get("n", math.nan)),
@@ -185,7 +210,7 @@ def _clause(rng: Random, metric: str, parameters: dict[str, bytes], depth: int) 
     if kind == "optional":
         return Clause(f"({one.text}) ~({other.text})", one.matches, one.terms + other.terms)
     if kind == "weight":
-        terms = [(uses, 3 * weight) for uses, weight in one.terms]
+        terms = [each._replace(weight=3 * each.weight) for each in one.terms]
         return Clause(f"({one.text})=>{{$weight: 3}}", one.matches, terms)
     sign, join = (" ", all) if kind == "and" else ("|", any)
     text = f"({one.text}){sign}({other.text})"
@@ -196,7 +221,7 @@ class RandomSearch:
     """One FT.SEARCH without content, on an index of `definition`."""
 
     def __init__(self, rng: Random, index: bytes, metric: str = "L2", depth: int = 2) -> None:
-        parameters: dict[str, bytes] = {}
+        parameters = {"stop": b"IT"}
         self._metric, self._clause = metric, _clause(rng, metric, parameters, depth)
         self._nearest = rng.randint(0, 8) if rng.random() < 0.3 else None
         self._vector, query = _vector(rng), self._clause.text
@@ -210,6 +235,8 @@ class RandomSearch:
         self._has_scores = rng.random() < 0.5
         options = f"NOCONTENT DIALECT {rng.randint(1, 2)} LIMIT {self._offset} {self._count}"
         options += " WITHSCORES" * self._has_scores
+        self._scorer = rng.choice(["BM25STD", "BM25STD", "BM25STD.NORM", "BM25STD.TANH"])
+        options += f" SCORER {self._scorer}"
         if self._sorted_by is not None:
             options += f" SORTBY {self._sorted_by} {'DESC' if self._is_descending else 'ASC'}"
         parameters["vector"] = _blob(self._vector)
@@ -222,15 +249,26 @@ class RandomSearch:
             key: sum(len(_words(d, name)) for name in WEIGHTS) for key, d in documents.items()
         }
         scores = dict.fromkeys(documents, 0.0)
-        for uses, weight in self._clause.terms:
+        has_words = not all(term.is_tag for term in self._clause.terms)
+        for uses, weight, is_tag, conditions in self._clause.terms:
             counts = {key: count for key, each in documents.items() if (count := uses(each))}
             rarity = math.log(1 + (len(documents) - len(counts) + 0.5) / (len(counts) + 0.5))
             for key, count in counts.items():
+                if not all(holds(documents[key]) for holds in conditions):
+                    continue
+                if is_tag:
+                    scores[key] += weight * (rarity if has_words else 1)
+                    continue
                 relative = lengths[key] * len(lengths) / sum(lengths.values())
                 scores[key] += (
                     weight * rarity * 2.2 * count / (count + 1.2 * (0.25 + 0.75 * relative))
                 )
         return scores
+
+    def _scaled(self, score: float, best: float) -> float:
+        if self._scorer == "BM25STD.NORM":
+            return score / best if best else 0
+        return math.tanh(score / 4) if self._scorer == "BM25STD.TANH" else score
 
     def _sort_value(self, document: Document) -> Any:
         if self._sorted_by == "d":
@@ -264,7 +302,9 @@ class RandomSearch:
             # Equal sums may differ in their last bit.
             is_right = _are_close([scores[key] for key in found], [scores[key] for key in expected])
         if is_right and self._has_scores:
-            is_right = _are_close([*map(float, reply[2::2])], [scores[key] for key in found])
+            best = max((scores[key] for key in keys), default=0)
+            scaled = [self._scaled(scores[key], best) for key in found]
+            is_right = _are_close([*map(float, reply[2::2])], scaled)
         if is_right and reply[0] == len(keys):
             return ""
         return f"{self.command} returned {reply}, not {len(keys)} and {expected}"

@@ -101,6 +101,8 @@ class Part(NamedTuple):
     nearest: int | None
     """The number of neighbors that the query asks for."""
     pages: Sequence[bytes]
+    best: float = 0.0
+    """The highest score of any match. It is sent only for a revised request with BM25STD.NORM."""
 
     def hits(self) -> Iterator[Hit]:
         """Decode the hits, one page at a time."""
@@ -110,15 +112,18 @@ class Part(NamedTuple):
 
 def pack_parts(parts: Sequence[Part]) -> list[bytes]:
     """Return parts as strings of moderate size."""
-    heads = [(part.total, part.skipped, part.nearest, len(part.pages)) for part in parts]
+    heads = [
+        (part.total, part.skipped, part.nearest, len(part.pages), *filter(None, [part.best]))
+        for part in parts
+    ]
     return [encode(heads), *[page for part in parts for page in part.pages]]
 
 
 def unpack_parts(words: Sequence[bytes]) -> list[Part]:
     """Undo `pack_parts`."""
     parts, at = [], 1
-    for total, skipped, nearest, count in decode(words[0]):
-        parts.append(Part(total, skipped, nearest, words[at : at + count]))
+    for total, skipped, nearest, count, *best in decode(words[0]):
+        parts.append(Part(total, skipped, nearest, words[at : at + count], *best))
         at += count
     return parts
 

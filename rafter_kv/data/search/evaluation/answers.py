@@ -11,17 +11,18 @@ from pyroaring import BitMap
 
 from rafter_kv.costs import BYTES_PER_STEP, Incremental
 from rafter_kv.data.search.contents import Loaded
+from rafter_kv.data.search.evaluation.highlighting import Highlighter
 from rafter_kv.data.search.evaluation.loading import Loader
 from rafter_kv.data.search.evaluation.matching import Matcher, bounded
 from rafter_kv.data.search.evaluation.ranking import Ranked, Values, ranking, spread, values_of
-from rafter_kv.data.search.evaluation.scoring import measuring, scored_terms, scoring
+from rafter_kv.data.search.evaluation.scoring import Scorer
 from rafter_kv.data.search.evaluation.views import View
 from rafter_kv.data.search.indexing.arrays import Array, as_array, as_bitmap
 from rafter_kv.data.search.indexing.history import Change
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.search.language.arguments import error, shown
 from rafter_kv.data.search.language.query import Query, Target
-from rafter_kv.data.search.language.request import Request
+from rafter_kv.data.search.language.request import NORM, Request
 from rafter_kv.data.search.language.schema import Kind, Schema
 from rafter_kv.data.search.parts import (
     PAGE_BYTES,
@@ -50,8 +51,12 @@ class Search:
         self._matchers = [Matcher(view.index, view.visible, request.language) for view in views]
         self._loader = Loader(request, query, schema)
         self._targets = {target.name: target for target in query.targets}
-        is_scored = request.has_scores or (request.uses_scores and query.nearest is None)
-        self._terms = scored_terms(query) if is_scored else []
+        self._scorer = scorer = Scorer(query, request.is_revised)
+        is_ranked = request.uses_scores and query.nearest is None and not scorer.is_uniform
+        self._is_scored = bool(scorer.terms) and (request.has_scores or is_ranked)
+        self._is_normalized = request.is_revised and request.has_scores and request.scorer == NORM
+        has_excerpts = request.highlights or request.summaries
+        self._highlighter = Highlighter(request, schema, scorer.terms) if has_excerpts else None
         self._loaded_bytes = 0
         self._horizon = math.inf
         """The distance beyond which no vector is among the nearest."""
@@ -65,8 +70,8 @@ class Search:
     def measuring(self) -> Incremental[Statistics]:
         """Return the statistics of this group; none if the search needs no scores."""
         found: list[Statistics] = []
-        for matcher in self._matchers if self._terms else ():
-            measured = yield from bounded(measuring(matcher, self._terms))
+        for matcher in self._matchers if self._is_scored else ():
+            measured = yield from bounded(self._scorer.measuring(matcher))
             found.append(measured)
         return summed(found)
 
@@ -89,7 +94,7 @@ class Search:
             return False
         index = Index(self._schema)
         for change in changes:
-            if self._terms and change.alters_statistics:
+            if self._is_scored and self._scorer.depends_on(change):
                 return True
             for version in filter(None, change):
                 if version.has_field_deadline and version.deadline_ms <= self._now_ms:
@@ -117,20 +122,21 @@ class Search:
         is_reordered = query.nearest is not None and request.sorted_by is not None
         if query.nearest is not None and request.sorted_by == query.nearest.name:
             is_reordered = request.is_descending
+        needs_all = is_reordered or (self._is_normalized and nearest is not None)
         end = total
         if request.pipeline is None:
             check_size(results=min(request.count, total - request.offset))
-            if not (is_reordered and request.count):
+            if not (needs_all and request.count):
                 end = min(total, request.offset + request.count) if request.count else 0
-        skipped = min(request.offset, end) if is_alone and not is_reordered else 0
+        skipped = min(request.offset, end) if is_alone and not needs_all else 0
         check_size(rows=end)
         if skipped == end:
             return Part(total, skipped, nearest, [])
         if query.nearest is None:
             numbers = as_array(found)
         scores = np.zeros(len(numbers))
-        if self._terms:
-            scores = yield from bounded(scoring(matcher, self._terms, statistics, numbers))
+        if self._is_scored:
+            scores = yield from bounded(self._scorer.scoring(matcher, statistics, numbers))
         keys = view.index.keys
         values: Values = -scores
         if request.sorted_by is not None:
@@ -144,7 +150,9 @@ class Search:
         else:
             ranked = yield from ranking(keys, numbers, values, end, request.is_descending)
         pages = yield from self._pages(view, matcher, ranked[skipped:], numbers, scores, seconds)
-        return Part(total, skipped, nearest, pages)
+        return Part(
+            total, skipped, nearest, pages, float(scores.max()) if self._is_normalized else 0.0
+        )
 
     def _nearest(self, matcher: Matcher, found: BitMap) -> Incremental[tuple[Array, Array]]:
         """Return the ascending numbers of the nearest documents, and their distances."""
@@ -179,6 +187,8 @@ class Search:
         seconds: dict[int, Rank],
     ) -> Incremental[list[bytes]]:
         pages: list[bytes] = []
+        if self._highlighter is not None:
+            yield from bounded(self._highlighter.learning(matcher))
         for begin in range(0, len(ranked), PAGE_ROWS):
             items = ranked[begin : begin + PAGE_ROWS]
             positions = [item[3] for item in items]
@@ -196,6 +206,8 @@ class Search:
                 loaded = yield from self._loader.loading(
                     view.keyspace, key, distances, self._now_ms
                 )
+                if self._highlighter is not None:
+                    yield from self._highlighter.rewriting(loaded)
                 hits.append(((flag, value), key, score, loaded, seconds.get(at)))
                 size_bytes += len(key) + _size_of(loaded)
                 if size_bytes > PAGE_BYTES or row == len(items) - 1:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, TypeVar
 
 from pyroaring import BitMap
@@ -10,6 +11,7 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data.search.indexing.arrays import Array, cost_of
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.search.indexing.row_columns import GeoColumn, NumericColumn
+from rafter_kv.data.search.indexing.spellings import Spellings
 from rafter_kv.data.search.indexing.vectors import VectorColumn, vector_of_blob
 from rafter_kv.data.search.indexing.word_columns import TextColumn, WordColumn
 from rafter_kv.data.search.language.arguments import error
@@ -18,6 +20,7 @@ from rafter_kv.data.search.language.query import (
     AnyOf,
     Ball,
     Circle,
+    Form,
     Missing,
     Node,
     Not,
@@ -35,6 +38,7 @@ Value = TypeVar("Value")
 COST_MAX: Final = 1 << 23
 """The work of matching or scoring one query in one index: some seconds."""
 
+_TOO_MUCH: Final = "the query needs too much work; use fewer terms, patterns or phrases"
 _EXPENSE: Final[dict[type, int]] = {Term: 0, Missing: 0, Range: 2, Phrase: 3, Circle: 3, Ball: 4}
 """An intersection starts with what is cheap, so that the rest examines few documents."""
 
@@ -50,7 +54,7 @@ def bounded(work: Incremental[Value]) -> Incremental[Value]:
             return value
         total += cost
         if total > COST_MAX:
-            raise error("the query needs too much work; use fewer terms, patterns or phrases")
+            raise error(_TOO_MUCH)
         yield cost
 
 
@@ -62,6 +66,19 @@ class Matcher:
         self.visible = visible
         self._language = language or index.schema.language
         self._expanded: dict[tuple[object, ...], list[int]] = {}
+        self._spellings: dict[int, Spellings] = {}
+
+    def check_patterns(self, nodes: Iterable[Node]) -> None:
+        """Raise CommandError at once if the patterns among some nodes are too much work."""
+        costs: dict[tuple[object, ...], int] = {}
+        for node in nodes:
+            if isinstance(node, Term) and node.form not in (Form.EXACT, Form.STEMMED):
+                for field in node.fields:
+                    column = self.index.columns[field.position]
+                    if isinstance(column, WordColumn) and b"NOINDEX" not in field.flags:
+                        costs[_name_of(node, field)] = column.vocabulary.least_cost(node)
+        if sum([cost for name, cost in costs.items() if name not in self._expanded]) > COST_MAX:
+            raise error(_TOO_MUCH)
 
     def matching(self, node: Node, documents: BitMap) -> Incremental[BitMap]:
         """Return those of some documents that a node matches; perhaps the very same bitmap."""
@@ -72,6 +89,7 @@ class Matcher:
                     documents = yield from self.matching(child, documents)
             return documents
         if isinstance(node, AnyOf):
+            self.check_patterns(node.children)
             found = BitMap()
             for child in node.children:
                 found |= yield from self.matching(child, documents)
@@ -120,12 +138,14 @@ class Matcher:
 
     def ids(self, term: Term, field: Field) -> Incremental[list[int]]:
         """Return the words of a field that a term stands for."""
-        name = field.position, term.text, term.form, term.edits
+        name = _name_of(term, field)
         ids = self._expanded.get(name)
         if ids is None:
             column = self.index.columns[field.position]
             assert isinstance(column, WordColumn)
-            ids = yield from column.vocabulary.expanding(term, self._language, self.visible)
+            vocabulary = column.vocabulary
+            spellings = self._spellings.setdefault(field.position, Spellings(vocabulary.words))
+            ids = yield from vocabulary.expanding(term, self._language, self.visible, spellings)
             self._expanded[name] = ids
         return ids
 
@@ -137,3 +157,7 @@ class Matcher:
         if query is None:
             raise error("the query vector has an element that is infinite or not a number")
         return column, query
+
+
+def _name_of(term: Term, field: Field) -> tuple[object, ...]:
+    return field.position, term.text, term.form, term.edits

@@ -1,67 +1,171 @@
-"""Scores documents with BM25, by the statistics of all groups.
+"""Scores documents with BM25 along the tree of a query, by the statistics of all groups.
 
-Each word of the query that is not negated adds to the score of the documents that have it. A stem
-or a pattern counts as one word. Statistics are integers and the operations have a fixed order, so a
-score does not depend on the group that computes it.
+Statistics are integers and the operations have a fixed order, so a score does not depend on the
+group that computes it. A query without words needs no statistics, so that a tag filter is not
+outdated by every new document: each of its tags adds just its weight.
 """
 
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass, field
 from typing import Final
 
 import numpy as np
+from pyroaring import BitMap
 
 from rafter_kv.costs import Incremental
 from rafter_kv.data.search.evaluation.matching import Matcher
-from rafter_kv.data.search.indexing.arrays import Array, as_bitmap, cost_of, spans_of
+from rafter_kv.data.search.indexing.arrays import Array, as_array, as_bitmap, cost_of, spans_of
+from rafter_kv.data.search.indexing.history import Change
 from rafter_kv.data.search.indexing.word_columns import TextColumn
-from rafter_kv.data.search.language.query import Phrase, Query, Term, weighted_leaves
-from rafter_kv.data.search.language.schema import Kind
+from rafter_kv.data.search.language.query import (
+    AllOf,
+    AnyOf,
+    Form,
+    Node,
+    Optional,
+    Phrase,
+    Query,
+    Term,
+    Weighted,
+)
 from rafter_kv.data.search.parts import Statistics
 
 SATURATION: Final = 1.2
 LENGTH_SHARE: Final = 0.75
+_WEIGHT_MAX: Final = 1e100
 
 
-def scored_terms(query: Query) -> list[tuple[Term, float]]:
-    """Return the terms that add to scores, with their weights."""
-    terms: list[tuple[Term, float]] = []
-    for node, weight in weighted_leaves(query.root) if query.has_words else ():
-        if isinstance(node, Phrase):
-            terms += [(Term(node.fields, word), weight) for word in node.words]
-        elif isinstance(node, Term) and node.fields and node.fields[0].kind is Kind.TEXT:
-            terms.append((node, weight))
-    return terms
+@dataclass(slots=True)
+class _Branch:
+    """What counts only for the documents that a node matches. `weights` are by number of term."""
+
+    node: Node
+    weights: dict[int, float] = field(default_factory=dict)
+    branches: list[_Branch] = field(default_factory=list)
 
 
-def measuring(matcher: Matcher, terms: list[tuple[Term, float]]) -> Incremental[Statistics]:
-    """Return the statistics of the visible documents."""
-    statistics = [len(matcher.visible), matcher.index.length_of(matcher.visible)]
-    for term, _ in terms:
-        statistics.append(len((yield from matcher.matching(term, matcher.visible))))
-    return statistics
+class Scorer:
+    """The scores of one query. Unless it `is_revised`, they are a plain sum over its words."""
 
+    def __init__(self, query: Query, is_revised: bool) -> None:
+        self.terms: list[Term] = []
+        """The words and tags that are not negated, in the order of the statistics."""
+        self.is_uniform = True
+        """Whether all matches have the same score."""
+        self._is_revised = is_revised
+        self._root = _Branch(query.root)
+        self._collect(query.root, 1.0, self._root, True)
+        self.needs_statistics = not all(term.is_tag for term in self.terms)
+        self._tag_fields = {term.fields[0].position for term in self.terms if term.is_tag}
 
-def scoring(
-    matcher: Matcher, terms: list[tuple[Term, float]], statistics: Statistics, numbers: Array
-) -> Incremental[Array]:
-    """Return the scores of documents, whose numbers ascend."""
-    count, length, *frequencies = statistics
-    index, parts = matcher.index, [np.zeros(0)]
-    for span in spans_of(numbers):
-        documents, scores = as_bitmap(span), np.zeros(len(span))
-        relative = index.lengths[span] * (count / length if length else 0.0)
+    def _collect(self, node: Node, weight: float, branch: _Branch, is_implied: bool) -> None:
+        """Add the terms of a node. It `is_implied` if it matches wherever the branch does."""
+        if isinstance(node, Weighted):
+            self._collect(node.child, min(weight * node.weight, _WEIGHT_MAX), branch, is_implied)
+        elif isinstance(node, (Optional, AnyOf)):
+            for child in node.children if isinstance(node, AnyOf) else (node.child,):
+                self._collect(child, weight, branch, False)
+        elif isinstance(node, (AllOf, Phrase)):
+            inner = branch if is_implied or not self._is_revised else _Branch(node)
+            for child in node.children:
+                self._collect(child, weight, inner, True)
+            if inner is not branch and (inner.weights or inner.branches):
+                branch.branches.append(inner)
+                self.is_uniform = False
+        elif isinstance(node, Term) and (self._is_revised or not node.is_tag):
+            self.is_uniform = self.is_uniform and is_implied and node.is_tag
+            self._add(node, weight, branch)
+
+    def _add(self, term: Term, weight: float, branch: _Branch) -> None:
+        """Add a term. Half the weight of a word goes to its stem, and half to its exact form."""
+        has_halves = term.form is Form.STEMMED and self._is_revised
+        forms = [term, Term(term.fields, term.text)] if has_halves else [term]
+        for each in forms if term.fields else ():
+            branch.weights[len(self.terms)] = weight / len(forms)
+            self.terms.append(each)
+
+    def depends_on(self, change: Change) -> bool:
+        """Return whether a change of one document may alter the scores of others."""
+        if not self.needs_statistics:
+            return False
+        old, new = (each.entries if each else None for each in change)
+        if old and new and any(old[at] != new[at] for at in self._tag_fields):
+            return True
+        return change.alters_statistics
+
+    def measuring(self, matcher: Matcher) -> Incremental[Statistics]:
+        """Return the statistics of the visible documents; none if the query needs none."""
+        if not self.needs_statistics:
+            return []
+        matcher.check_patterns(self.terms)
+        statistics = [len(matcher.visible), matcher.index.length_of(matcher.visible)]
+        for term in self.terms:
+            having = yield from matcher.matching(term, matcher.visible)
+            statistics.append(len(having))
+        return statistics
+
+    def scoring(
+        self, matcher: Matcher, statistics: Statistics, numbers: Array
+    ) -> Incremental[Array]:
+        """Return the scores of documents that the query matches, whose numbers ascend."""
+        parts = [np.zeros(0)]
+        for span in spans_of(numbers):
+            scores = yield from self._of_branch(self._root, matcher, statistics, span)
+            parts.append(scores * matcher.index.schema.score)
+        return np.concatenate(parts)
+
+    def _of_branch(
+        self, branch: _Branch, matcher: Matcher, statistics: Statistics, numbers: Array
+    ) -> Incremental[Array]:
+        count, length = statistics[:2] or (0, 0)
+        documents, scores = as_bitmap(numbers), np.zeros(len(numbers))
+        relative = matcher.index.lengths[numbers] * (count / length if length else 0.0)
         damping = SATURATION * (1 - LENGTH_SHARE + LENGTH_SHARE * relative)
-        for (term, weight), frequency in zip(terms, frequencies, strict=True):
-            uses = np.zeros(len(span))
-            for field in term.fields if frequency else ():
-                column = index.columns[field.position]
+        counter = _Counter(matcher, documents, numbers)
+        yield 4 * cost_of(len(numbers))
+        for at, weight in branch.weights.items():
+            term, rarity = self.terms[at], 1.0
+            if statistics:
+                frequency = statistics[2 + at]
+                if not frequency:
+                    continue
+                rarity = math.log(1 + (count - frequency + 0.5) / (frequency + 0.5))
+            if not term.is_tag:
+                uses = yield from counter.counting(term)
+                scores += weight * rarity * (SATURATION + 1) * uses / (uses + damping)
+                yield 2 * cost_of(len(numbers))
+            elif having := (yield from matcher.matching(term, documents)):
+                scores[numbers.searchsorted(as_array(having))] += weight * rarity
+                yield cost_of(8 * len(having))
+        for inner in branch.branches:
+            if having := (yield from matcher.matching(inner.node, documents)):
+                some = as_array(having)
+                added = yield from self._of_branch(inner, matcher, statistics, some)
+                scores[numbers.searchsorted(some)] += added
+        return scores
+
+
+class _Counter:
+    """Counts words in documents. It keeps the last counts, since a stem often has only one word."""
+
+    def __init__(self, matcher: Matcher, documents: BitMap, numbers: Array) -> None:
+        self._matcher, self._documents, self._numbers = matcher, documents, numbers
+        self._words: list[tuple[int, float, list[int]]] = []
+        self._uses: Array = np.zeros(len(numbers))
+
+    def counting(self, term: Term) -> Incremental[Array]:
+        """Return how often each document has a term, with the weights of the fields."""
+        words = []
+        for each in term.fields:
+            ids = yield from self._matcher.ids(term, each)
+            words += [(each.position, each.weight, ids)] if ids else []
+        if words != self._words:
+            self._words, self._uses = words, np.zeros(len(self._numbers))
+            for position, weight, ids in words:
+                column = self._matcher.index.columns[position]
                 assert isinstance(column, TextColumn)
-                if ids := (yield from matcher.ids(term, field)):
-                    uses += field.weight * (yield from column.counting(ids, documents, span))
-            rarity = math.log(1 + (count - frequency + 0.5) / (frequency + 0.5))
-            scores += weight * rarity * (SATURATION + 1) * uses / (uses + damping)
-            yield 4 * cost_of(len(span))
-        parts.append(scores * index.schema.score)
-    return np.concatenate(parts)
+                counts = yield from column.counting(ids, self._documents, self._numbers)
+                self._uses += weight * counts
+        return self._uses

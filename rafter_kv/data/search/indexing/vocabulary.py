@@ -11,6 +11,7 @@ from pyroaring import BitMap
 
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.algorithms.patterns import parse_pattern
+from rafter_kv.data.search.indexing.spellings import Spellings
 from rafter_kv.data.search.language.arguments import error, shown
 from rafter_kv.data.search.language.query import Form, Term
 
@@ -23,7 +24,6 @@ _HEAD_BYTES: Final = 2
 _STEMMED_BYTES: Final = range(4, 128)
 _WORD_BYTES: Final = 330
 """The overhead of a word: its bitmap, and its places in the tables."""
-_FUZZY_COST: Final = 8
 
 
 @cache
@@ -113,7 +113,17 @@ class Vocabulary:
         """Return the parts to free one by one."""
         return [self.ids, self.words, self.postings, self._free, self._by_head, self._by_stem]
 
-    def expanding(self, term: Term, language: str, visible: BitMap) -> Incremental[list[int]]:
+    def least_cost(self, term: Term) -> int:
+        """Return the work that `expanding` a term is known to need."""
+        if term.form is Form.FUZZY or (term.form is Form.WILDCARD and term.text.strip(b"*")):
+            return len(self.ids)
+        is_short_prefix = term.form is Form.PREFIX and len(term.text) < _HEAD_BYTES
+        reads_all = is_short_prefix or term.form in (Form.SUFFIX, Form.INFIX)
+        return len(self.ids) // 4 if reads_all else 0
+
+    def expanding(
+        self, term: Term, language: str, visible: BitMap, spellings: Spellings
+    ) -> Incremental[list[int]]:
         """Return the IDs of the words that a term stands for. Raises CommandError for too many."""
         if term.form is Form.EXACT or (term.form is Form.STEMMED and not self._language):
             return [self.ids[term.text]] if term.text in self.ids else []
@@ -124,6 +134,8 @@ class Vocabulary:
         candidates: Iterable[int] = range(1, len(self.words))
         if term.form is Form.PREFIX and len(term.text) >= _HEAD_BYTES:
             candidates = self._by_head.get(term.text[:_HEAD_BYTES], ())
+        elif term.form is Form.FUZZY:
+            candidates = yield from spellings.similar(term.text, term.edits)
         select = yield from _selector(term)
         found: list[int] = []
         for page in pages_of(candidates):
@@ -150,31 +162,6 @@ def _selector(term: Term) -> Incremental[Callable[[list[bytes]], Incremental[lis
             return [word for word in words if word.endswith(text)]
         if form is Form.INFIX:
             return [word for word in words if text in word]
-        return (yield from _similar(words, text.decode("utf-8", "surrogateescape"), term.edits))
+        return words
 
     return select
-
-
-def _similar(words: list[bytes], wanted: str, edits: int) -> Incremental[list[bytes]]:
-    letters, found = set(wanted), []
-    for word in words:
-        text = word[: 4 * (len(wanted) + edits + 1)].decode("utf-8", "surrogateescape")
-        if abs(len(text) - len(wanted)) <= edits and len(letters.difference(text)) <= edits:
-            if _is_within(text, wanted, edits):
-                found.append(word)
-            yield _FUZZY_COST * edits
-    yield len(words)
-    return found
-
-
-def _is_within(one: str, other: str, edits: int) -> bool:
-    """Return whether the Levenshtein distance of two words is at most `edits`."""
-    if abs(len(one) - len(other)) > edits:
-        return False
-    if not edits:
-        return one == other
-    for at, (letter, counterpart) in enumerate(zip(one, other, strict=False)):
-        if letter != counterpart:
-            rests = (at + 1, at + 1), (at + 1, at), (at, at + 1)
-            return any(_is_within(one[a:], other[b:], edits - 1) for a, b in rests)
-    return True

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TypeAlias
 
-from rafter_kv.data.search.language.schema import Field
+from rafter_kv.data.search.language.schema import Field, Kind
 
 
 class Form(Enum):
@@ -31,6 +30,10 @@ class Term:
     form: Form = Form.EXACT
     edits: int = 0
 
+    @property
+    def is_tag(self) -> bool:
+        return bool(self.fields) and self.fields[0].kind is Kind.TAG
+
 
 @dataclass(frozen=True, slots=True)
 class Phrase:
@@ -38,6 +41,10 @@ class Phrase:
 
     fields: tuple[Field, ...]
     words: tuple[bytes, ...]
+
+    @property
+    def children(self) -> tuple[Term, ...]:
+        return tuple(Term(self.fields, word) for word in self.words)
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,20 +140,3 @@ class Query:
     count: int
     targets: tuple[Target, ...]
     """All whose distance has a name, `nearest` included."""
-    has_words: bool
-    """Whether it searches any TEXT field, so that scores may differ."""
-
-
-def weighted_leaves(root: Node) -> Iterator[tuple[Node, float]]:
-    """Yield the leaves that are not negated, with their weights, from left to right."""
-    stack = [(root, 1.0)]
-    while stack:
-        node, weight = stack.pop()
-        if isinstance(node, (AllOf, AnyOf)):
-            stack += [(child, weight) for child in reversed(node.children)]
-        elif isinstance(node, Optional):
-            stack.append((node.child, weight))
-        elif isinstance(node, Weighted):
-            stack.append((node.child, min(weight * node.weight, 1e100)))
-        elif not isinstance(node, Not):
-            yield node, weight

@@ -54,6 +54,7 @@ TERM_BYTES_MAX: Final = 64 << 10
 PATTERN_BYTES_MAX: Final = 1024
 FUZZY_BYTES_MAX: Final = 64
 
+_NOTHING: Final = AnyOf(())
 _TERM_COST: Final = 16
 _METERS: Final = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
 _VECTOR_TUNING: Final = (b"EF_RUNTIME", b"EPSILON", b"HYBRID_POLICY", b"BATCH_SIZE")
@@ -63,7 +64,15 @@ _NO_EMPTY: Final = (
 )
 
 _END: Final = token(rb"\Z")
-_NOISE: Final = token(rb"(?:[\s,./;!?&+^#`<>]|=(?!>))*+")
+_PUNCTUATION: Final = rb"[\s,./;!?&+^#`<>]|=(?!>)"
+_LEVEL_5_NOISE: Final = token(rb"(?:%b)*+" % _PUNCTUATION)
+_NOISE: Final = {
+    1: token(rb"(?:%b|(?!(?<![^\s:(|])''(?![\w']))')*+" % _PUNCTUATION),
+    2: token(rb"(?:%b|'(?!(?:[^'\\]++|\\.)*+'))*+" % _PUNCTUATION),
+}
+"""By dialect. Single quotes enclose only the empty string in 1, and must be paired in 2."""
+_HYPHEN: Final = re.compile(rb"-(?=\d)")
+"""Right after a word it is no negation, as in `python-3`."""
 _BOUNDARY: Final = token(rb"\)|=>|\Z")
 _BAR: Final = token(rb"\|")
 _OPEN: Final = token(rb"\(")
@@ -75,6 +84,7 @@ _FIELD_NAMES: Final = re.compile(WORD, re.DOTALL)
 _IS_MISSING: Final = token(rb"(?i:ismissing)\(\s*+@(%b)\s*+\)" % WORD)
 _WILDCARD: Final = token(rb"w%b" % STRING)
 _QUOTED: Final = token(STRING)
+_QUOTED_PATTERN: Final = token(rb'(\*?)"(%b)"(\*?)' % WORD)
 _FUZZY: Final = token(rb"(%%{1,3}+)(\$?%b)\1" % WORD)
 _WORD: Final = token(rb"(\*?)(\$?%b)(\*?)(?:'(?=\w))?" % WORD)
 _PLAIN_WORD: Final = token(rb"(?!(?i:ismissing)\()\$?%b" % WORD)
@@ -82,6 +92,7 @@ _TAGS: Final = token(rb"\{")
 _TAG: Final = token(rb"(\*?)((?:[^|{}*\\]++|\\.)++)(\*?)")
 _AFTER_TAG: Final = token(rb"([|}])")
 _QUOTED_TAG: Final = token(rb"(w?)%b(?=\s*+[|}])" % STRING)
+_QUOTED_TAG_PATTERN: Final = token(rb"(\*?)%b(\*?)(?=\s*+[|}])" % STRING)
 _BRACKETS: Final = token(rb"\[([^\]]{0,1024}+)\]")
 _OPERAND: Final = token(rb"([-+]?\$?[\w.]++(?:(?<=[eE])[-+]\d++)?)")
 _KNN: Final = token(rb"=>\s*+\[([^\]]{0,1024}+)\]")
@@ -102,7 +113,7 @@ def parse_query(request: Request, schema: Schema) -> Incremental[Query]:
 
 
 class _Parser(Scanner):
-    """Methods return None for a part that consists of stop words, and so asks for nothing."""
+    """Methods return None for a part that consists of bare stop words, and so is left out."""
 
     def __init__(self, request: Request, schema: Schema) -> None:
         super().__init__(request.query)
@@ -113,7 +124,13 @@ class _Parser(Scanner):
         self._stop_words = frozenset() if request.keeps_stop_words else schema.stop_words
         self._terms = self._patterns = 0
         self._targets: dict[bytes, Target] = {}
-        self._has_words = False
+        self._filters = request.filters
+        self._is_revised = request.is_revised
+        self._noise = _NOISE[request.dialect] if request.is_revised else _LEVEL_5_NOISE
+        self._stop_value = _NOTHING if request.is_revised else None
+        """What a stop word in quotes or in a parameter stands for."""
+        self._requires_stop_word = False
+        """Whether one was left out that is neither optional nor negated."""
         self._all_texts: tuple[Field, ...] | None = None
 
     def query(self) -> Incremental[Query]:
@@ -121,8 +138,15 @@ class _Parser(Scanner):
         found = self.accept(_KNN)
         nearest, count = (None, 0) if found is None else self._nearest(found[1])
         self.expect(_END, "the end of the query")
-        targets = tuple(self._targets.values())
-        return Query(root or AnyOf(()), nearest, count, targets, self._has_words)
+        if root is None:
+            is_free = self._is_revised and nearest is not None and not self._requires_stop_word
+            root = AllOf(()) if is_free else _NOTHING
+        conditions = [root]
+        for name, *words in self._filters:
+            conditions.append(self._range(name.removeprefix(b"@"), words))
+            yield _TERM_COST
+        root = AllOf(tuple(conditions)) if self._filters else root
+        return Query(root, nearest, count, tuple(self._targets.values()))
 
     # Operators --------------------------------------------------------------------------------
 
@@ -131,7 +155,7 @@ class _Parser(Scanner):
         runs: list[list[Node | None]] = [[]]
         while True:
             runs[-1].append((yield from self._operand(scope, depth)))
-            self.accept(_NOISE)
+            self.accept(self._noise)
             if self.sees(_BOUNDARY):
                 break
             if (self.accept(_BAR) is None) == self._is_legacy:
@@ -142,10 +166,12 @@ class _Parser(Scanner):
     def _operand(self, scope: _Scope, depth: int) -> Incremental[Node | None]:
         if depth > DEPTH_MAX:
             raise error(f"the query is nested more than {DEPTH_MAX} levels deep")
-        self.accept(_NOISE)
+        self.accept(self._noise)
         node: Node | None
         if found := self.accept(_SIGN):
+            required = self._requires_stop_word
             node = yield from self._operand(scope, depth + 1)
+            self._requires_stop_word = required
             return None if node is None else Not(node) if found[1] == b"-" else Optional(node)
         if self.accept(_OPEN):
             node = yield from self._expression(scope, depth + 1)
@@ -246,15 +272,16 @@ class _Parser(Scanner):
             return Missing(field)
         is_run = self._is_legacy and self.sees(_PLAIN_WORD)
         nodes: list[Node | None] = []
-        while not nodes or (is_run and self.sees(_PLAIN_WORD)):
+        is_joined = True
+        while is_joined or (is_run and self.sees(_PLAIN_WORD)):
             begin = self.at
             nodes.append(self._word(scope))
-            self.accept(_NOISE)
+            is_joined = self._is_revised and self.accept(_HYPHEN) is not None
+            self.accept(self._noise)
             yield _TERM_COST + (self.at - begin) // COMPARED_PER_STEP
         return _joined(AllOf, nodes)
 
     def _text_fields(self, scope: _Scope) -> tuple[Field, ...]:
-        self._has_words = True
         if scope is not None:
             return scope
         if self._all_texts is None:
@@ -264,6 +291,10 @@ class _Parser(Scanner):
     def _word(self, scope: _Scope) -> Node | None:
         if found := self.accept(_WILDCARD):
             return self._wildcard(self._text_fields(scope), _quoted(found))
+        found = _QUOTED_PATTERN.match(self.text, self.at) if self._is_revised else None
+        if found and (form := _form_of(found)):
+            self.at = found.end()
+            return self._term(self._text_fields(scope), unescaped(found[2]), form)
         if found := self.accept(_QUOTED):
             return self._phrase(self._text_fields(scope), _quoted(found))
         if found := self.accept(_FUZZY):
@@ -273,12 +304,17 @@ class _Parser(Scanner):
             term = self._term(self._text_fields(scope), text, Form.FUZZY)
             return replace(term, edits=len(found[1]))
         if found := self.accept(_WORD):
-            form = _form_of(found) or self._word_form
-            term = self._term(self._text_fields(scope), self._value(found[2]), form)
-            return None if form is self._word_form and term.text in self._stop_words else term
+            return self._bare_word(self._text_fields(scope), found)
         self.expect(_STAR, "a word, a phrase, a field or `(`")
         self._count(1)
         return AllOf(())
+
+    def _bare_word(self, fields: tuple[Field, ...], found: Found) -> Node | None:
+        term = self._term(fields, self._value(found[2]), _form_of(found) or self._word_form)
+        if term.form is not self._word_form or term.text not in self._stop_words:
+            return term
+        self._requires_stop_word = True
+        return self._stop_value if found[2].startswith(b"$") else None
 
     def _term(self, fields: tuple[Field, ...], text: bytes, form: Form) -> Term:
         is_pattern = form is not Form.EXACT and form is not Form.STEMMED
@@ -302,26 +338,33 @@ class _Parser(Scanner):
             return self._term(fields, self._value(text), Form.EXACT)
         if len(text) > TERM_BYTES_MAX:
             raise error(f"a phrase has at most {TERM_BYTES_MAX} bytes")
-        words = words_of(text, self._stop_words)
+        given = words_of(text, frozenset())
+        words = [word for word in given if word not in self._stop_words]
         self._count(len(words) or 1)
-        if len(words) > 1:
-            return Phrase(fields, tuple(words))
-        return Term(fields, words[0]) if words else None
+        # Without its first or last word, "IT support" would find any support.
+        if not words or (self._is_revised and (given[0], given[-1]) != (words[0], words[-1])):
+            return self._stop_value
+        return Phrase(fields, tuple(words)) if len(words) > 1 else Term(fields, words[0])
 
     def _tags(self, field: Field) -> Incremental[Node | None]:
         terms: list[Node | None] = []
         while not terms or self.expect(_AFTER_TAG, "`|` or `}`")[1] == b"|":
-            found = self.accept(_QUOTED_TAG)
-            if found is None:
-                found = self.expect(_TAG, "a tag")
-                text = found[2] if found[3] else _without_end_spaces(found[2])
-                terms.append(self._term((field,), self._value(text), _form_of(found) or Form.EXACT))
-            elif found[1]:
-                terms.append(self._wildcard((field,), _quoted(found)))
-            else:
-                terms.append(self._term((field,), unescaped(_quoted(found)), Form.EXACT))
-            yield _TERM_COST + len(found[0]) // COMPARED_PER_STEP
+            begin = self.at
+            terms.append(self._tag((field,)))
+            yield _TERM_COST + (self.at - begin) // COMPARED_PER_STEP
         return _joined(AnyOf, terms)
+
+    def _tag(self, fields: tuple[Field, ...]) -> Term:
+        if found := self.accept(_QUOTED_TAG):
+            if found[1]:
+                return self._wildcard(fields, _quoted(found))
+            return self._term(fields, unescaped(_quoted(found)), Form.EXACT)
+        if self._is_revised and (found := self.accept(_QUOTED_TAG_PATTERN)):
+            text = unescaped(found[2] or found[3] or b"")
+        else:
+            found = self.expect(_TAG, "a tag")
+            text = self._value(found[2] if found[3] else _without_end_spaces(found[2]))
+        return self._term(fields, text, _form_of(found) or Form.EXACT)
 
     # Numbers, points and vectors --------------------------------------------------------------
 
@@ -342,6 +385,9 @@ class _Parser(Scanner):
             if radius < 0:
                 raise self.error("the radius of a vector range must not be negative")
             return Ball(self._target(name, words[2]), radius)
+        return self._range(name, words)
+
+    def _range(self, name: bytes, words: Sequence[bytes]) -> Node:
         if len(words) == 4:
             return self._circle(self._field(name, Kind.GEO), words)
         field = self._field(name, Kind.NUMERIC)
@@ -413,9 +459,10 @@ def _quoted(found: Found) -> bytes:
 
 def _form_of(found: Found) -> Form | None:
     """Return the form that the stars around a word give it."""
-    if found[1]:
-        return Form.INFIX if found[3] else Form.SUFFIX
-    return Form.PREFIX if found[3] else None
+    before, *_, after = found.groups()
+    if before:
+        return Form.INFIX if after else Form.SUFFIX
+    return Form.PREFIX if after else None
 
 
 def _without_end_spaces(text: bytes) -> bytes:

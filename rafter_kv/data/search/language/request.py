@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from rafter_kv.data.search.language.arguments import Reader, error, shown, unsupported
+from rafter_kv.data.search.language.excerpts import Highlight, Summarize
 from rafter_kv.data.search.language.schema import language_of
 from rafter_kv.data.search.language.steps import Pipeline, renamings
 from rafter_kv.results import Arguments
@@ -17,15 +18,18 @@ REVISED: Final = b"RAFTER.REVISED"
 Without it a group parses, scores and loads as release 0.5 does, since other groups may run that.
 """
 
+NORM: Final = b"BM25STD.NORM"
+TANH: Final = b"BM25STD.TANH"
 _SCORERS: Final = (
-    b"BM25STD", b"BM25", b"BM25STD.NORM", b"BM25STD.TANH", b"TFIDF", b"TFIDF.DOCNORM", b"DISMAX",
-    b"DOCSCORE",
+    NORM, TANH, b"BM25STD", b"BM25", b"TFIDF", b"TFIDF.DOCNORM", b"DISMAX", b"DOCSCORE",
 )  # fmt: skip
-"""All of them stand for BM25STD."""
+"""All but the first two stand for BM25STD."""
+_FILTER_WORDS: Final = {b"FILTER": 3, b"GEOFILTER": 5}
 _LEFT_OUT: Final = (
-    b"HIGHLIGHT", b"SUMMARIZE", b"SLOP", b"INORDER", b"INKEYS", b"INFIELDS", b"FILTER",
-    b"GEOFILTER", b"EXPANDER", b"EXPLAINSCORE", b"PAYLOAD", b"WITHSORTKEYS", b"FORMAT",
+    b"HIGHLIGHT", b"SUMMARIZE", b"SLOP", b"INORDER", b"INKEYS", b"INFIELDS", b"GEOFILTER",
+    b"EXPANDER", b"EXPLAINSCORE", b"PAYLOAD", b"WITHSORTKEYS", b"FORMAT",
 )  # fmt: skip
+"""Options of Redis that one of the two commands lacks, or both."""
 
 
 class Request:
@@ -39,6 +43,7 @@ class Request:
         self.language = ""
         """The stemmer for the query's words; empty for that of the index."""
         self.is_verbatim = self.keeps_stop_words = self.has_scores = False
+        self.scorer, self.tanh_factor = b"BM25STD", 4
 
         self.pipeline = Pipeline() if command[0] == AGGREGATE else None
         self.has_cursor = False
@@ -49,12 +54,16 @@ class Request:
         self.has_content = True
         self.returned: list[tuple[bytes, bytes]] | None = None
         """The source and the name of each value to return; None for whole documents."""
+        self.filters: list[list[bytes]] = []
+        """The arguments of each FILTER and GEOFILTER of a search."""
+        self.highlights: list[Highlight] = []
+        self.summaries: list[Summarize] = []
 
         self.is_revised = REVISED in command[3:4]
         reader = Reader(command[self.is_revised :], 3)
         while reader:
             option = reader.keyword("an option")
-            if self._take_common(option, reader):
+            if self._take_common(option, reader) or self._take_scorer(option, reader):
                 continue
             if self.pipeline is None:
                 is_known = self._take_for_search(option, reader)
@@ -88,13 +97,23 @@ class Request:
             self.keeps_stop_words = True
         elif option == b"LANGUAGE":
             self.language = language_of(reader.word("LANGUAGE"))
-        elif option == b"SCORER":
-            if (scorer := reader.keyword("SCORER")) not in _SCORERS:
-                raise unsupported(b"SCORER " + scorer)
         elif option == b"TIMEOUT":  # it asks for a partial result, and a complete one will do
             reader.count("TIMEOUT")
         else:
             return option in (b"WITHCOUNT", b"WITHOUTCOUNT")
+        return True
+
+    def _take_scorer(self, option: bytes, reader: Reader) -> bool:
+        if option == b"SCORER":
+            self.scorer = reader.keyword("SCORER")
+            if self.scorer not in _SCORERS:
+                raise unsupported(b"SCORER " + self.scorer)
+        elif option == b"BM25STD_TANH_FACTOR":
+            self.tanh_factor = reader.count(shown(option))
+            if not self.tanh_factor:
+                raise error("Bad arguments for BM25STD_TANH_FACTOR: it must be at least 1")
+        else:
+            return False
         return True
 
     def _take_for_search(self, option: bytes, reader: Reader) -> bool:
@@ -112,6 +131,12 @@ class Request:
             self.has_scores = True
         elif option == b"WITHPAYLOADS":
             self.has_payloads = True
+        elif option in _FILTER_WORDS:
+            self.filters.append([reader.word(shown(option)) for _ in range(_FILTER_WORDS[option])])
+        elif option == b"HIGHLIGHT":
+            self.highlights.append(Highlight(reader))
+        elif option == b"SUMMARIZE":
+            self.summaries.append(Summarize(reader))
         else:
             return False
         return True

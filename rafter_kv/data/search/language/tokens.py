@@ -6,6 +6,7 @@ Words are UTF-8 in lower case. Bytes that are not valid UTF-8 stay as they are.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from typing import Final
 
@@ -54,11 +55,23 @@ def words_of(text: bytes, stop_words: AbstractSet[bytes]) -> list[bytes]:
 def splitting(text: bytes, stop_words: AbstractSet[bytes]) -> Incremental[list[list[bytes]]]:
     """Return the words of any text, in pages. A word that is longer than a page may be cut."""
     pages: list[list[bytes]] = []
+    for begin, end in _pages(text):
+        pages.append(words_of(text[begin:end], stop_words))
+        yield (end - begin) // COMPARED_PER_STEP
+    return pages
+
+
+def located_words(text: bytes) -> Iterator[list[tuple[bytes, int, int]]]:
+    """Yield all words of any text in pages, each with its begin and end."""
+    for begin, end in _pages(text):
+        found = _WORDS.finditer(text, begin, end)
+        yield [(unescaped(folded(each[0])), *each.span()) for each in found]
+
+
+def _pages(text: bytes) -> Iterator[tuple[int, int]]:
     begin = 0
     while begin < len(text):
         boundary = _BOUNDARY.search(text, begin + PAGE_BYTES, begin + 2 * PAGE_BYTES)
-        end = begin + 2 * PAGE_BYTES if boundary is None else boundary.end()
-        pages.append(words_of(text[begin:end], stop_words))
-        yield (min(end, len(text)) - begin) // COMPARED_PER_STEP
+        end = min(begin + 2 * PAGE_BYTES, len(text)) if boundary is None else boundary.end()
+        yield begin, end
         begin = end
-    return pages

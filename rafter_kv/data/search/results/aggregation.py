@@ -16,7 +16,7 @@ from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.steps import SCORE, Apply, Filter, Group, Limit, Sort, Step
 from rafter_kv.data.search.language.values import Row, Value, is_true, rank_of, size_of
 from rafter_kv.data.search.parts import Part, check_size
-from rafter_kv.data.search.results.merging import HIT_COST, merged, total_of
+from rafter_kv.data.search.results.merging import HIT_COST, merged, scale_of, total_of
 from rafter_kv.data.search.results.reducers import ACCUMULATORS, Accumulator, sort_key
 from rafter_kv.data.values.long_sort import Selection
 from rafter_kv.results import draining
@@ -198,8 +198,9 @@ def aggregating(request: Request, parts: Sequence[Part]) -> Incremental[tuple[in
     check_size(rows=total_of(parts))
     last = _Stage()
     first = _stages(request.pipeline.steps, last)
+    scale = yield from scale_of(request, parts)
     for hits in pages_of(merged(parts, False), HIT_COST):
-        rows = [{SCORE: hit[2]} | hit[3] if request.has_scores else hit[3] for hit in hits]
+        rows = [{SCORE: scale(hit[2])} | hit[3] if request.has_scores else hit[3] for hit in hits]
         yield from first.adding(cast("list[Row]", rows))
         yield HIT_COST * len(hits)
     yield from first.ending()

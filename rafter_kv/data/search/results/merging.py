@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from operator import itemgetter
 from typing import Final
 
 from rafter_kv.costs import Incremental, pages_of
-from rafter_kv.data.search.language.request import Request
+from rafter_kv.data.search.language.request import TANH, Request
 from rafter_kv.data.search.parts import Hit, Part, check_size
 from rafter_kv.data.values.long_sort import Selection
 
@@ -34,6 +35,19 @@ def merged(parts: Sequence[Part], is_descending: bool) -> Iterator[Hit]:
     return islice(hits, total_of(parts))
 
 
+def scale_of(request: Request, parts: Sequence[Part]) -> Incremental[Callable[[float], float]]:
+    """Return the function that turns a score of BM25STD into one of the request's scorer."""
+    if request.scorer == TANH:
+        return lambda score: math.tanh(score / request.tanh_factor)
+    best = max([part.best for part in parts])
+    if best and parts[0].nearest is not None:  # only the nearest of all parts are matches
+        best = 0.0
+        for page in pages_of(merged(parts, False), HIT_COST):
+            best = max(best, *[hit[2] for hit in page])
+            yield HIT_COST * len(page)
+    return lambda score: score / (best or 1.0)
+
+
 def page_of(request: Request, parts: Sequence[Part]) -> Incremental[list[Hit]]:
     """Return the hits within the LIMIT of FT.SEARCH. Raises CommandError."""
     total, skipped = total_of(parts), parts[0].skipped
@@ -42,6 +56,9 @@ def page_of(request: Request, parts: Sequence[Part]) -> Incremental[list[Hit]]:
     hits = merged(parts, request.is_descending)
     if parts[0].nearest is not None and request.sorted_by is not None and not skipped:
         hits = yield from _reordered(hits, end, request.is_descending)
+    if request.has_scores:
+        scale = yield from scale_of(request, parts)
+        hits = ((rank, key, scale(score), row, again) for rank, key, score, row, again in hits)
     found: list[Hit] = []
     for page in pages_of(islice(hits, end - skipped if begin < end else 0), HIT_COST):
         found += page[max(0, begin - skipped) :]

@@ -58,3 +58,13 @@ def test_past_a_limit_there_is_an_error_and_no_partial_result(
     monkeypatch.setattr(module, limit, 500)
     assert error in store.ask(line)
     assert store.keys("w7") == ["k7"]
+
+
+@pytest.mark.parametrize("options", ["", "SORTBY n"])
+@pytest.mark.parametrize("pattern", ["%%x{}%%", "*x{}*", "w'?x{}'"])
+def test_too_many_patterns_are_refused_before_any_is_expanded(
+    store: Store, monkeypatch, pattern: str, options: str
+) -> None:
+    monkeypatch.setattr(matching, "COST_MAX", 10 * COUNT)
+    assert "too much work" in store.keys("|".join(map(pattern.format, range(50))), options)
+    assert sum(store.costs) < COUNT

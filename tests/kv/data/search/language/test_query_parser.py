@@ -25,6 +25,12 @@ def store() -> Store:
         ("@x:red fox", "1", "12"),
         ("-red fox", "3", ""),
         ("@y:fox | @y:dog @n:[1 1]", "1", "12"),
+        ("@x:'fox red'", "1", ""),
+        ("(@x:'dogs')", "3", ""),
+        ("(@x:'do*')", "3", ""),
+        ("dogs' red", "1", "1"),
+        ("'red dog", "1", "1"),
+        ("@y:''", "3", "3"),
         ("red fox | dog", "123", "123"),
     ],
 )
@@ -42,6 +48,14 @@ def test_dialects_differ_in_precedence(store: Store, query: str, first: str, sec
         ("red, fox!", "12"),
         ('"red the fox"', "1"),
         ('"fox red"', ""),
+        ('@y:("IT") red', ""),
+        ('"IT dog" red', ""),
+        ('"?" red', ""),
+        ('-"IT" red', "12"),
+        ('"IT" | dog', "13"),
+        ('"do"*', "13"),
+        ('@t:{"new y"*}', "1"),
+        ('@t:{*"|b" | *"$"*}', "12"),
         ('"fox dog"', ""),
         ("%%dgo%%", "13"),
         ("@y:''", "3"),
@@ -106,11 +120,49 @@ def test_the_deepest_query_is_evaluated(store: Store, opening: str) -> None:
     assert isinstance(store.keys(opening * depth + "red" + ")" * depth), list)
 
 
-@pytest.mark.parametrize("option", ["HIGHLIGHT", "SLOP 1", "INKEYS 1 a", "DIALECT 3", "SCORER X"])
+@pytest.mark.parametrize("option", ["INORDER", "SLOP 1", "INKEYS 1 a", "DIALECT 3", "SCORER X"])
 def test_an_option_that_is_left_out_is_refused_by_name(store: Store, option: str) -> None:
     error = store.keys("red", option)
     assert option.split(maxsplit=1)[0] in error
     assert "is not supported" in error
+
+
+def test_a_stop_word_in_a_parameter_matches_nothing(store: Store) -> None:
+    assert store.keys("@y:$p red", "PARAMS 2 p IT") == []
+
+
+@pytest.mark.parametrize(
+    ("clause", "found"), [("~@x:(this | it)", ["a"]), ('~"it"', ["a"]), ('"it"', []), ("@x:it", [])]
+)
+def test_only_optional_stop_words_leave_neighbors_unfiltered(clause: str, found: list[str]) -> None:
+    schema = "x TEXT v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
+    store = indexed(schema, "HSET a x red v AAAA")
+    assert store.keys(f"({clause})=>[KNN 1 @v $q]", "PARAMS 2 q AAAA") == found
+
+
+@pytest.mark.parametrize("dialect", ["DIALECT 1", "DIALECT 2"])
+def test_a_hyphen_between_a_word_and_a_number_is_no_negation(dialect: str) -> None:
+    store = indexed(
+        "x TEXT y TEXT", "HSET a x python-3", "HSET b x python-2 y 3", "HSET c x python"
+    )
+    assert store.keys("@x:python-3", dialect) == ["a"]
+    assert store.keys("-python-3", dialect) == store.keys("python -3", dialect) == ["c"]
+
+
+@pytest.mark.parametrize(
+    ("options", "found"),
+    [
+        ("FILTER n (1 +inf", "bc"),
+        ("FILTER n 2 9 FILTER n -inf 2", "b"),
+        ("GEOFILTER g 10 50 20 km", "ab"),
+        ("GEOFILTER g 10 50 20 km FILTER n 2 3", "b"),
+    ],
+)
+def test_filters_among_the_options_narrow_the_query(options: str, found: str) -> None:
+    lines = "HSET a n 1 g 10,50", "HSET b n 2 g 10.1,50", "HSET c n 3 g 11,50"
+    store = indexed("n NUMERIC g GEO", *lines, count=2)
+    assert store.keys("*", options) == [*found]
+    assert "not NUMERIC" in store.keys("*", f"{options} FILTER g 1 2")
 
 
 PIECES = [
