@@ -15,7 +15,7 @@ import itertools
 import statistics
 import tempfile
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TypeAlias
@@ -140,13 +140,19 @@ async def led_by_first(nodes: Sequence[Node]) -> list[list[Group]]:
     return found
 
 
-async def run(directory: Path, rounds: int) -> None:
-    """Start the nodes, and measure."""
+@contextlib.asynccontextmanager
+async def three_nodes(directory: Path) -> AsyncIterator[list[Node]]:
+    """Run the nodes in this process."""
     first_port = free_ports(len(NODES) + 1)
     peers = {node: f"127.0.0.1:{first_port + node}" for node in NODES}
     async with contextlib.AsyncExitStack() as stack:
         configs = [NodeConfig(node_id=n, peers=peers, data=directory / str(n)) for n in NODES]
-        nodes = [await stack.enter_async_context(Node(config)) for config in configs]
+        yield [await stack.enter_async_context(Node(config)) for config in configs]
+
+
+async def run(directory: Path, rounds: int) -> None:
+    """Start the nodes, and measure."""
+    async with three_nodes(directory) as nodes:
         of_locks, of_queue = await led_by_first(nodes)
         await compare(time.perf_counter, of_locks, of_queue, rounds)
 

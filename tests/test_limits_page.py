@@ -34,7 +34,7 @@ from rafterd.config.schema import Config
 from rafterd.kv_service import lanes
 from rafterd.library.api import config, events, group, socket_server, values
 from rafterd.multiraft import placement, settings
-from rafterd.objects import deadlines, dictionary, lines, queues, shapes
+from rafterd.objects import deadlines, dict_commits, dict_state, lines, queues, shapes
 from rafterd.pubsub import exchange
 from tests.support.repository import ROOT
 
@@ -175,7 +175,14 @@ SOURCE: dict[str, list[float]] = {
     "Connections to a node's socket": [socket_server.CONNECTIONS_MAX],
     "Key of a dict": [length_max(deadlines.Name)],
     "Value in a dict": [length_max(shapes.Value)],
-    "Changes that a dict": [dictionary.HISTORY_MAX, dictionary.HISTORY_BYTES_MAX],
+    "Changes that a dict": [dict_state.HISTORY_MAX, dict_state.HISTORY_BYTES_MAX],
+    "Reads or conditions in a dict's": [
+        dict_commits.CHECKS_MAX,
+        dict_commits.WRITES_MAX,
+        dict_commits.COMMIT_BYTES_MAX,
+    ],
+    "Keys that a dict's transaction": [dict_commits.CHECKED_KEYS_MAX],
+    "Idempotency keys": [dict_commits.RECEIPTS_MAX, dict_commits.RECEIPTS_BYTES_MAX],
     "Messages in a queue": [queues.CAPACITY],
     "Waiters": [lines.WAITERS_MAX],
 }

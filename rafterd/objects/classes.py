@@ -190,11 +190,13 @@ class Version:
         assert self.previous is not None, "the machine has checked that"
         state = self.new(keeps_kinds)
         for name, _ in sorted(self.previous.layout.items() & self.layout.items()):
-            value = self.fields[name].converted(getattr(old, name), keeps_kinds=keeps_kinds)
+            value = getattr(old, name)
+            if not self.is_ready_type:  # whose upgrade cannot fail, and must not pause the node
+                value = self.fields[name].converted(value, keeps_kinds=keeps_kinds)
             setattr(state, name, value)
         if self._upgrade is not None:
             self._upgrade(state, old)
-        return self._converted(state, keeps_kinds)
+        return state if self.is_ready_type else self._converted(state, keeps_kinds)
 
     def check_attributes(self, state: object) -> None:
         """Raise TypeError if a snapshot would lose an attribute, or the change of a constant."""

@@ -13,6 +13,10 @@ class Unsupported(NotExecuted):
     """The group does not have the method, or not all of its members have it yet."""
 
 
+class Conflict(NotExecuted):
+    """Others kept changing what a transaction had read, until its timeout. It wrote nothing."""
+
+
 class HistoryLost(Exception):
     """A dict does not have the changes after a revision. List it again, and watch from there."""
 

@@ -83,9 +83,10 @@ class Link:
         return is_restart or type(error) in (NotExecuted, OutcomeUnknown)
 
     async def call_once(self, method: Method[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call a command, and raise Unsupported at once."""
-        proposal = self.group.propose(method.encode(*args, **kwargs), timeout=self._timeout)
-        return method.decode(await self.result(proposal))
+        """Call a command or query, and raise Unsupported at once."""
+        send = self.group.propose if method.is_command else self.group.read
+        reply = send(method.encode(*args, **kwargs), timeout=self._timeout)
+        return method.decode(await self.result(reply))
 
     async def call(self, method: Method[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call a command or query. While the group refuses the method, retry until the timeout.

@@ -56,8 +56,9 @@ def output_of(page, ending, tmp_path):
 
 @pytest.mark.long
 def test_the_programs_of_the_guide_to_ready_types_run(tmp_path):
-    ending = "for each in main, use_dict, use_locks, use_queue: asyncio.run(run(each))"
-    assert output_of(GUIDE, ending, tmp_path)[:2] == ["blue", "web/1 None True"]
+    ending = "for each in main, use_dict, use_transactions, use_locks, use_queue:"
+    ending += " asyncio.run(run(each))"
+    assert output_of(GUIDE, ending, tmp_path)[:4] == ["blue", "web/1 None True", "70", "70"]
 
 
 @pytest.mark.long

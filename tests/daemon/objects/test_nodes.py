@@ -20,7 +20,7 @@ from rafterd.objects import (
     SyncLocks,
     SyncQueue,
     Unsupported,
-    dictionary,
+    dict_state,
     proxy,
     replicated,
 )
@@ -97,7 +97,7 @@ async def test_a_late_member_that_lacks_a_used_command_stops_and_never_votes(nod
 
 @with_nodes
 async def test_a_listing_and_a_watch_miss_nothing(nodes, monkeypatch):
-    monkeypatch.setattr(dictionary, "PAGE_MAX", 2)
+    monkeypatch.setattr(dict_state, "PAGE_MAX", 2)
     (group,) = await create(nodes, Dict.machine, (1,))
     numbers = Dict(group, int, timeout=30)
 

@@ -12,7 +12,7 @@ from rafterd.objects import (
     QueueFull,
     QueueState,
     deadlines,
-    dictionary,
+    dict_state,
 )
 from tests.daemon.objects.kit import Replica
 
@@ -41,7 +41,7 @@ def test_keys_expire_by_the_log_and_every_expiration_is_a_change():
 
 
 def test_a_watch_behind_the_history_is_told(monkeypatch):
-    monkeypatch.setattr(dictionary, "HISTORY_MAX", 3)
+    monkeypatch.setattr(dict_state, "HISTORY_MAX", 3)
     call = Replica(DictState)
     for key in "abcde":
         call(DictState.set, key, b"")

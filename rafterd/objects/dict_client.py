@@ -1,0 +1,186 @@
+"""The calls of a dict that take several steps, for both `Dict` and `SyncDict`."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from rafter_core.log_event import LogEvent
+from rafterd.library.api.errors import GroupError
+from rafterd.objects.dict_commits import DictState2
+from rafterd.objects.dict_state import DictState, Event, Position
+from rafterd.objects.errors import InvalidArgument, UndecodableValue, Unsupported
+from rafterd.objects.link import RETRY_SECONDS, Link
+from rafterd.objects.methods import Method
+from rafterd.objects.shapes import Values
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+V = TypeVar("V")
+
+
+@dataclass(frozen=True)
+class Change(Generic[V]):
+    """One change of a dict. `value` is None if the key was deleted or has expired.
+
+    It is also None if the new value has another type. `undecodable` is then its encoding.
+    With `has_more`, the next change of the watch belongs to the same transaction.
+    """
+
+    revision: int
+    key: str
+    value: V | None
+    is_expired: bool = False
+    undecodable: bytes | None = None
+    has_more: bool = False
+
+
+class Listing(dict[str, V]):
+    """The entries of a dict at one `revision`, sorted by key."""
+
+    revision: int
+    undecodable: dict[str, bytes]
+    """The entries that are left out because they have another type, with their encodings."""
+
+
+class DictClient(Generic[V]):
+    """Encodes the values of a dict, where None stands for an absent key, and makes its calls."""
+
+    def __init__(self, link: Link, values: type[V], timeout: float) -> None:
+        self.link = link
+        self.timeout = timeout
+        self._values = Values(values)
+
+    def pack(self, value: V | None) -> bytes | None:
+        return None if value is None else self._values.pack(value)
+
+    def pack_present(self, value: V) -> bytes:
+        if value is None:
+            raise InvalidArgument("None stands for a missing key: use delete")
+        return self._values.pack(value)
+
+    def unpack(self, key: str, packed: bytes | None) -> V | None:
+        return None if packed is None else self._values.unpack(packed, key)
+
+    def are_equal(self, key: str, expected: bytes | None, found: bytes | None) -> bool:
+        """Tell whether a value is the expected one in another encoding, as a reordered dict is."""
+        return expected is not None and self.unpack(key, found) == self.unpack(key, expected)
+
+    async def get(self, key: str) -> V | None:
+        return self.unpack(key, await self.link.call(DictState.get, key))
+
+    async def set(self, key: str, value: V, ttl: float | None) -> int:
+        return await self.link.call(DictState.set, key, self.pack_present(value), ttl)
+
+    async def compare_and_set(
+        self, key: str, expected: V | None, value: V | None, ttl: float | None
+    ) -> bool:
+        guess, packed = self.pack(expected), self.pack(value)
+        while (found := await self.link.call(DictState.swap, key, guess, packed, ttl)) != guess:
+            if not self.are_equal(key, guess, found):
+                return False
+            guess = found
+        return True
+
+    async def items(self, prefix: str) -> Listing[V]:
+        return self.listing(*await self.packed_items(prefix))
+
+    async def packed_items(self, prefix: str) -> tuple[Position, dict[str, bytes | None]]:
+        """Read the pages, then the changes that were made between the first and the last."""
+        found: dict[str, bytes | None] = {}
+        positions: list[Position] = []
+        start: str | None = ""
+        while start is not None:
+            position, entries, start = await self.link.call(DictState.page, prefix, start)
+            positions.append(position)
+            found |= entries
+        after, revision = positions[0], positions[-1][0]
+        while after[0] < revision:
+            after, events = await self.link.call(DictState.changes, prefix, *after)
+            await self.link.call(DictState.position, *positions[-1])
+            found |= {key: value for at, (key, value, _) in events.items() if at <= revision}
+        for position in sorted({*positions} - {positions[-1]}):  # no recovery has come between
+            await self.link.call(DictState.position, *position)
+        return positions[-1], found
+
+    def listing(self, position: Position, found: dict[str, bytes | None]) -> Listing[V]:
+        listing: Listing[V] = Listing()
+        listing.revision, listing.undecodable = position[0], {}
+        for key in sorted(found):
+            if (packed := found[key]) is not None:
+                try:
+                    listing[key] = self._values.unpack(packed, key)
+                except UndecodableValue as error:
+                    if not listing.undecodable:
+                        logger.warning(LogEvent("value not decoded", error=error))
+                    listing.undecodable[key] = packed
+        return listing
+
+
+class Watch(Generic[V]):
+    """Follows the changes of a prefix after a revision."""
+
+    def __init__(self, client: DictClient[V], prefix: str, after: int) -> None:
+        self._client = client
+        self._prefix = prefix
+        self._after: tuple[int, float | None] = after, None
+        self._has_commits = False
+        """Whether the group is known to run version 2."""
+
+    async def locate(self) -> None:
+        """Ask the leader where to continue, and in which version. Raises HistoryLost."""
+        link = self._client.link
+        while True:
+            try:
+                # In this order, since the group may be upgraded between the two.
+                self._after = await link.call(DictState.position, *self._after)
+                self._after = await link.call_once(DictState2.resume, self._prefix, *self._after)
+            except Unsupported:
+                if self._after[1] is None:
+                    raise
+                return
+            except GroupError as error:
+                if not link.may_pass(error):
+                    raise
+                await link.sleep(RETRY_SECONDS)
+            else:
+                self._has_commits = True
+                return
+
+    async def next_changes(self) -> Iterator[Change[V]]:
+        """Return the changes of some whole transactions, or none after a while."""
+        link, after = self._client.link, self._after
+        last = after[0]
+
+        def is_later(answer: tuple[Position, ...]) -> bool:
+            nonlocal last
+            last = answer[0][0]
+            return last > after[0]
+
+        method: Method[..., Any] = DictState2.commits if self._has_commits else DictState.changes
+        answer = await link.wait(method, method.encode(self._prefix, *after), is_later, math.inf)
+        if last < after[0]:  # the replica lags, or a recovery has lost changes
+            try:
+                await link.call(DictState.position, *after)
+            except GroupError as error:
+                if not link.may_pass(error):
+                    raise
+        reached, events, *rest = answer or (after, {})
+        if not rest and len(events) > 1:  # a transaction, if the group was upgraded meanwhile
+            await self.locate()
+            if self._has_commits:
+                return iter(())
+        self._after, continued = reached, set(*rest)
+        return (self._change(at, event, at in continued) for at, event in events.items())
+
+    def _change(self, revision: int, event: Event, has_more: bool) -> Change[V]:
+        key, packed, is_expired = event
+        try:
+            value = self._client.unpack(key, packed)
+        except UndecodableValue as error:
+            logger.warning(LogEvent("value not decoded", error=error))
+            return Change(revision, key, None, undecodable=packed, has_more=has_more)
+        return Change(revision, key, value, is_expired, has_more=has_more)
