@@ -144,6 +144,10 @@ class Counter(engine.Counter):
     """The same with their reserved shares, so that it does not depend on the limit."""
     MEMORY_NOEVICT_BYTES = counter()
     """The streams of feeds with NOEVICT, which neither trimming nor eviction frees."""
+    MEMORY_LIMIT_BYTES = counter()
+    """The limit in effect for the data of the whole node; 0 if it is unknown."""
+    DISK_FREE_BYTES = counter()
+    """In shard 0: the free space in the data directory, at least 1; 0 if it is unknown."""
     MEMORY_SAFE_BYTES = counter()
     """The limit of the node that follows from its machine or cgroup; 0 if unknown."""
     MEMORY_SHARD_SAFE_BYTES = counter()

@@ -47,6 +47,7 @@ class _Evening:
 
     fields: tuple[int, ...] = (0, 1)
     worth = WORTH
+    moves_data = True
 
     def __init__(self, spread: Spread, loads: Mapping[int, Load]) -> None:
         self._spread = spread
@@ -70,6 +71,11 @@ class _Evening:
     def passed_on(self, group: int, source: int, target: int) -> list[int] | None:
         """Return a group's nodes after moving it to another holder; None if that is not allowed."""
         return self._spread.replaced(group, source, target)
+
+    def _fits(self, heavy: int, light: int, source: int, target: int) -> bool:
+        """Return whether both nodes have the memory for a swap."""
+        room = self._spread.room
+        return room.may_balance(heavy, source, target) and room.may_balance(light, target, source)
 
     def prepare(self) -> Steps:
         """Sum the load of each node."""
@@ -119,7 +125,8 @@ class _Evening:
             for at in (place, place - 1):
                 if not 0 <= at < len(others):
                     continue
-                if self._is_worth(field, heavy, others[at], source, target):
+                swap = heavy, others[at], source, target
+                if self._is_worth(field, *swap) and (not self.moves_data or self._fits(*swap)):
                     yield self._pass_on(heavy, source, target)
                     other = others.pop(at)
                     if other != _NO_GROUP:
@@ -177,6 +184,7 @@ class _LeaderEvening(_Evening):
 
     fields = (2,)
     worth = 0.0
+    moves_data = False
 
     def nodes(self) -> Sequence[int]:
         return [node for node in self._spread.zones if node in self._spread.leaders]

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from rafter_kv.replica_placement.loads import even_leading_loads, even_replica_loads
+from rafter_kv.replica_placement.room import GAP, SHORT, Room
 from rafter_kv.replica_placement.spread import Load, Move, Spread, Steps
 
 
@@ -19,6 +20,8 @@ def planned_moves(
     fixed: Collection[int] = (),
     loads: Mapping[int, Load] | None = None,
     leader_zones: Sequence[str] = (),
+    room: Room | None = None,
+    unplaced: set[int] | None = None,
 ) -> Steps:
     """Yield the moves that balance the cluster, most important first.
 
@@ -28,24 +31,32 @@ def planned_moves(
 
     First each group gets `replication` replicas on such nodes, as far as there are enough, and
     until then keeps those on other nodes; then its replicas are spread evenly over the zones, with
-    one in the first of `leader_zones`; then nodes get equally many replicas, and those of that zone
-    lead equally often. Among equally many, groups are exchanged if nodes differ much in their
-    `loads`. Each move makes one of these better and none before it worse, so moves come to an end.
+    one in the first of `leader_zones`; then nodes that are short of memory give replicas away; then
+    nodes get equally many replicas, and those of that zone lead equally often. Among equally many,
+    groups are exchanged if nodes differ much in their `loads`. Each move makes one of these better
+    and none before it worse, so moves come to an end.
 
-    After each move, its group survives the loss of any one zone if any choice of nodes would.
+    All moves together fit into `room`, in which they are recorded. A group whose missing replicas
+    fit on no node of the right zones keeps its nodes, and is added to `unplaced`.
+
+    A group that gets a missing replica then survives the loss of any one zone if any choice of
+    nodes would, unless its other replicas have no room to separate. No later move undoes that.
     """
-    spread = Spread(zones, leader_zones)
+    spread = Spread(zones, leader_zones, room)
+    unplaced = set() if unplaced is None else unplaced
     for group, nodes in members:
         spread.put(group, nodes)
         yield 1
     if not zones:
         return
     movable = [group for group in spread.members if group not in fixed]
-    yield from _repair(spread, movable, replication)
-    yield from _separate(spread, movable)
-    yield from _even(spread, movable)
+    yield from _repair(spread, movable, replication, unplaced)
+    placed = [group for group in movable if group not in unplaced]
+    yield from _separate(spread, placed)
+    yield from _relieve(spread, placed)
+    yield from _even(spread, placed)
     if loads:
-        yield from even_replica_loads(spread, movable, loads)
+        yield from even_replica_loads(spread, placed, loads)
     yield from _even_leading(spread, movable)
     if loads:
         yield from even_leading_loads(spread, movable, loads)
@@ -70,14 +81,27 @@ def all_moves(
     fixed: Collection[int] = (),
     loads: Mapping[int, Load] | None = None,
     leader_zones: Sequence[str] = (),
+    room: Room | None = None,
 ) -> Iterator[Move]:
     """Yield the moves alone."""
-    for item in planned_moves(members.items(), zones, replication, fixed, loads, leader_zones):
+    for item in planned_moves(
+        members.items(), zones, replication, fixed, loads, leader_zones, room
+    ):
         if isinstance(item, Move):
             yield item
 
 
-def _repair(spread: Spread, movable: Sequence[int], replication: int) -> Steps:
+def unplaced_groups(room: Room, zones: Mapping[int, str], replication: int) -> set[int]:
+    """Return the groups of `room` that could not be repaired if only `zones` had replicas."""
+    spread, unplaced = Spread(zones, room=room.copy()), set[int]()
+    for group, nodes in room.members.items():
+        spread.put(group, nodes)
+    for _ in _repair(spread, [*room.members], replication, unplaced) if zones else ():
+        pass
+    return unplaced
+
+
+def _repair(spread: Spread, movable: Sequence[int], replication: int, unplaced: set[int]) -> Steps:
     """Bring each group to its replica count, using only eligible nodes."""
     wanted = min(replication, len(spread.zones))
     for group in movable:
@@ -89,17 +113,22 @@ def _repair(spread: Spread, movable: Sequence[int], replication: int) -> Steps:
         if is_led and elsewhere == staying and len(nodes) == wanted + len(staying):
             yield 1
             continue
-        yield spread.move(group, _separated(spread, _repaired(spread, nodes, wanted)) + staying)
+        if (repaired := _repaired(spread, group, wanted)) is None:
+            unplaced.add(group)
+        else:
+            yield spread.move(group, _separated(spread, group, repaired) + staying)
         yield len(spread.zones)
 
 
-def _repaired(spread: Spread, nodes: Sequence[int], wanted: int) -> list[int]:
-    """Return the required number of eligible nodes, preferring `nodes`."""
-    kept = [node for node in nodes if node in spread.zones]
+def _repaired(spread: Spread, group: int, wanted: int) -> list[int] | None:
+    """Return the required number of eligible nodes, preferring the group's; None without room."""
+    kept = [node for node in spread.members[group] if node in spread.zones]
     while len(kept) > wanted:
         kept.remove(_surplus(spread, kept))
     while len(kept) < wanted:
-        kept.append(_addition(spread, kept))
+        if (node := _addition(spread, group, kept)) is None:
+            return None
+        kept.append(node)
     return kept
 
 
@@ -113,38 +142,69 @@ def _surplus(spread: Spread, nodes: Sequence[int]) -> int:
     return min(nodes, key=cost)
 
 
-def _addition(spread: Spread, nodes: Sequence[int]) -> int:
-    """Return the node to add: in the emptiest zone, the idlest."""
-    others = (node for node in spread.zones if node not in nodes)
-    return min(
-        others, key=lambda node: (spread.crowding([*nodes, node]), spread.counts[node], node)
-    )
+def _addition(spread: Spread, group: int, nodes: Sequence[int]) -> int | None:
+    """Return the node to add, or None if none in the emptiest zones has room.
+
+    It is the idlest of those with ample memory, or else the least full.
+    """
+    room, crowding = spread.room, spread.crowding_beside(nodes)
+    size_bytes = room.sizes.get(group, 0)
+    others = {node: crowding(node) for node in spread.zones if node not in nodes}
+    least = min(others.values())[0]
+
+    def cost(node: int) -> tuple[tuple[int, bool], float, int, int]:
+        fill = 0 if room.is_ample(node, size_bytes) else room.fill(node, size_bytes)
+        return others[node], fill, spread.counts[node], node
+
+    fitting = (node for node in others if others[node][0] == least and room.fits(group, node))
+    return min(fitting, key=cost, default=None)
 
 
 def _separate(spread: Spread, movable: Sequence[int]) -> Steps:
     """Spread the replicas of each group evenly over the zones."""
-    # By number of replicas: the best that any group can reach.
-    least: dict[int, tuple[int, bool]] = {}
     for group in movable:
         nodes = spread.members[group]
-        if len(nodes) < len(spread.zones) and spread.crowding(nodes) != least.get(len(nodes)):
-            moved = _separated(spread, nodes)
-            least[len(nodes)] = spread.crowding(moved)
-            if moved != [*nodes]:
+        if len(nodes) < len(spread.zones):
+            is_crowded = spread.crowding(nodes) > spread.least_crowding(len(nodes))
+            if is_crowded and (moved := _separated(spread, group, nodes)) != [*nodes]:
                 yield spread.move(group, moved)
-            yield len(spread.zones)
+            yield is_crowded * len(spread.zones)
         yield 1
 
 
-def _separated(spread: Spread, nodes: Sequence[int]) -> list[int]:
-    """Return evenly spread nodes, with as many of `nodes` as possible."""
-    while True:
+def _separated(spread: Spread, group: int, nodes: Sequence[int]) -> list[int]:
+    """Return nodes that are spread as evenly as room allows, with most of `nodes`."""
+    while spread.crowding(nodes) > spread.least_crowding(len(nodes)):
         source = _surplus(spread, nodes)
-        target = _addition(spread, [node for node in nodes if node != source])
+        target = _addition(spread, group, [node for node in nodes if node != source]) or source
         moved = [target if node == source else node for node in nodes]
         if spread.crowding(moved) >= spread.crowding(nodes):
-            return [*nodes]
+            break
         nodes = moved
+    return [*nodes]
+
+
+def _relieve(spread: Spread, movable: Sequence[int]) -> Steps:
+    """Move replicas from nodes that are short of memory to nodes that then are still emptier."""
+    room = spread.room
+    targets = [*filter(room.limit_bytes, spread.zones)]
+    # Migrating slots count twice, which makes nodes seem fuller than they will be.
+    if room.is_migrating or all(room.fill(node) < SHORT for node in targets):
+        return
+    for group in movable:
+        size_bytes = room.sizes.get(group, 0)
+        for source in sorted(spread.members[group], key=room.fill, reverse=True):
+            yield 1
+            if not size_bytes or room.fill(source) < SHORT:
+                break
+            yield len(targets)
+            for fill, target in sorted((room.fill(node, size_bytes), node) for node in targets):
+                if fill > room.fill(source) - GAP:
+                    break
+                moved = spread.replaced(group, source, target)
+                if moved is not None and room.fits(group, target):
+                    yield spread.move(group, moved)
+                    break
 
 
 def _even(spread: Spread, movable: Sequence[int]) -> Steps:
@@ -177,7 +237,7 @@ def _evened(
             if spread.counts[source] - spread.counts[target] < 2:
                 break
             moved = spread.replaced(group, source, target)
-            if moved is not None:
+            if moved is not None and spread.room.may_balance(group, source, target):
                 return moved
     return None
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
+from rafter_kv.replica_placement.room import Room
 from rafter_kv.replica_placement.zones import leading_nodes, shares
 
 
@@ -38,14 +39,19 @@ class Spread:
     `zones` has each node that may have replicas, with its zone; nodes without a zone fail alone.
     `counts` are the replicas of these nodes, `leading` those that are preferred leaders.
     `leaders` are the nodes that should lead: those in the first of `leader_zones` that has any.
+    Moves are recorded in `room`; without one, everything fits.
     """
 
-    def __init__(self, zones: Mapping[int, str], leader_zones: Sequence[str] = ()) -> None:
+    def __init__(
+        self, zones: Mapping[int, str], leader_zones: Sequence[str] = (), room: Room | None = None
+    ) -> None:
+        self.room = room or Room.unlimited(zones)
         self.zones = zones
         self.leaders = leading_nodes(zones, leader_zones)
         self.members: dict[int, Sequence[int]] = {}
         self.counts = Counter(dict.fromkeys(zones, 0))
         self.leading = Counter(dict.fromkeys(zones, 0))
+        self._least: dict[int, tuple[int, bool]] = {}
 
     def put(self, group: int, nodes: Sequence[int]) -> None:
         """Have the replicas of a group on these nodes, preferred leader first."""
@@ -63,6 +69,7 @@ class Spread:
         """Like `put`, but return the move."""
         before = self.members[group]
         self.put(group, nodes)
+        self.room.place(group, nodes)
         return Move(group, before, nodes)
 
     def crowding(self, nodes: Sequence[int]) -> tuple[int, bool]:
@@ -72,6 +79,23 @@ class Spread:
         """
         squares = sum(share * share for share in shares(nodes, self.zones).values())
         return squares, self.leaders.isdisjoint(nodes)
+
+    def crowding_beside(self, nodes: Sequence[int]) -> Callable[[int], tuple[int, bool]]:
+        """Return a quick function for the `crowding` of these nodes and one more of `zones`."""
+        (squares, lacks_leader), used = self.crowding(nodes), shares(nodes, self.zones)
+        return lambda node: (
+            squares + 2 * used[self.zones[node]] + 1,
+            lacks_leader and node not in self.leaders,
+        )
+
+    def least_crowding(self, count: int) -> tuple[int, bool]:
+        """Return the best `crowding` that so many nodes of `zones` can have."""
+        if count not in self._least:
+            nodes: list[int] = []
+            for _ in range(min(count, len(self.zones))):
+                nodes.append(min(self.zones.keys() - nodes, key=self.crowding_beside(nodes)))
+            self._least[count] = self.crowding(nodes)
+        return self._least[count]
 
     def replaced(self, group: int, source: int, target: int) -> list[int] | None:
         """Return a group's nodes after moving a replica, or None if the move is not allowed.

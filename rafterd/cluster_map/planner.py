@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from rafter_core.features import LAYOUT_LEVEL
+from rafter_core.log_event import LogEvent
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.replica_placement.plan import planned_moves
+from rafter_kv.replica_placement.quorum_risks import listed
+from rafter_kv.replica_placement.room import Room
 from rafter_kv.replica_placement.spread import Load, Move, Steps
 from rafterd.cluster_map.layout import PlaceGroup, Placement
 from rafterd.cluster_map.layout_changes import (
@@ -20,10 +24,14 @@ from rafterd.cluster_map.records import MapState
 from rafterd.cluster_map.sharding_changes import unused_groups
 from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, node_of
 
+logger = logging.getLogger(f"rafter.{__name__}")
+
 MOVES_MAX: Final = 2
 """The limit on concurrent membership changes, each of which copies a group's data."""
 LOADS_SECONDS: Final = 60.0
 """How often a cluster without moves is checked for changed loads."""
+ROOM_SECONDS: Final = 3.0
+"""How often a move that found no room is tried again."""
 
 ZONE_SECONDS: Final = 10.0
 """How long a node has to announce its zone after it has connected."""
@@ -45,10 +53,10 @@ class Planner:
 
     A node counts as lost when it has been away for `away_seconds`; with 0 it never does. `loads`
     gets the nodes that may have replicas, and returns the groups' loads. `leader_zones` returns
-    the setting of that name.
+    the setting of that name. `room` is `RoomWatch.room`; without it, everything fits.
 
     A plan is computed incrementally while it is executed. It is discarded when nodes join, leave or
-    are lost, and when a group is not where the plan has left it.
+    are lost, when a group is not where the plan has left it, and when a move no longer fits.
     """
 
     def __init__(
@@ -57,7 +65,11 @@ class Planner:
         now_seconds: Callable[[], float],
         loads: Callable[[Collection[int]], Mapping[int, Load]] = lambda _: {},
         leader_zones: Callable[[], Sequence[str]] = tuple,
+        room: Callable[[MapState], Room | None] = lambda state: Room.unlimited(state.nodes),
     ) -> None:
+        self._room = room
+        self._unplaced: set[int] = set()
+        self._awaits_room = False
         self.presence = Presence(away_seconds, now_seconds)
         self._now_seconds = now_seconds
         self._loads = loads
@@ -91,14 +103,20 @@ class Planner:
         moving = self._moving(state, basis)
         if _count_copying(state, moving) >= MOVES_MAX or not basis.zones:
             return None
+        if (room := self._room(state)) is None:
+            return None
         if self._plan is None or basis != self._basis:
-            self._begin(state, basis, moving)
+            self._plan = self._steps(state, basis, {*moving, *basis.replaced}, room.copy())
+            self._basis, self._planned, self._next = basis, state, None
         move = self._next_move(state, basis)
         if move is None or move.group in moving:
             return None
         self._next = None
         placement = placement_of(state, move.group)
         if [*map(node_of, placement.replicas)] != [*move.before]:
+            self._plan = None
+            return None
+        if not all(room.fits(move.group, node) for node in move.nodes):
             self._plan = None
             return None
         return PlaceGroup(move.group, move.nodes)
@@ -125,9 +143,23 @@ class Planner:
             if basis.zones.keys() >= {*map(node_of, placements[group].replicas)}
         )
 
-    def _begin(self, state: MapState, basis: _Basis, moving: frozenset[int]) -> None:
-        self._plan = _plan(state, basis, {*moving, *basis.replaced}, self._loads(basis.zones))
-        self._basis, self._planned, self._next = basis, state, None
+    def _steps(self, state: MapState, basis: _Basis, fixed: set[int], room: Room) -> Steps:
+        """Balance the groups with slots, and then the empty groups separately."""
+        unused, unplaced = unused_groups(state), set[int]()
+        used = [group for group in state.groups if group not in unused]
+        is_limited = any(map(room.limit_bytes, basis.zones))
+        unmeasured = {*used} - room.sizes.keys() if is_limited else set()
+        fixed |= unmeasured
+        for groups, loads in ((used, self._loads(basis.zones)), (sorted(unused), {})):
+            yield from planned_moves(
+                _members(state, groups, basis.lost, fixed),
+                basis.zones, basis.replication, fixed, loads, basis.leader_zones, room, unplaced,
+            )  # fmt: skip
+        self._awaits_room = room.has_refused or bool(unmeasured)
+        if unplaced - self._unplaced:
+            advice = "start or add a node in the same zone, or free memory and disk space there"
+            logger.warning(LogEvent("replica fits nowhere", groups=listed(unplaced), advice=advice))
+        self._unplaced = unplaced
 
     def _next_move(self, state: MapState, basis: _Basis) -> Move | None:
         """Return the next move, if it is found within one loop iteration's budget."""
@@ -138,7 +170,8 @@ class Planner:
                 self._plan = None
                 if self._planned is state:
                     self._settled = state, basis
-                    self._settled_until_seconds = self._now_seconds() + LOADS_SECONDS
+                    seconds = ROOM_SECONDS if self._awaits_room else LOADS_SECONDS
+                    self._settled_until_seconds = self._now_seconds() + seconds
             elif isinstance(item, Move):
                 self._next = item
             else:
@@ -167,21 +200,6 @@ def _basis_of(state: MapState, lost: frozenset[int], leader_zones: Sequence[str]
         frozenset(replaced),
         state.sharding.version,
     )
-
-
-def _plan(state: MapState, basis: _Basis, fixed: set[int], loads: Mapping[int, Load]) -> Steps:
-    """Balance the groups with slots, and then the empty groups separately."""
-    unused = unused_groups(state)
-    used = (group for group in state.groups if group not in unused)
-    members = _members(state, used, basis.lost, fixed)
-    yield from planned_moves(
-        members, basis.zones, basis.replication, fixed, loads, basis.leader_zones
-    )
-    if unused:
-        members = _members(state, sorted(unused), basis.lost, fixed)
-        yield from planned_moves(
-            members, basis.zones, basis.replication, fixed, {}, basis.leader_zones
-        )
 
 
 def _members(

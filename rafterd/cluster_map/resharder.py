@@ -13,8 +13,8 @@ from typing import Final
 
 from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_core.log_event import LogEvent
+from rafter_kv.replica_placement.room import Room
 from rafter_kv.replica_placement.shards import NewGroups
-from rafter_kv.replica_placement.zones import leading_nodes
 from rafter_kv.slot_table import SlotTable
 from rafterd.cluster_map.layout import PlaceGroup
 from rafterd.cluster_map.layout_changes import placement_of, replication_of
@@ -52,7 +52,8 @@ class Resharder:
     """Turns the goal, the policy's decisions and the reports of migrations into commands.
 
     With `is_automatic`, a cluster that nobody has resharded becomes automatic. `present` returns
-    the connected nodes. `lead(node, group)` asks a node to take over a group.
+    the connected nodes. `lead(node, group)` asks a node to take over a group. `room` is
+    `RoomWatch.room`; without it, everything fits.
     """
 
     advisor: Advisor
@@ -61,6 +62,7 @@ class Resharder:
     lead: Callable[[int, int], object]
     now_seconds: Callable[[], float]
     leader_zones: Callable[[], Sequence[str]] = tuple
+    room: Callable[[MapState], Room | None] = lambda state: Room.unlimited(state.nodes)
 
     def __post_init__(self) -> None:
         self._report = MigrationProgress(0)
@@ -121,6 +123,8 @@ class Resharder:
             b"error": sharding.error.encode(),
             b"completed": sharding.completed,
             b"aborted": sharding.aborted,
+            b"can_spread": int(_can_spread(state)),
+            b"spreading": int(_can_spread(state) and self.advisor.is_relieving),
         }
 
     def plan(self, state: MapState, count: int) -> list[Row] | str | None:
@@ -162,15 +166,23 @@ class Resharder:
 
     def _automatic(self, state: MapState) -> Command | None:
         number, now_seconds = state.sharding.number, self.now_seconds()
+        room = self.room(state) if _can_spread(state) else Room.unlimited(state.nodes)
+        if room is None:
+            return None
         decision = self._decision
         if decision is None or decision[1] != number or decision[2] < now_seconds:
             members, zones = partial(self._members, state), self._zones(state)
-            leaders = leading_nodes(zones, self.leader_zones())
-            move = self.advisor.next_automatic(table_of(state), members, zones, leaders)
+            table, leader_zones = table_of(state), self.leader_zones()
+            move = self.advisor.next_automatic(table, members, zones, leader_zones, room)
             if move is None:
                 return None
             decision = self._decision = move, number, now_seconds + DECISION_SECONDS
-        command = self._step(state, decision[0])
+        move = decision[0]
+        nodes = move.nodes or self._members(state, move.target)
+        if any(move.size_bytes > room.spare_bytes(node, 1) for node in nodes):
+            self._decision = None  # replicas or writes have taken the space since the decision
+            return None
+        command = self._step(state, move)
         if command is not None and isinstance(apply_command(state, command), str):
             self._decision = None  # the nodes have changed since the decision
             return None
@@ -232,6 +244,11 @@ class Resharder:
         if len(nodes) < replication_of(state):
             nodes = possible
         return {node: state.layout.plan(node).zone for node in nodes}
+
+
+def _can_spread(state: MapState) -> bool:
+    """Return whether automatic migrations can bring data to nodes that do not have it."""
+    return state.sharding.mode is Mode.AUTO and len(state.nodes) > replication_of(state)
 
 
 def _next_explicit(table: SlotTable, goal: MoveSlots) -> Move | None:

@@ -21,6 +21,7 @@ from rafter_kv.replica_placement.quorum_risks import Redundancy
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport.registry import Registry
 from rafterd.cluster_map.places import Places
+from rafterd.cluster_map.room_watch import Usage
 from rafterd.config.schema import Config
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.engine.raft_sender import PeerLinks
@@ -34,6 +35,7 @@ from rafterd.serving.status_report import (
     redundancy_of,
     replica_rows,
     status_reply,
+    usage_of,
 )
 from rafterd.serving.usable_replicas import Verdict
 
@@ -101,6 +103,14 @@ class StatusGatherer:
             self.schedule()
 
         self.gather(judge)
+
+    def request_usage(self, finish: Callable[[Usage], Work]) -> None:
+        """Find out how full the nodes are. Make one such request at a time."""
+
+        def measure(reports: dict[int, list[Any]]) -> Work:
+            yield from finish((yield from usage_of(reports)))
+
+        self.gather(measure)
 
     def publish_if_requested(self) -> None:
         """Gather a status if the status page has asked for one. Only shard 0 may call this."""

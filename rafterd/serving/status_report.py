@@ -14,12 +14,14 @@ from msgspec import Meta
 from rafter_core import NO_NODE
 from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas, fatal_failures
+from rafter_kv.replica_placement.room import Space
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.registry import NodeInfo, Registry
 from rafterd import __version__
 from rafterd.cluster_map.layout import AS_FOUNDED, LayoutRecord, Placement, Stage
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
+from rafterd.cluster_map.room_watch import Usage
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
 from rafterd.counters import Counter, GroupCounter, ShardState
@@ -60,6 +62,8 @@ _ROW_FIELDS = (
 )  # fmt: skip
 _SHOWN_FIELDS = (*_ACTIVITY_FIELDS, "index_percent")
 _FULL_AT = len(_SHARD_FIELDS) + _NEWER_SHARD_FIELDS.index("disk_full")
+_SPACE_AT = 14
+"""Where the row of a shard has the fields of `Space`. Earlier versions do not report them."""
 
 _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
 
@@ -117,6 +121,9 @@ def local_report(shared: SharedState) -> list[Any]:
             shared.get(shard, Counter.CROSS_GROUP_PER_SECOND),
             shared.get(shard, Counter.INTEGRITY_ALARMS),
             shared.get(shard, Counter.CLOSED_PORT),
+            shared.get(shard, Counter.MEMORY_DATA_BYTES),
+            shared.get(shard, Counter.MEMORY_LIMIT_BYTES),
+            shared.get(shard, Counter.DISK_FREE_BYTES),
         ]
         for shard in range(shared.shards)
     ]
@@ -151,6 +158,24 @@ def replica_rows(reports: Mapping[int, list[Any]]) -> Generator[int, None, dict[
             replicas.setdefault(row[0], {})[node] = dict(zip(_ROW_FIELDS, row, strict=False))
             yield STEPS_OF_ROW
     return replicas
+
+
+def usage_of(reports: Mapping[int, list[Any]]) -> Generator[int, None, Usage]:
+    """Return the space of the nodes, and the size of each group's most complete replica."""
+    sizes, holders = {}, {}
+    for group, rows in (yield from replica_rows(reports)).items():
+        holders[group] = [*rows]
+        newest = max(rows.values(), key=lambda row: (row["applied"], row.get("data_bytes", 0)))
+        counted = [*rows.values()] if newest.get("index_percent") else [newest]
+        sizes[group] = max(row.get("data_bytes", 0) for row in counted)
+        yield STEPS_OF_ROW
+    return Usage({node: _space(report) for node, report in reports.items()}, sizes, holders)
+
+
+def _space(report: list[Any] | None) -> Space:
+    rows = report[1] if report else []
+    shards = [Space(*row[_SPACE_AT:][: len(Space._fields)]) for row in rows] or [Space()]
+    return shards[0]._replace(data_bytes=sum(each.data_bytes for each in shards))
 
 
 def judge_groups(
@@ -336,6 +361,7 @@ def _node_row(info: NodeInfo, report: list[Any] | None) -> dict[bytes, Any]:
         b"feature_level": b"" if report is None else _number_at(report, 3),
         b"sick": b"" if report is None else _sickness(report),
         b"certificate_expiry": 0 if report is None else _number_at(report, 5),
+        **{name.encode(): value for name, value in _space(report)._asdict().items()},
     }
 
 

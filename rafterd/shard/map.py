@@ -128,7 +128,11 @@ class ShardMap:
             self._distribution.restore(self._spare.load())
         away_seconds = self._boot.config.cluster.away_seconds
         planner = Planner(
-            away_seconds, self._now_seconds, self._loads, lambda: self._places.leader_zones
+            away_seconds,
+            self._now_seconds,
+            self._loads,
+            lambda: self._places.leader_zones,
+            resharder.room,
         )
 
         def next_layout_change(state: MapState, present: Collection[int]) -> Command | None:

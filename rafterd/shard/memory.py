@@ -182,6 +182,9 @@ class ShardMemory:
         """Publish the memory in use, and update `may_grow` of the groups. Call it every 100 ms."""
         counters = self._counters
         counters[Counter.MEMORY_DATA_BYTES] = self._data_bytes
+        counters[Counter.MEMORY_LIMIT_BYTES] = (
+            self._bytes_max or counters[Counter.MEMORY_SAFE_BYTES]
+        )
         if (cache_bytes := self.cache_bytes_max()) < UNLIMITED:
             counters[Counter.WAL_TAIL_BYTES] = self.shrink_tails(cache_bytes)
         # The rest of the tails is still being written, so it belongs to the requests of clients.

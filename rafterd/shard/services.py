@@ -22,6 +22,7 @@ from rafterd.cluster_map.load_exchange import LoadExchange
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.resharder import Resharder
+from rafterd.cluster_map.room_watch import RoomWatch
 from rafterd.cluster_settings.service import ShardSettings
 from rafterd.counters import Counter
 from rafterd.integrity.checker import Checker
@@ -177,6 +178,7 @@ class ShardServices:
             lead=self.host.leadership.request_takeover,
             leader_zones=lambda: self.places.leader_zones,
             now_seconds=self._loop.time,
+            room=RoomWatch(self._status.request_usage, self._loop.time).room,
         )
         start = partial(self._map.start_system_group, resharder=resharder)
         with contextlib.suppress(Unservable):  # reported through `tell`

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
 from typing import Final
 
 from rafter_core.log_event import LogEvent
+from rafter_kv.replica_placement.room import Room
+from rafter_kv.replica_placement.zones import leading_nodes
 from rafter_kv.slot_table import SlotTable
 from rafterd.config.schema import ShardingSection
 from rafterd.split_policy.free_space import Members, fitted, fitted_plan
 from rafterd.split_policy.moves import Move, even_moves, slot_sizes
 from rafterd.split_policy.policy import Decision, Policy
+from rafterd.split_policy.relief import Relief, reliefs
 from rafterd.split_policy.reports import Figures
 from rafterd.split_policy.survey import ROUND_SECONDS_MAX, Survey
 from rafterd.split_policy.targets import Cluster
@@ -23,6 +27,9 @@ FRESH_SECONDS: Final = 0.5
 """How long figures serve for requests of the operator."""
 OBSTACLE_SECONDS: Final = 600.0
 """How often the log repeats why a group is not split or merged."""
+RELIEF_SECONDS_MAX: Final = 120.0
+"""The wait after a failed attempt to relieve a node doubles up to this."""
+_RELIEFS_MAX: Final = 4
 _LATE_SECONDS: Final = ROUND_SECONDS_MAX + 2
 
 
@@ -48,6 +55,12 @@ class Advisor:
         self._changed_seconds = self._called_seconds = -math.inf
         self._has_moved = False
         self._logged_seconds: dict[tuple[int, str], float] = {}
+        self.is_relieving = False
+        """Whether slots are moving, or about to move, because a node is short of memory."""
+        self._reliefs: tuple[Room | None, list[Relief]] = None, []
+        # The last attempt to relieve a node: its table, its time, and the wait if it has failed.
+        self._relief_epoch = -1
+        self._relief_seconds = self._relief_wait_seconds = 0.0
 
     def fit(self, table: SlotTable, move: Move, members: Members) -> Move | None:
         """Return the first step of a move that fits on the target's nodes. Raises NoSpaceError."""
@@ -75,7 +88,8 @@ class Advisor:
         table: SlotTable,
         members: Members,
         zones: Mapping[int, str],
-        leaders: Collection[int] = (),
+        leader_zones: Sequence[str] = (),
+        room: Room | None = None,
     ) -> Move | None:
         """Return and log the policy's next move, once. `Cluster` describes the arguments."""
         now_seconds = self._now_seconds()
@@ -84,6 +98,14 @@ class Advisor:
             if not self._has_moved:  # another node has led, or the layout was fixed
                 self._policy = Policy(self._settings)
         self._called_seconds, policy = now_seconds, self._policy
+        room, leaders = room or Room.unlimited(zones), leading_nodes(zones, leader_zones)
+        wanted = self._due_reliefs(room, table, zones, leader_zones)
+        self.is_relieving = bool(wanted)
+        if wanted:
+            figures = self._gather(table, FRESH_SECONDS)
+            if figures is None:
+                return None
+            return self._relieve(Cluster(table, figures, members, zones, room, leaders), wanted)
         quiet_seconds = now_seconds - max(self._changed_seconds, self._survey.busy_seconds)
         if table.epoch == self._epoch and quiet_seconds > policy.patience_seconds + _LATE_SECONDS:
             return None
@@ -94,14 +116,32 @@ class Advisor:
         if not period_seconds / 2 <= self._covered_seconds <= period_seconds + _LATE_SECONDS:
             return None  # too short to be exact, or it includes a migration or a pause
         self._has_moved = False
-        cluster = Cluster(table, figures, members, zones, leaders)
+        cluster = Cluster(table, figures, members, zones, room, leaders)
         decision = policy.decide(cluster, now_seconds, self._covered_seconds)
-        if decision is None:
-            return None
+        return None if decision is None else self._announce(table, decision)
+
+    def _due_reliefs(
+        self, room: Room, table: SlotTable, zones: Mapping[int, str], leader_zones: Sequence[str]
+    ) -> list[Relief]:
+        if table.epoch != self._relief_epoch:
+            self._relief_wait_seconds = 0.0
+        if self._now_seconds() < self._relief_seconds + self._relief_wait_seconds:
+            return []
+        if self._reliefs[0] is not room or self._reliefs[1]:  # each room is searched in vain once
+            self._reliefs = room, [*islice(reliefs(room, table, zones, leader_zones), _RELIEFS_MAX)]
+        return self._reliefs[1]
+
+    def _relieve(self, cluster: Cluster, wanted: Sequence[Relief]) -> Move | None:
+        self._relief_epoch, self._relief_seconds = cluster.table.epoch, self._now_seconds()
+        self._relief_wait_seconds = min(2 * self._relief_wait_seconds or 1, RELIEF_SECONDS_MAX)
+        decision = self._policy.relieve(cluster, wanted, self._relief_seconds)
+        return self._announce(cluster.table, decision)
+
+    def _announce(self, table: SlotTable, decision: Decision) -> Move | None:
         self._log(decision)
         if isinstance(decision.outcome, str):
             return None
-        self._has_moved, self._changed_seconds = True, now_seconds
+        self._has_moved, self._changed_seconds = True, self._now_seconds()
         self._begin(table)  # gives all shards the new history
         return decision.outcome
 

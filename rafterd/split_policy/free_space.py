@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
+from rafter_kv.replica_placement.room import FILL_MAX, Room
 from rafter_kv.slot_table import SlotTable
 from rafterd.split_policy.moves import Move, even_moves, slot_sizes
 
@@ -60,6 +61,21 @@ def _limits(nodes: Iterable[int], rooms: Mapping[int, FreeSpace]) -> Iterator[_L
         if disk is not None:
             advice = "free space in node.data_dir or enlarge the disk"
             yield _Limit(max(0, disk) // DISK_FACTOR, node, DISK_FACTOR, "disk space", advice)
+
+
+def within(
+    room: Room, spaces: Mapping[int, FreeSpace], sources: Sequence[int]
+) -> dict[int, FreeSpace]:
+    """Reduce the measured space, so that a migration from the nodes `sources` also fits `room`.
+
+    These nodes hold the data twice only for a while, and may use their whole limit for that.
+    """
+    found = dict(spaces)
+    for node, space in spaces.items():
+        allowed = MEMORY_FACTOR * room.spare_bytes(node, 1 if node in sources else FILL_MAX)
+        if allowed < (math.inf if space.memory_bytes is None else space.memory_bytes):
+            found[node] = space._replace(memory_bytes=int(allowed))
+    return found
 
 
 def capacity_bytes(nodes: Iterable[int], rooms: Mapping[int, FreeSpace]) -> float:

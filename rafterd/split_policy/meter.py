@@ -157,6 +157,14 @@ class Meter:
         ]
         return sorted(found, key=lambda item: -item[1])[:LARGE_SLOTS_MAX]
 
+    def publish_disk_space(self) -> None:
+        """In shard 0, make the free disk space known to the status report."""
+        if self.shard == 0:
+            free_bytes = self._free_disk_bytes()
+            self._counters[Counter.DISK_FREE_BYTES] = (
+                0 if free_bytes is None else max(1, free_bytes)
+            )
+
     def _free_disk_bytes(self) -> int | None:
         if self.shared.total(Counter.WAL_IS_DISK_FULL):
             return 0

@@ -6,7 +6,7 @@ See docs/internals/sharding-policy.md.
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from itertools import chain
 from statistics import fmean
 from typing import Final, NamedTuple
@@ -15,9 +15,10 @@ from msgspec.structs import replace
 
 from rafterd.config.schema import ShardingSection
 from rafterd.split_policy.cuts import PART_MIN, best_cut, linked_share, slot_loads, slots_of
-from rafterd.split_policy.free_space import FreeSpace, NoSpaceError, capacity_bytes, fitted
+from rafterd.split_policy.free_space import NoSpaceError, capacity_bytes, fitted, within
 from rafterd.split_policy.links import fixed_slots, has_open_hub, remembered
 from rafterd.split_policy.moves import Move, slot_sizes
+from rafterd.split_policy.relief import MEMORY, Relief, relieving_move
 from rafterd.split_policy.reports import (
     NOTE_LENGTH_MAX,
     REVERSALS_MAX,
@@ -36,6 +37,7 @@ SIZE: Final = "size"
 CROSS: Final = "cross-group commands"
 LOW: Final = "low load"
 UNDO: Final = "harmful split"
+_SPLITS: Final = (LOAD, SIZE, MEMORY)
 
 CROSS_COST: Final = 10
 """A cross-group command costs about as much as this many commands within a group."""
@@ -45,8 +47,6 @@ COOLER: Final = 0.75
 """A target shard uses at most this part of the CPU time of the source."""
 FORWARDING_MAX: Final = 0.8
 """A shard whose connections take this much of a core limits their rate, whatever the groups."""
-CROWDING_BYTES_MIN: Final = 64 << 20
-"""Smaller groups are not split to free the memory of a node."""
 RANGES_MAX: Final = 2048
 USES_MIN: Final = 32
 USES_MAX: Final = 1024
@@ -127,11 +127,7 @@ class Policy:
         One candidate is examined per call, in turn, which bounds the work.
         """
         table, figures = cluster.table, cluster.figures
-        copies = (report.history for report in figures.reports.values())
-        history = newest([self.history(now_seconds), *copies])
-        links = remembered(history.links, figures.uses(), history.clock_seconds)
-        self._history = replace(history, rounds=history.rounds + 1, links=links)
-        self._history_seconds = now_seconds
+        history = self._recall(figures, now_seconds)
         if figures.leaders.keys() != {*table.groups}:
             return None
         follow(self._trends, table, figures, self._settings, seconds)
@@ -141,8 +137,45 @@ class Policy:
         decision = self._next_step(cluster) or self._judge(cluster)
         if decision is None and self._trial is None:
             decision = self._examine(cluster, now_seconds)
-        if decision is not None and isinstance(decision.outcome, str):
-            action = "split" if decision.reason in (LOAD, SIZE) else "merge"
+        return decision and self._noted(decision)
+
+    def relieve(self, cluster: Cluster, wanted: Sequence[Relief], now_seconds: float) -> Decision:
+        """Return the first possible move for some `reliefs`, or else the first obstacle.
+
+        Refused writes are worse than slow ones. So this neither observes the load first, nor backs
+        off, nor keeps keys together, and the move is not undone.
+        """
+        self._recall(cluster.figures, now_seconds)
+        linked, declined = {*fixed_slots(self._history.links)}, []
+        for relief in wanted:
+            facts = {"node": relief.node, "fill": cluster.room.fill(relief.node)}
+            facts["expected_growth"] = cluster.room.growth
+            try:
+                outcome = relieving_move(cluster, relief, linked)
+                if isinstance(outcome, Move):
+                    step = _fitted(cluster, outcome)
+                    self.forget_move()
+                    moved = _described(cluster, step)
+                    self._history = replace(self._history, moved=moved, declined="")
+                    self._record_step(cluster.table.epoch, MEMORY)
+                    return Decision(relief.group, MEMORY, step, facts)
+            except NoSpaceError as error:
+                outcome = str(error)
+            declined.append(Decision(relief.group, MEMORY, outcome, facts))
+        return self._noted(declined[0])
+
+    def _recall(self, figures: Figures, now_seconds: float) -> History:
+        """Adopt the newest history, and add a round to it."""
+        copies = (report.history for report in figures.reports.values())
+        history = newest([self.history(now_seconds), *copies])
+        links = remembered(history.links, figures.uses(), history.clock_seconds)
+        self._history = replace(history, rounds=history.rounds + 1, links=links)
+        self._history_seconds = now_seconds
+        return self._history
+
+    def _noted(self, decision: Decision) -> Decision:
+        if isinstance(decision.outcome, str):
+            action = "split" if decision.reason in _SPLITS else "merge"
             text = f"Declined to {action} group {decision.group} ({decision.reason}): "
             text += decision.outcome
             self._history = replace(self._history, declined=text[:NOTE_LENGTH_MAX])
@@ -227,7 +260,7 @@ class Policy:
                 found.append((LOAD, group))
             elif trend.low_seconds >= self._merge_seconds:
                 found.append((LOW, group))
-            is_large = sizes[group] > settings.group_bytes_max or _crowded_nodes(cluster, group)
+            is_large = sizes[group] > settings.group_bytes_max
             if may_split and is_large and trend.rounds >= SPLIT_ROUNDS:
                 found.append((SIZE, group))
         return found
@@ -243,7 +276,7 @@ class Policy:
     def _begin(self, cluster: Cluster, move: Move) -> None:
         last, is_split = self._history, move.reason in (LOAD, SIZE)
         reversals = last.reversals
-        if last.reason and is_split != (last.reason in (LOAD, SIZE)):
+        if last.reason and is_split != (last.reason in _SPLITS):
             is_soon = last.age_seconds < 2 * self._low_seconds
             reversals = min(reversals + 1, REVERSALS_MAX) if is_soon else 0
         has_returned = (last.reason, move.reason) == (LOW, LOAD) and (
@@ -257,7 +290,7 @@ class Policy:
             declined="",
         )
         self._plan, self._stalls = move, 0
-        if is_split and not _needs_other_nodes(cluster, move.source, move.reason):
+        if is_split:
             self._trial = Trial(move, [*self._measurements])
         self._record_step(cluster.table.epoch, move.reason)
         source, target = self._trends[move.source], self._trends.setdefault(move.target, Trend())
@@ -279,7 +312,7 @@ class Policy:
         uses = thinned([*chain.from_iterable(trend.uses)], USES_MAX)
         if trend.idle_rounds >= SPLIT_ROUNDS:  # a bulk load that has ended ties nothing together
             uses = [Use(u.load, u.is_write, u.slots[:1]) if u.is_pipeline else u for u in uses]
-        if obstacle := self._split_obstacle(cluster, group, reason, uses):
+        if obstacle := self._split_obstacle(cluster, group, uses):
             return obstacle
         found = self._split_target(cluster, group, reason)
         if isinstance(found, str):
@@ -301,7 +334,7 @@ class Policy:
             return "its keys are used together"
         return Move(group, target.group, cut.slots, 0, target.nodes, reason)
 
-    def _split_obstacle(self, cluster: Cluster, group: int, reason: str, uses: list[Use]) -> str:
+    def _split_obstacle(self, cluster: Cluster, group: int, uses: list[Use]) -> str:
         table, history = cluster.table, self._history
         if len(uses) < USES_MIN:
             return "too few commands were sampled to tell which keys are used together"
@@ -309,8 +342,6 @@ class Policy:
             return f"the slot table has {len(table.ranges)} ranges"
         if sum(use.load for use in uses if use.is_pipeline) > sum(use.load for use in uses) / 3:
             return "its keys are used together in pipelines; see client.pipeline_order"
-        if _needs_other_nodes(cluster, group, reason):
-            return ""
         if self._settings.cross_group_share < 1 and has_open_hub(
             history.links, slots_of(table, group)
         ):
@@ -324,9 +355,11 @@ class Policy:
     ) -> tuple[Place, Target] | str:
         figures, settings = cluster.figures, self._settings
         half_bytes, replication = figures.sizes[group] / 2, len(cluster.members(group))
-        nodes = usable_nodes(cluster, half_bytes)
-        if reason == SIZE and (crowded := _crowded_nodes(cluster, group)):
-            nodes = _roomy_nodes(cluster, group, {*nodes} - crowded)
+        nodes = [
+            node
+            for node in usable_nodes(cluster, half_bytes)
+            if node in cluster.members(group) or cluster.room.is_ample(node, half_bytes)
+        ]
         if len(nodes) < replication:
             return f"fewer than {replication} nodes are up and have free memory and disk space"
         places = coolest_places(figures, {*nodes}.intersection(cluster.leaders or nodes))
@@ -377,11 +410,10 @@ class Policy:
         for partner in partners[:_PARTNERS_MAX]:
             source, target = sorted((group, partner), key=lambda each: (sizes[each], -each))
             added = {*cluster.members(target)} - {*cluster.members(source)}
-            # With less space, the merged group would crowd its nodes and split again.
-            needed_bytes = sizes[source] + sizes[target] / 4
             if (
                 nodes.issuperset(cluster.members(target))
-                and capacity_bytes(added, cluster.figures.rooms) >= needed_bytes
+                and capacity_bytes(added, cluster.figures.rooms) >= sizes[source]
+                and all(cluster.room.is_ample(node, sizes[source]) for node in added)
                 and (reason == CROSS or self._stays_low(cluster, source, target))
             ):
                 facts["target_cpu"] = cluster.figures.cpu(cluster.figures.leaders[target])
@@ -420,7 +452,7 @@ def _described(cluster: Cluster, move: Move) -> str:
     figures, source = cluster.figures, move.source
     action = (
         "Split group {} into group {}"
-        if move.reason in (LOAD, SIZE)
+        if move.reason in _SPLITS
         else "Merged group {} into group {}"
     )
     return (
@@ -437,36 +469,12 @@ def _is_limited_by_connections(figures: Figures) -> bool:
     return forwarded > sum(use.load for use in figures.uses()) / 2
 
 
-def _needs_other_nodes(cluster: Cluster, group: int, reason: str) -> bool:
-    """Tell whether a split is for lack of memory, which is worse than being slower."""
-    return reason == SIZE and bool(_crowded_nodes(cluster, group))
-
-
-def _crowded_nodes(cluster: Cluster, group: int) -> set[int]:
-    """Return the nodes on which a group cannot grow by a quarter, if others could relieve them."""
-    figures, members = cluster.figures, cluster.members(group)
-    if figures.sizes[group] < CROWDING_BYTES_MIN:
-        return set()
-    crowded = {
-        node
-        for node in members
-        if (free := figures.rooms.get(node, FreeSpace()).memory_bytes) is not None
-        and max(0, free) < figures.sizes[group] / 4
-    }
-    others = _roomy_nodes(cluster, group, cluster.zones.keys() - crowded) if crowded else []
-    return crowded if len(others) >= len(members) else set()
-
-
-def _roomy_nodes(cluster: Cluster, group: int, nodes: Iterable[int]) -> list[int]:
-    """Return those of the nodes that can take half of a group in one step."""
-    rooms, half_bytes = cluster.figures.rooms, cluster.figures.sizes[group] / 2
-    return [node for node in sorted(nodes) if capacity_bytes([node], rooms) >= half_bytes]
-
-
 def _fitted(cluster: Cluster, move: Move) -> Move:
     figures = cluster.figures
     by_slot = slot_sizes(cluster.table, figures.sizes, figures.large)
-    return fitted(move, by_slot, move.nodes or cluster.members(move.target), figures.rooms)
+    nodes = move.nodes or [*{*cluster.members(move.target), *cluster.room.holders(move.target)}]
+    spaces = within(cluster.room, figures.rooms, cluster.members(move.source))
+    return fitted(move, by_slot, nodes, spaces)
 
 
 class Measurement:

@@ -98,6 +98,7 @@ class Survey:
 
     def housekeep(self) -> None:
         """Discard unrequested samples. Call it once a second."""
+        self.meter.publish_disk_space()
         if self.now_seconds() >= self._unasked_seconds:
             self._unasked_seconds = self.now_seconds() + self.period_seconds
             leader, _ = self.shared.route(SYSTEM_GROUP)

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
+from rafter_kv.replica_placement.room import Room
 from rafter_kv.slot_table import SlotTable
 from rafterd.multiraft.placement import groups_of_shard, shard_of_group
 from rafterd.split_policy.free_space import STEPS_MAX, Members, capacity_bytes
@@ -21,6 +22,7 @@ class Cluster(NamedTuple):
     figures: Figures
     members: Members
     zones: Mapping[int, str]
+    room: Room
     leaders: Collection[int] = ()
     """The nodes that may lead a new group; all if it is empty."""
 

@@ -37,6 +37,7 @@ from rafter_kv.tools.backup.import_commands import (
     name_beside,
     whole_key,
 )
+from rafter_kv.tools.backup.spreading import Spreading
 
 CONNECTIONS: Final = 4
 ARGUMENT_BYTES_MAX: Final = 4 << 20
@@ -48,6 +49,8 @@ _PAUSE_SECONDS: Final = 0.2
 FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY"})
 """Errors that every further key would also get."""
 _FAILURES_MAX: Final = 10
+_KEY_BYTES: Final = 16
+"""The least memory that a key takes beyond its name and value."""
 
 
 @dataclass
@@ -88,6 +91,7 @@ class _Sender:
         self._connect = connect
         self._stopping = stopping
         self._clients: dict[int, Client] = {}
+        self._spreading = Spreading(stopping)
 
     def client(self, database: int) -> Client:
         if database not in self._clients:
@@ -101,7 +105,8 @@ class _Sender:
     def send(self, batch: _Batch) -> ImportCounts:
         """Create the keys of a batch, retrying commands whose outcome is unknown.
 
-        Raises RafterError after PATIENCE_SECONDS without progress, and for FOR_ALL_KEYS.
+        Raises RafterError after PATIENCE_SECONDS without progress, and for FOR_ALL_KEYS. Keys
+        that lack memory are retried for as long as the cluster is making space.
         """
         outcome = ImportCounts()
         client = self.client(batch.database)
@@ -116,9 +121,15 @@ class _Sender:
                 failure = error
             else:
                 unsettled = []
+                has_space = any(map(_lacks_memory, replies)) and self._spreading.after_refusal(
+                    client
+                )
                 for (key, command), reply in zip(left, replies, strict=True):
                     if isinstance(reply, RafterError) and is_to_be_repeated(reply):
                         failure = reply
+                        unsettled.append((key, command))
+                    elif has_space and _lacks_memory(reply):
+                        end = time.monotonic() + PATIENCE_SECONDS
                         unsettled.append((key, command))
                     else:
                         _settle(outcome, key, reply)
@@ -127,7 +138,30 @@ class _Sender:
             left = unsettled
             if failure and (time.monotonic() > end or self._stopping.wait(_PAUSE_SECONDS)):
                 raise failure
+        self._spreading.after_writing(client, batch.size_bytes + _KEY_BYTES * len(batch.keys))
         return outcome
+
+    def execute(self, client: Client, commands: Iterable[Command]) -> None:
+        """Execute commands in their order; raise the first error."""
+        for batch in batches(commands):
+            left = [*batch]
+            while left:
+                replies = client.call_many(left)
+                errors = [reply for reply in replies if isinstance(reply, RafterError)]
+                done = len(left) - len(errors)
+                # Only the end of a pipeline can be sent again without changing the order.
+                is_cut_short = all(map(_lacks_memory, replies[done:]))
+                if errors and not (is_cut_short and self._spreading.after_refusal(client)):
+                    raise errors[0]
+                left = left[done:]
+            size_bytes = sum(
+                len(text) for each in batch for text in each if isinstance(text, bytes)
+            )
+            self._spreading.after_writing(client, size_bytes)
+
+
+def _lacks_memory(reply: object) -> bool:
+    return isinstance(reply, ServerError) and reply.code == "OOM"
 
 
 def is_to_be_repeated(error: RafterError) -> bool:
@@ -234,7 +268,7 @@ class Importer:
         sender = self._take_sender()
         outcome = ImportCounts()
         try:
-            reply = _build(sender.client(database), entry, parts, self._replace)
+            reply = _build(sender, database, entry, parts, self._replace)
             _settle(outcome, entry.key, reply)
         except (Unavailable, UnknownOutcome) as error:
             # Parts cannot be repeated: a list would have them twice.
@@ -243,9 +277,11 @@ class Importer:
             self._free.put((sender, outcome))
 
 
-def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) -> object:
+def _build(
+    sender: _Sender, database: int, entry: Entry, parts: Iterator[Value], replace: bool
+) -> object:
     """Build a large value under a temporary key and rename it; return the last reply."""
-    key = entry.key
+    client, key = sender.client(database), entry.key
     name = name_beside(key)
 
     def call(*command: bytes | str | int, read_only: bool = False) -> object:
@@ -267,7 +303,7 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
         call(b"DEL", name)
         is_one_sequence = isinstance(entry.value, StreamData | JsonData)
         for some in [parts] if is_one_sequence else (iter([part]) for part in parts):
-            execute(client, (for_key(name, each) for each in commands_of(name, some)))
+            sender.execute(client, (for_key(name, each) for each in commands_of(name, some)))
         length = call(*data_type.length_command.split(), name, read_only=True)
         # A document is written at once, and may be stored as a shorter text.
         if isinstance(length, int) and length < (
@@ -306,14 +342,6 @@ def fitted(client: Client, value: Value) -> Value:
     """Return a value without the state that a cluster below feature level 4 cannot hold."""
     older = before_redis_8(value)
     return value if older is value or has_stream_options(client) else older
-
-
-def execute(client: Client, commands: Iterable[Command]) -> None:
-    """Execute commands in their order; raise the first error."""
-    for batch in batches(commands):
-        for reply in client.call_many(batch):
-            if isinstance(reply, RafterError):
-                raise reply
 
 
 def load_libraries(

@@ -13,6 +13,7 @@ from rafter_kv.client.cluster_status import ClusterStatus, Record, number_of, re
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.replica_placement.zones import zones_in
 from rafter_kv.terminal.output import EXPIRY_WARNING_DAYS, cell_text, expires_within, expiry_text
+from rafter_kv.tools.cli.node_room import room_advice
 from rafter_kv.tools.cli.quorum import (
     RECOVERY_ADVICE,
     critical_zones,
@@ -80,7 +81,7 @@ def problems_of(status: ClusterStatus, certificate_days_min: int | None = None) 
 
 def warnings_of(status: ClusterStatus) -> list[str]:
     """Return a line for each risk that does not make the cluster unhealthy."""
-    found = [*_expiring(status, EXPIRY_WARNING_DAYS)]
+    found = [*_expiring(status, EXPIRY_WARNING_DAYS), *room_advice(status)]
     zones = {cell_text(row.get("zone")) for row in status.nodes}
     if (critical := critical_zones(status)) and not problems_of(status):
         found.append(

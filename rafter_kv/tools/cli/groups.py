@@ -22,6 +22,7 @@ from rafter_kv.replica_placement.spread import Load, Move
 from rafter_kv.replica_placement.zones import zones_in
 from rafter_kv.terminal.output import cell_text
 from rafter_kv.terminal.printing import complain
+from rafter_kv.tools.cli.node_room import room_of, serving_zones, unplaced_text
 from rafter_kv.tools.cli.options import Settings, pass_settings
 from rafter_kv.tools.cli.status import NO_LEADER_TEXT
 
@@ -49,18 +50,14 @@ def balance(settings: Settings, nodes: bool) -> None:
     groups = {number_of(each.get("group")): each for each in status.groups if members_of(each)}
     places = {group: _ordered_members(each) for group, each in groups.items()}
     moving = {group for group, each in groups.items() if each.get("moving")}
-    zones = {
-        number_of(each.get("id")): cell_text(each.get("zone"))
-        for each in status.nodes
-        if each.get("incarnation") and cell_text(each.get("stage")) == "serving"
-    }
+    zones, room = serving_zones(status), room_of(status)
     loads = {group: _load(each) for group, each in groups.items()}
     copies = number_of(status.others.get("replication"))
     leader_zones = zones_in(cell_text(status.others.get("leader_zones")))
     # As the cluster does, plan the groups without slots separately.
     unused = {group: places[group] for group, each in groups.items() if each.get("slot_count") == 0}
     used = {group: nodes for group, nodes in places.items() if group not in unused}
-    moves = [*all_moves(used, zones, copies, moving, loads, leader_zones)]
+    moves = [*all_moves(used, zones, copies, moving, loads, leader_zones, room)]
     if unused:
         moves += all_moves(unused, zones, copies, moving, {}, leader_zones)
     after = places | {move.group: move.nodes for move in moves}
@@ -71,6 +68,8 @@ def balance(settings: Settings, nodes: bool) -> None:
         output.records(NODE_COLUMNS, rows)
     else:
         output.records(MOVE_COLUMNS, [row for move in moves for row in _move_rows(move, groups)])
+    if unplaced := unplaced_text(status):
+        complain(f"Warning: {unplaced}")
     if moves and status.others.get("balanced") == 0:  # older versions do not report it
         complain(
             "The cluster keeps its initial placement. To enable rebalancing, run: rafter-cli "

@@ -22,6 +22,7 @@ from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.terminal.output import cell_text
 from rafter_kv.terminal.printing import complain
+from rafter_kv.tools.cli.node_room import unplaced_text
 from rafter_kv.tools.cli.options import Settings, pass_settings
 from rafter_kv.tools.cli.quorum import groups_that_need, groups_without_quorum
 
@@ -203,7 +204,8 @@ def replicas(settings: Settings, count: int, no_wait: bool, force: bool) -> None
     def left(status: ClusterStatus) -> str:
         groups = [each for each in status.groups if len(members_of(each)) != count]
         moving = [each for each in status.groups if each.get("moving")]
-        return f"{len(groups) + len(moving)} groups left" if groups or moving else ""
+        total = len(groups) + len(moving)
+        return _with_obstacle(status, f"{total} groups left") if total else ""
 
     with settings.client() as client:
         _change(client, b"RAFTER.NODE", b"REPLICATION", count, force=force)
@@ -233,7 +235,11 @@ def _groups_left(status: ClusterStatus, number: int, *, is_removed: bool = False
     ]
     if not left and not is_removed:
         return ""
-    return f"{len(left)} groups left on node {number}"
+    return _with_obstacle(status, f"{len(left)} groups left on node {number}")
+
+
+def _with_obstacle(status: ClusterStatus, progress: str) -> str:
+    return ": ".join(filter(None, (progress, unplaced_text(status))))
 
 
 def _has_replica(group: Record, number: int) -> bool:

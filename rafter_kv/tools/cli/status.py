@@ -32,7 +32,7 @@ LOAD_COLUMNS: Final = (
 )  # fmt: skip
 
 NODE_SUMMARY: Final = ("id", "state", "address", "version", "shards", "replicas", "leads")
-OPTIONAL_NODE_COLUMNS: Final = ("zone",)
+OPTIONAL_NODE_COLUMNS: Final = ("zone", "memory")
 GROUP_SUMMARY: Final = (
     "group", "slot_count", "members", "usable", "leader", "keys", "data_bytes",
     "commands_per_second",
@@ -87,6 +87,7 @@ def write_status(status: ClusterStatus, output: Output, *, is_full: bool = False
 
 def _write_report(status: ClusterStatus, output: Output, is_full: bool) -> None:
     """Print the verdict and its reasons, tables that usually fit into 80 columns, and activity."""
+    status = status._replace(nodes=[row | {"memory": _memory(row)} for row in status.nodes])
     for text in _verdict(status):
         output.paragraph(text)
     for title, columns, records in (_full_tables if is_full else _summary_tables)(status):
@@ -166,6 +167,12 @@ def _node_columns(status: ClusterStatus, columns: tuple[str, ...]) -> tuple[str,
     """Add the optional columns for which some node has a value."""
     used = [name for name in OPTIONAL_NODE_COLUMNS if any(row.get(name) for row in status.nodes)]
     return (*columns, *used)
+
+
+def _memory(node: Record) -> str:
+    """Return how much of its limit the data of a node takes; empty if that is unknown."""
+    used, limit = number_of(node.get("data_bytes")), number_of(node.get("memory_limit_bytes"))
+    return f"{used / limit:.0%} of {size_text(limit)}" if limit else ""
 
 
 def _with_leader(group: Record) -> Record:

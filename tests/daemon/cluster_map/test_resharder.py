@@ -30,6 +30,7 @@ class Bench:
         self.decisions: list[Move] = []
         self.lead = Mock()
         self.advisor = Mock(
+            is_relieving=False,
             fit=lambda _table, move, _members: move,
             next_even=lambda table, count, _members: next(even_moves(table, count)),
             plan_even=lambda table, count, _members: [*even_moves(table, count)],

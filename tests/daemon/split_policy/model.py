@@ -9,11 +9,13 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
+from rafter_kv.replica_placement.room import Room, Space
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import SLOT_COUNT
 from rafterd.config.schema import ShardingSection
 from rafterd.split_policy.moves import Move, slot_counts
 from rafterd.split_policy.policy import Policy
+from rafterd.split_policy.relief import reliefs
 from rafterd.split_policy.reports import Figures, History, Place, Report, Use
 from rafterd.split_policy.targets import Cluster
 
@@ -92,7 +94,13 @@ class Model:
         end = self.seconds + 60 * minutes
         while self.seconds < end:
             self.seconds += period
-            decision = self.policy.decide(self.cluster(demand, workload), self.seconds, period)
+            cluster = self.cluster(demand, workload)
+            wanted = [*reliefs(cluster.room, self.table, self.zones, ())]
+            decision = (
+                self.policy.relieve(cluster, wanted, self.seconds)
+                if wanted
+                else self.policy.decide(cluster, self.seconds, period)
+            )
             self.history = self.policy.history(self.seconds + period)
             if decision is not None and isinstance(decision.outcome, Move):
                 self.apply(decision.outcome)
@@ -185,4 +193,7 @@ class Model:
             for place in self.places
         }
         figures = Figures(reports, self.shards)
-        return Cluster(self.table, figures, self.members.__getitem__, self.zones)
+        room = Room(dict.fromkeys(self.shards, Space(memory_limit_bytes=self.maxmemory)))
+        for group, size in self.sizes().items():
+            room.add(group, size, self.members[group])
+        return Cluster(self.table, figures, self.members.__getitem__, self.zones, room)

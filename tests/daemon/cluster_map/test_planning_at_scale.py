@@ -1,0 +1,107 @@
+"""All planners together, through losses, drains and growth. `PlannedCluster` checks each move."""
+
+from collections import Counter
+from random import Random
+
+import pytest
+
+from rafter_kv.replica_placement.room import FILL_MAX
+from rafterd.cluster_map.layout import SetReplication, Stage, StageNode
+from rafterd.cluster_map.sharding import SpreadSlots
+from tests.daemon.cluster_map.planned_cluster import GIB, Machine, PlannedCluster
+from tests.support.scale import scaled
+
+SIZES = (3, 4, 6, 9, 17, 60, 5, 32, 12)
+
+
+def random_machine(random: Random, zone: str) -> Machine:
+    return Machine(zone, random.choice((1, 1, 2, 3)) * GIB, random.choice((1, 2, 3, 8, 16, 64)))
+
+
+def capacity_bytes(cluster: PlannedCluster) -> float:
+    """Return the most data that fits with three replicas in different zones."""
+    limits = Counter[str | int]()
+    for node, machine in cluster.machines.items():
+        limits[machine.zone or node] += machine.limit_bytes
+    ordered = sorted(limits.values(), reverse=True)
+    return min(sum(ordered[skipped:]) / (3 - skipped) for skipped in range(3))
+
+
+def assert_nothing_is_left_to_do(cluster: PlannedCluster) -> None:
+    zones, members, fills = cluster.zones, cluster.members(), cluster.fills()
+    leads = Counter(nodes[0] for nodes in members.values())
+    for group, nodes in members.items():
+        kept = [node for node in nodes if node in zones]
+        assert len(nodes) == 3
+        if len(kept) == 2:
+            for node in zones:
+                fill = fills[node] + cluster.size(group) / cluster.machines[node].limit_bytes
+                assert fill > FILL_MAX or cluster.zone_count([*kept, node]) < 3, (group, node)
+        if len(kept) >= 2:
+            assert nodes[0] in kept
+            assert leads[nodes[0]] <= min(leads[node] for node in kept) + 1
+
+
+def disturb(cluster: PlannedCluster, random: Random) -> None:
+    """Add, lose or drain a node, but leave every group a majority."""
+    zones = cluster.zones
+    node, event = random.choice([*zones]), random.choice(("add", "lose", "drain"))
+    is_needed = any(node in each and {*each} - cluster.up for each in cluster.members().values())
+    if event == "add" or is_needed or len(zones) == 3:
+        cluster.add(random_machine(random, zones[node]))
+    elif event == "lose":
+        cluster.up.remove(node)
+    else:
+        cluster.do(StageNode(node, Stage.DRAINING))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(scaled(5, 72)))
+def test_unequal_nodes_are_never_overfilled_and_moves_come_to_an_end(seed: int) -> None:
+    random, count = Random(seed), SIZES[seed % len(SIZES)]
+    names = random.choice(("abc", "abc", "abcde", [""]))
+    machines = [random_machine(random, names[node % len(names)]) for node in range(count)]
+    cluster = PlannedCluster(machines, seed)
+    cluster.do(SetReplication(3))
+    if seed % 2:
+        cluster.load(random.uniform(0.3, 0.75) * capacity_bytes(cluster), steps=20 + count)
+    else:
+        cluster.do(SpreadSlots(random.randint(count, 4 * count)))
+        cluster.settle()
+        cluster.slot_bytes = 1
+        cluster.slot_bytes = int(random.uniform(0.5, 0.89) / max(cluster.fills().values()))
+    for _ in range(5):
+        disturb(cluster, random)
+        for _ in range(random.randrange(30)):
+            cluster.step()
+        if random.random() < 0.5:
+            cluster.elect()
+            cluster.add(random_machine(random, random.choice(names)))
+        cluster.settle()
+        assert_nothing_is_left_to_do(cluster)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("zones", ["----", "-----", "abcabc", "-------", "abc" * 4])
+def test_a_pipelined_load_can_use_nine_tenths_of_all_nodes(zones: str) -> None:
+    cluster = PlannedCluster([Machine(zone.strip("-")) for zone in zones])
+    cluster.load(0.9 * capacity_bytes(cluster))
+    cluster.settle()
+    assert min(cluster.fills().values()) > 0.8
+    assert len(cluster.members()) <= 2 * len(zones)
+
+
+def test_a_lost_node_is_rebuilt_only_as_far_as_its_zone_has_room(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    cluster = PlannedCluster([*map(Machine, "abcabc")])
+    cluster.do(SpreadSlots(6))
+    cluster.settle()
+    cluster.load(1.2 * GIB, steps=1)
+    cluster.up.remove(6)
+    cluster.settle()
+    assert cluster.fills() == pytest.approx({1: 0.6, 2: 0.6, 3: 0.8, 4: 0.6, 5: 0.6}, abs=0.01)
+    assert sum("fits nowhere" in line for line in caplog.messages) == 1
+    cluster.add(Machine("c"))
+    cluster.settle()
+    assert [*cluster.fills().values()] == pytest.approx([0.6] * 6, abs=0.01)
