@@ -9,6 +9,7 @@ from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.search.builder import NO_FIGURES, Figures
 from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.engine import Engine
+from rafterd.shard.index_host import IndexHost
 from rafterd.shard.memory import ShardMemory
 
 LIVE_BYTES_MAX: Final = 128 << 20
@@ -59,6 +60,8 @@ class GroupMetrics:
                 continue
             group = replica.group
             self.key_counts.publish(group, replica.node.applied, machine, replica.words)
+            if not isinstance(machine.index_builder.host, IndexHost):
+                machine.index_builder.host = IndexHost(group, self._engine, self._memory)
             if machine.rest(live_bytes_max // len(self._engine.active)):
                 self.unfinished.add(group)
             self._count_sessions(group, machine.session_count)

@@ -143,6 +143,20 @@ class ShardMemory:
         free = [top + _overdraft(top) - used for used, top in self._limits()]
         return min(free, default=UNLIMITED)
 
+    def index_room_bytes(self) -> int:
+        """Return what the builds of search indexes may still take.
+
+        Writes can fill the overdraft of `maxmemory`, and a restart must fit their indexes again.
+        """
+        counters = self._counters
+        counters[Counter.MEMORY_DATA_BYTES] = self._data_bytes
+        room = [UNLIMITED]
+        if node_bytes := self._bytes_max or counters[Counter.MEMORY_SAFE_BYTES]:
+            room.append(node_bytes + _overdraft(node_bytes) - self._needed_bytes())
+        if shard_bytes := counters[Counter.MEMORY_SHARD_SAFE_BYTES]:
+            room.append(shard_bytes + _OVERDRAFT_BYTES_MIN - self._data_bytes)
+        return min(room)
+
     def _limits(self, *, is_configured_too: bool = True) -> list[tuple[int, int]]:
         """Return (usage, limit) for the node and for this shard, where they have a limit."""
         counters, configured = self._counters, self._bytes_max

@@ -252,7 +252,7 @@ class KeyValueMachine(MachineState):
 
     def _settling_indexes(self, is_large: bool) -> Incremental[None]:
         for keyspace in self._databases.used():
-            for cost in settling(keyspace, self._timestamp_ms):
+            for cost in settling(keyspace, self._timestamp_ms, self.index_builder.host):
                 if is_large or self.is_late():
                     yield cost
 

@@ -168,7 +168,7 @@ class MachineState(KeyedMachine):
         used = self._databases.used()
         records = sum([keyspace.usage.count for keyspace in used if keyspace.usage is not None])
         others = RECORD_BYTES * records + self._databases.feeds.used_bytes
-        others += self.index_builder.figures.used_bytes
+        others += sum([each.indexes.used_bytes() for each in used if each.indexes is not None])
         return sum([keyspace.used_bytes for keyspace in used]) + others
 
     @property

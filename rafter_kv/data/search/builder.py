@@ -7,6 +7,7 @@ from typing import Final, NamedTuple, Protocol
 from rafter_core.slices import STEPS_PER_SLICE, Slices, Work
 from rafter_kv.data.search.index_set import followers_of, index_set_of
 from rafter_kv.data.search.libraries import LIBRARIES
+from rafter_kv.data.search.resources import Host
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.kinds.indexes import INDEXES
 
@@ -29,9 +30,14 @@ class Figures(NamedTuple):
     backlog: int
     percent: int
     """1 to 99 while any is being built; otherwise 0."""
+    built: int = 0
+    """The indexes that can be searched."""
+    failed: int = 0
+    """Those that were given up for now."""
 
 
 NO_FIGURES: Final = Figures(0, 0, 0, 0)
+_FOLLOWER_COST: Final = 8
 
 
 class Builder:
@@ -40,6 +46,7 @@ class Builder:
     def __init__(self) -> None:
         self.figures = NO_FIGURES
         """As of the last `rest`."""
+        self.host = Host()
         self._is_running = False
 
     def rest(self, machine: Machine, slices: Slices | None) -> bool:
@@ -52,23 +59,35 @@ class Builder:
                 keyspace.lazy_free(keyspace.drop_indexes())
         if not (indexed and LIBRARIES.is_loaded):
             self.figures = NO_FIGURES
-            if indexed:
+            if LIBRARIES.failure:
+                failed = sum([len(INDEXES.of(keyspace)) for keyspace in indexed])
+                self.figures = NO_FIGURES._replace(failed=failed)
+            elif indexed:
+                self.figures = NO_FIGURES._replace(percent=1)
                 LIBRARIES.start()
             return bool(indexed) and not LIBRARIES.failure
-        pairs = [(each, space) for space in indexed for each in followers_of(space)]
-        unscanned = sum([each.unscanned(keyspace) for each, keyspace in pairs])
-        share = unscanned / max(1, unscanned, sum([keyspace.key_count for _, keyspace in pairs]))
+        sets = [index_set_of(keyspace, self.host) for keyspace in indexed]
+        pairs = []
+        for indexes, keyspace in zip(sets, indexed, strict=True):
+            indexes.review(keyspace)
+            key_count = keyspace.key_count
+            pairs += [(each, key_count) for each in followers_of(keyspace)]
+        left = [each.unscanned(keys) for each, keys in pairs if not (each.is_built or each.failure)]
+        share = sum(left) / max(1, sum([keys for _, keys in pairs]))
+        built = sum([each.is_built for each, _ in pairs])
         self.figures = Figures(
             documents=sum([len(each.index.live) for each, _ in pairs]),
-            used_bytes=sum([each.index.used_bytes for each, _ in pairs]),
-            backlog=unscanned + sum([len(each.stale) for each, _ in pairs]),
-            percent=max(1, min(99, round(100 * (1 - share)))) if unscanned else 0,
+            used_bytes=sum([indexes.used_bytes() for indexes in sets]),
+            backlog=sum(left) + sum([len(each.stale) for each, _ in pairs]),
+            percent=max(1, min(99, round(100 * (1 - share)))) if left else 0,
+            built=built,
+            failed=len(pairs) - built - len(left),
         )
-        is_behind = any(each.is_behind for each, _ in pairs)
+        is_behind = any(each.is_behind for indexes in sets for each in indexes.followers.values())
         if is_behind and slices is not None and not self._is_running:
             self._is_running = True
             slices.begin_soon(self._working(machine))
-        return is_behind
+        return is_behind or self.figures.failed > 0
 
     def _working(self, machine: Machine) -> Work:
         """Catch up between entries. A snapshot or a flush releases the followers, which stop."""
@@ -76,7 +95,10 @@ class Builder:
         for keyspace in machine.databases.used():
             is_indexed = keyspace.indexes is not None
             for follower in index_set_of(keyspace).followers.values() if is_indexed else ():
+                if not follower.is_behind:
+                    continue
                 work = follower.catching_up(keyspace)
+                cost += _FOLLOWER_COST
                 while True:
                     if machine.is_mid_entry or cost >= STEPS_PER_SLICE:
                         yield cost or STEPS_PER_SLICE // 8

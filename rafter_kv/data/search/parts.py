@@ -79,6 +79,8 @@ class Details(msgspec.Struct):
     tag_bytes: int = 0
     text_bytes: int = 0
     sorted_bytes: int = 0
+    error: str = ""
+    """The error of searches, if the replica has given up the index."""
 
 
 decode_details: Final = msgspec.msgpack.Decoder(Details).decode

@@ -10,6 +10,14 @@ class IndexCache(KeyObserver):
 
     __slots__ = ()
 
+    def used_bytes(self) -> int:
+        """Return an estimate of their memory, in constant time."""
+        raise NotImplementedError
+
+    def bytes_of(self, key: bytes) -> int:
+        """Estimate how much of that the removal of a key frees."""
+        raise NotImplementedError
+
     def release(self) -> list[Sized]:
         """Drop the indexes, and return their parts to free. Thread-safe."""
         raise NotImplementedError

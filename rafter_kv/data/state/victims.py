@@ -79,7 +79,10 @@ class Victims:
 
     def _add(self, database: int, key: bytes, wanted_bytes: int) -> bool:
         """Choose a key unless it is locked; return False if enough were chosen."""
-        size_bytes = (self._databases.find(database).bytes_of(key, 0) or 0) + RECORD_BYTES
+        keyspace = self._databases.find(database)
+        size_bytes = (keyspace.bytes_of(key, 0) or 0) + RECORD_BYTES
+        if keyspace.indexes is not None:
+            size_bytes += keyspace.indexes.bytes_of(key)
         missing_bytes = wanted_bytes - self.size_bytes
         # Always rounding up would empty a small group, one key at a time.
         if missing_bytes < size_bytes and self._rules.random.random() * size_bytes >= missing_bytes:

@@ -146,6 +146,6 @@ def summary_so_far(name: bytes, definition: Definition, followed: Followed) -> S
         word_bytes=sum([column.used_bytes for column in words]),
         vector_bytes=sum([each.used_bytes for each in columns if isinstance(each, VectorColumn)]),
         keys=sum([keyspace.key_count for _, (keyspace, _) in followed]),
-        unscanned=sum([follower.unscanned(keyspace) for follower, (keyspace, _) in followed]),
+        unscanned=sum([each.unscanned(keyspace.key_count) for each, (keyspace, _) in followed]),
         is_building=not all(follower.is_built for follower, _ in followed),
     )

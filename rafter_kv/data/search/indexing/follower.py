@@ -4,17 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from time import perf_counter
-from typing import Any
+from typing import Any, Final
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_kv.costs import Incremental
+from rafter_kv.data.search.failures import PAUSE_SECONDS_MAX, IndexFailure, describe
 from rafter_kv.data.search.indexing.extraction import Extract, Extractor, Text
 from rafter_kv.data.search.indexing.history import Change, History
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.search.indexing.word_columns import WordColumn
 from rafter_kv.data.search.language.schema import Schema
 from rafter_kv.data.search.parts import Ticket
+from rafter_kv.data.search.resources import Account
+from rafter_kv.data.search.scanning import Scan
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
+
+EVICTION_SECONDS: Final = 5.0
+"""How long a build waits for eviction to make room."""
+_COUNTED_COST: Final = 1024
+"""The size of the index is counted after so much work."""
 
 
 def indexing(
@@ -34,72 +42,137 @@ class Follower:
     Any number of callers may be within `catching_up`: they share the document in progress.
     """
 
-    def __init__(self, schema: Schema) -> None:
+    def __init__(self, name: bytes, schema: Schema, scan: Scan, account: Account) -> None:
+        self.name = name
         self.schema = schema
         self.index = Index(schema)
         self.history = History()
         self.stale: dict[bytes, None] = {}
         """The keys with the prefix that have changed since they were read."""
+        self.changes = 0
+        """Counts the changes of these keys; after a failure, from 0."""
         self.readers = 0
         """The searches in progress. While there are any, the index does not change."""
-        self.is_released = False
-        self.scanned = 0
-        """The buckets whose keys were listed."""
-        self._extractor = Extractor(schema)
-        self._listed: list[bytes] = []
-        self._work: Incremental[None] | None = None
-
-    @property
-    def is_built(self) -> bool:
+        self.used_bytes = 0
+        self.is_built = False
         """Whether the first scan has ended."""
-        return self.scanned == BUCKET_COUNT and not self._listed
+        self.is_released = False
+        self.failure: IndexFailure | None = None
+        """If set, the index is empty and released."""
+        self.pause_seconds = 1.0
+        """The least time between its failure and the next build."""
+        self._scan, self._account = scan, account
+        self._listing = scan.join(schema.prefixes)
+        self._extractor = Extractor(schema)
+        self._work: Incremental[None] | None = None
+        self._uncounted = 0
+        self._full_since: float | None = None
 
     @property
     def is_behind(self) -> bool:
         """Whether `catching_up` has work."""
         is_idle = self._work is None and self.is_built and self.index.is_posted
-        return bool(self.stale) or not is_idle
+        return not self.is_released and (bool(self.stale) or not is_idle)
 
-    def unscanned(self, keyspace: KeySpace) -> int:
-        """Estimate how many keys the first scan has yet to look at."""
-        return (
-            len(self._listed) + keyspace.key_count * (BUCKET_COUNT - self.scanned) // BUCKET_COUNT
-        )
+    @property
+    def _unlisted_share(self) -> float:
+        return max(0, self._listing.end - self._scan.position) / BUCKET_COUNT
+
+    def unscanned(self, key_count: int) -> int:
+        """Estimate how many of the keyspace's keys the first scan has yet to look at."""
+        if self.failure:
+            return key_count
+        return len(self._listing.keys) + int(key_count * self._unlisted_share)
 
     def release(self) -> list[Any]:
         """Stop for good, and return the parts to free one by one. Thread-safe."""
         self.is_released, self._work = True, None
-        return [self.stale, self.index]
+        self._scan.leave(self._listing)
+        self._account.add(-self.used_bytes)
+        self.used_bytes = 0
+        return [self.stale, self._listing.keys, self.index]
 
     def catching_up(
         self, keyspace: KeySpace, is_thorough: bool = True, stale_max: int = 0
     ) -> Incremental[None]:
         """Read stale keys. If it `is_thorough`, also scan, and make the index ready for a search.
 
-        It stops early while there are `readers`.
+        It stops early while there are `readers`, or the scan waits for memory. It never raises,
+        but may set `failure`.
         """
-        while not (self.readers or self.is_released):
-            work = self._work
-            if work is not None:
+        try:
+            while not (self.readers or self.is_released):
+                work = self._work = self._work or self._next_work(keyspace, is_thorough, stale_max)
+                if work is None:
+                    self._count()
+                    if self.is_built:
+                        return
+                    break
                 began = perf_counter()
                 cost = next(work, None)
                 self.index.indexing_seconds += perf_counter() - began
                 if cost is None:
                     self._work = None
-                else:
-                    yield cost
-            elif self._listed and is_thorough:  # first, or steady writes would starve the scan
-                self._work = self._refreshing(keyspace, self._listed.pop())
-            elif self.scanned < BUCKET_COUNT and is_thorough:
-                self._work = self._listing(keyspace)
-            elif len(self.stale) > stale_max:
-                self._work = self._refreshing(keyspace, self.stale.popitem()[0])
-            elif is_thorough and not self.index.is_posted:
-                self._work = self.index.posting()
-            else:
-                return
+                    continue
+                self._uncounted += cost
+                if self._uncounted > _COUNTED_COST:
+                    self._count()
+                yield cost
+        except Exception as error:  # noqa: BLE001 - an index is a cache, and the keys are intact
+            self._fail(keyspace, error)
         if self.stale:
             self.history.cancel()  # it would miss the versions in between
+
+    def _next_work(
+        self, keyspace: KeySpace, is_thorough: bool, stale_max: int
+    ) -> Incremental[None] | None:
+        if is_thorough and not self.is_built:  # first, or steady writes would starve the scan
+            if keys := self._listing.keys:
+                return self._refreshing(keyspace, keys.pop()) if self._has_room() else None
+            if self._unlisted_share:
+                return self._scanning(keyspace)
+            self.is_built = True
+        if len(self.stale) > stale_max:
+            return self._refreshing(keyspace, self.stale.popitem()[0])
+        return self.index.posting() if is_thorough and not self.index.is_posted else None
+
+    def _scanning(self, keyspace: KeySpace) -> Incremental[None]:
+        yield self._scan.advance(keyspace)
+
+    def _count(self) -> None:
+        if self._uncounted:
+            before, self.used_bytes, self._uncounted = self.used_bytes, self.index.used_bytes, 0
+            self._account.add(self.used_bytes - before)
+
+    def _has_room(self) -> bool:
+        """Return whether the scan may go on. Raises MemoryError if waiting does not help."""
+        if self._account.has_room():
+            self._full_since = None
+            return True
+        host = self._account.host
+        if self._full_since is None:
+            self._full_since = host.now_seconds()
+        if not host.makes_space() or host.now_seconds() > self._full_since + EVICTION_SECONDS:
+            raise MemoryError
+        return False
+
+    def _fail(self, keyspace: KeySpace, error: Exception) -> None:
+        host, listing = self._account.host, self._listing
+        documents, needed_bytes = self.index.count, self.used_bytes
+        if not self.is_built:
+            documents = int(listing.total / max(1 - self._unlisted_share, 1 / BUCKET_COUNT))
+            needed_bytes = needed_bytes * documents // max(1, listing.total - len(listing.keys))
+        cause = "" if isinstance(error, MemoryError) else describe(error)
+        pause_seconds = min(self.pause_seconds, PAUSE_SECONDS_MAX)
+        self.failure = IndexFailure(
+            cause, self.used_bytes, needed_bytes, documents, host.now_seconds(), pause_seconds
+        )
+        parts = self.release()
+        self.index, self.stale, listing.keys = Index(self.schema), {}, []
+        self.is_built, self.changes = False, 0
+        self.history.cancel()
+        keyspace.lazy_free(parts)
+        host.report(self.name, self.failure.reason, error if cause else None)
 
     def issue(self, now_ms: int) -> Ticket:
         """Return a ticket. If the index has not caught up, it is invalid from the start."""
@@ -115,18 +188,6 @@ class Follower:
                     break
                 self._record(index.keys[number], None)
         return self.history.redeem(ticket)
-
-    def _listing(self, keyspace: KeySpace) -> Incremental[None]:
-        table, number = keyspace.table, self.scanned
-        while number < BUCKET_COUNT - 1 and not table.count_in(number):
-            number = number + 1 if keyspace.key_count else BUCKET_COUNT - 1
-        listed: list[bytes] = []
-        for page in pages_of(table.keys_in(number)):
-            listed += [key for key in page if key.startswith(self.schema.prefixes)]
-            yield len(page) // 2
-        skipped = number - self.scanned
-        self._listed, self.scanned = listed, number + 1
-        yield 1 + skipped // 8
 
     def _refreshing(self, keyspace: KeySpace, key: bytes) -> Incremental[None]:
         extract = yield from self._extractor.reading(keyspace, key, 0)

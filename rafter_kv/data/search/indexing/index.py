@@ -25,6 +25,8 @@ Column: TypeAlias = TagColumn | TextColumn | RowColumn
 _TABLES: Final = 64
 """The numbers are in so many dicts, since resizing one with a million keys takes long."""
 _DOCUMENT_BYTES: Final = 140
+_FREE_BYTES: Final = 64
+"""What remains of a removed document until its number is reused."""
 _DOCUMENT_COST: Final = 16
 
 
@@ -72,7 +74,22 @@ class Index:
     def used_bytes(self) -> int:
         """An estimate of its memory."""
         columns = sum([column.used_bytes for column in self.columns])
-        return columns + self.key_bytes + _DOCUMENT_BYTES * len(self.keys)
+        return columns + self.key_bytes + _DOCUMENT_BYTES * self.count + self._unused_bytes
+
+    @property
+    def count(self) -> int:
+        """The number of documents, be they live or failed."""
+        return len(self.keys) - len(self._free)
+
+    @property
+    def _unused_bytes(self) -> int:
+        return _FREE_BYTES * len(self._free)
+
+    def share_of(self, key: bytes) -> int:
+        """Estimate the bytes that removing a key frees: those of an average document."""
+        if self.number_of(key) is None:
+            return 0
+        return (self.used_bytes - self._unused_bytes) // self.count - _FREE_BYTES
 
     def allocations(self) -> list[object]:
         """Return the parts to free one by one."""

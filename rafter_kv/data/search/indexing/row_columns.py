@@ -21,8 +21,8 @@ from rafter_kv.data.search.indexing.arrays import (
 )
 from rafter_kv.data.search.language.points import EARTH_METERS
 
-BLOCK_BYTES: Final = 16 << 20
-_FIRST_ROWS: Final = 8
+BLOCK_BYTES: Final = 4 << 20
+FIRST_ROWS: Final = 8
 _FURTHER_BYTES: Final = 200
 
 
@@ -38,18 +38,21 @@ class RowColumn:
         self.further: dict[int, Array] = {}
         self.used_bytes = 0
         self._empty = np.zeros((0, width), dtype)
-        rows = min(SPAN, BLOCK_BYTES // (width * self._empty.itemsize))
+        self._row_bytes = width * self._empty.itemsize
+        rows = min(SPAN, BLOCK_BYTES // self._row_bytes)
         self._bits = rows.bit_length() - 1
         self._mask = (1 << self._bits) - 1
         self._blocks: list[Array] = []
 
     def add(self, number: int, values: list[Any]) -> None:
         """Store the values of a document that has none."""
-        place, at = number >> self._bits, number & self._mask
+        row = self._occupy(number)
+        place, at = row >> self._bits, row & self._mask
         if place >= len(self._blocks) or at >= len(self._blocks[place]):
             self._grow(place, at)
         self._blocks[place][at] = values[0]
         self.present.add(number)
+        self.used_bytes += self._row_bytes
         if len(values) > 1:
             rows = np.array(values[1:], self._empty.dtype).reshape(len(values) - 1, -1)
             self.further[number] = rows
@@ -58,20 +61,35 @@ class RowColumn:
 
     def _grow(self, place: int, at: int) -> None:
         self._blocks += [self._empty] * (place + 1 - len(self._blocks))
-        old = self._blocks[place]
-        length = self._mask + 1 if place else min(self._mask + 1, max(_FIRST_ROWS, 2 * at))
-        self._blocks[place] = grown(old, length)
-        self.used_bytes += self._blocks[place].nbytes - old.nbytes
+        length = min(self._mask + 1, at + FIRST_ROWS + ((place << self._bits) + at) // 4)
+        self._blocks[place] = grown(self._blocks[place], length)
+
+    def _occupy(self, number: int) -> int:
+        """Return the row for a new document."""
+        return number
+
+    def _vacate(self, number: int) -> None:
+        place = number >> self._bits
+        if not self.present.range_cardinality(place << self._bits, place + 1 << self._bits):
+            self._blocks[place] = self._empty
+
+    def _row_of(self, number: int) -> int:
+        return number
+
+    def _rows_of(self, numbers: Array) -> Array:
+        return numbers
+
+    def _values_at(self, row: int) -> Array:
+        values: Array = self._blocks[row >> self._bits][row & self._mask]
+        return values
 
     def remove(self, number: int) -> None:
         """Forget the values of a document, if it has any."""
         if number not in self.present:
             return
         self.present.remove(number)
-        place = number >> self._bits
-        if not self.present.range_cardinality(place << self._bits, place + 1 << self._bits):
-            self.used_bytes -= self._blocks[place].nbytes
-            self._blocks[place] = self._empty
+        self._vacate(number)
+        self.used_bytes -= self._row_bytes
         rows = self.further.pop(number, None)
         if rows is not None:
             self.several.discard(number)
@@ -81,7 +99,7 @@ class RowColumn:
         """Return a copy of what was added for a document."""
         if number not in self.present:
             return None
-        first = self._blocks[number >> self._bits][number & self._mask].copy()
+        first = self._values_at(self._row_of(number)).copy()
         return [first, *self.further.get(number, ())]
 
     def allocations(self) -> list[object]:
@@ -89,18 +107,18 @@ class RowColumn:
         return [self.further, *self._blocks]
 
     def blocks_of(self, numbers: Array) -> Iterator[tuple[Array, Array, Array]]:
-        """Divide ascending numbers by block: yield the numbers, the block, and their rows in it."""
+        """Divide numbers in row order by block: yield them, the block, and their rows in it."""
         if not len(numbers):
             return
-        first, last = int(numbers[0]) >> self._bits, int(numbers[-1]) >> self._bits
+        rows = self._rows_of(numbers)
+        first, last = int(rows[0]) >> self._bits, int(rows[-1]) >> self._bits
         if first == last:
-            yield numbers, self._blocks[first], numbers & self._mask
+            yield numbers, self._blocks[first], rows & self._mask
             return
-        borders = numbers.searchsorted(np.arange(first, last + 2) << self._bits).tolist()
+        borders = rows.searchsorted(np.arange(first, last + 2) << self._bits).tolist()
         for place, (begin, end) in enumerate(pairwise(borders), first):
             if begin < end:
-                part = numbers[begin:end]
-                yield part, self._blocks[place], part & self._mask
+                yield numbers[begin:end], self._blocks[place], rows[begin:end] & self._mask
 
     def selecting(self, documents: BitMap, test: Callable[[Array], Array]) -> Incremental[BitMap]:
         """Return the documents of which any row passes a test."""

@@ -21,7 +21,7 @@ from rafter_kv.data.search.indexing.arrays import (
     grown,
     spans_of,
 )
-from rafter_kv.data.search.indexing.row_columns import RowColumn
+from rafter_kv.data.search.indexing.dense_rows import DenseColumn
 from rafter_kv.data.search.language.schema import VectorFormat
 
 _BLOB_TYPES: Final = {b"FLOAT16": "<f2", b"FLOAT32": "<f4", b"FLOAT64": "<f8"}
@@ -56,7 +56,7 @@ def vector_of_numbers(numbers: Array, form: VectorFormat) -> Array | None:
     return vector_of_blob(rounded.astype("<u2").tobytes(), form)
 
 
-class VectorColumn(RowColumn):
+class VectorColumn(DenseColumn):
     """The vectors of one field. Those of 16 bits are stored in 32, which numpy multiplies fast."""
 
     def __init__(self, form: VectorFormat) -> None:
@@ -92,7 +92,7 @@ class VectorColumn(RowColumn):
         yield from self._measure_norms(documents)
         kept: list[tuple[Array, Array]] = []
         best, bound = np.zeros(0), np.inf
-        for span in spans_of(numbers):
+        for span in spans_of(self.in_row_order(numbers)):
             low, high = yield from self._estimates(span, query)
             best = np.concatenate([best, high[high < bound]])
             if len(best) >= count:
@@ -101,16 +101,16 @@ class VectorColumn(RowColumn):
             is_kept = ~(low > bound)
             kept.append((span[is_kept], low[is_kept]))
             yield cost_of(4 * len(span))
-        return np.concatenate([span[~(low > bound)] for span, low in kept])
+        return np.sort(np.concatenate([span[~(low > bound)] for span, low in kept]))
 
     def within(self, documents: BitMap, query: Array, radius: float) -> Incremental[BitMap]:
         """Return the documents with a vector at no more than a distance."""
         yield from self._measure_norms(documents)
         found = BitMap()
-        for span in spans_of(as_array(documents & self.present)):
+        for span in spans_of(self.in_row_order(as_array(documents & self.present))):
             low, high = yield from self._estimates(span, query)
             is_inside = high <= radius
-            doubtful = span[~(is_inside | (low > radius))]
+            doubtful = np.sort(span[~(is_inside | (low > radius))])
             distances = yield from self.distances(doubtful, query)
             found |= as_bitmap(span[is_inside]) | as_bitmap(doubtful[distances <= radius])
         return found
@@ -122,7 +122,7 @@ class VectorColumn(RowColumn):
         if wanted.max() >= len(self._norms):
             self.used_bytes += 8 * (2 * wanted.max() + 2 - len(self._norms))
             self._norms = grown(self._norms, 2 * wanted.max() + 2)
-        for numbers, block, rows in self.blocks_of(as_array(wanted)):
+        for numbers, block, rows in self.blocks_of(self.in_row_order(as_array(wanted))):
             vectors = block.take(rows, 0)
             with np.errstate(all="ignore"):
                 norms = np.sqrt(np.einsum("ij,ij->i", vectors, vectors), dtype=np.float64)
@@ -166,8 +166,7 @@ class VectorColumn(RowColumn):
         distances, exact = np.zeros(len(numbers)), query.astype(np.float64)
         size = max(1, _MEASURED_ELEMENTS // len(query))
         for begin in range(0, len(numbers), size):
-            blocks = self.blocks_of(numbers[begin : begin + size])
-            vectors = np.concatenate([block.take(rows, 0) for _, block, rows in blocks])
+            vectors = self.gathered(numbers[begin : begin + size])
             distances[begin : begin + size] = self._measured(vectors, exact)
             yield 8 * cost_of(vectors.size // 4)
         for number in self.several & as_bitmap(numbers) if self.several else ():

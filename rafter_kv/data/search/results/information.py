@@ -65,6 +65,8 @@ def information(summaries: Sequence[Summary], details: Sequence[Details]) -> Res
     figures[b"dialect_stats"] = _map({b"dialect_%d" % n: int(n in used) for n in (1, 2, 3, 4)})
     figures |= _failures(schema, total.failures, details)
     figures[DEFINITION_FIELD] = [*definition]
+    if error := max([each.error for each in details], default=""):
+        figures[b"rafter_error"] = error.removeprefix("-").encode()
     return _map(figures)
 
 

@@ -1,4 +1,6 @@
 import json
+import random
+import tracemalloc
 
 import numpy as np
 import pytest
@@ -67,14 +69,38 @@ def test_rounding_never_loses_a_neighbor(
         assert [*finish(column.within(BitMap(wanted), query, bound))] == numbers.tolist()
 
 
-def test_a_block_is_freed_with_its_last_vector(monkeypatch) -> None:
-    monkeypatch.setattr(row_columns, "BLOCK_BYTES", 64)
-    column = VectorColumn(VectorFormat(b"FLAT", b"FLOAT32", 2, b"L2", 0, 0))
-    for number in range(24):
-        column.add(number, [np.array([number, 0], np.float32)])
-    for number in range(3, 16):
+def test_removing_scattered_vectors_frees_their_memory(monkeypatch) -> None:
+    monkeypatch.setattr(row_columns, "BLOCK_BYTES", 64 << 10)
+    tracemalloc.start()
+    try:
+        column = VectorColumn(VectorFormat(b"FLAT", b"FLOAT32", 1024, b"L2", 0, 0))
+        for number in range(400):
+            column.add(number, [np.ones(1024, np.float32)])
+        full_bytes = column.used_bytes
+        for number in range(400):
+            if number % 4:
+                column.remove(number)
+        assert column.used_bytes == full_bytes // 4
+        assert tracemalloc.get_traced_memory()[0] < full_bytes // 3
+    finally:
+        tracemalloc.stop()
+
+
+def test_vectors_are_found_after_their_rows_have_moved(monkeypatch) -> None:
+    monkeypatch.setattr(row_columns, "BLOCK_BYTES", 128)
+    column = VectorColumn(VectorFormat(b"FLAT", b"FLOAT32", 1, b"L2", 0, 0))
+    rng, origin = random.Random(1), np.zeros(1, np.float32)
+    values: dict[int, int] = {}
+    for step, value in enumerate(rng.sample(range(1, 2001), 2000)):
+        number = rng.randrange(100)
         column.remove(number)
-    assert column.used_bytes == 2 * 64
-    assert finish(column.nearest(column.present, np.array([12, 0], np.float32), 1))[0].tolist() == [
-        16
-    ]
+        values.pop(number, None)
+        if rng.random() < (0.9, 0.02)[step // 400 % 2]:
+            values[number] = value
+            column.add(number, [np.array([value], np.float32)])
+        if not step % 20:
+            nearest = sorted(sorted(values, key=values.__getitem__)[:3])
+            numbers, distances = finish(column.nearest(column.present, origin, 3))
+            assert [*zip(numbers, distances, strict=True)] == [(n, values[n] ** 2) for n in nearest]
+            inside = finish(column.within(column.present, origin, 900**2))
+            assert {*inside} == {number for number, each in values.items() if each <= 900}

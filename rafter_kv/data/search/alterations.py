@@ -1,0 +1,30 @@
+"""Decides which searches the former index may answer while FT.ALTER builds the new one."""
+
+from __future__ import annotations
+
+from rafter_kv.costs import Incremental
+from rafter_kv.data.search.language.query_parser import parse_query
+from rafter_kv.data.search.language.request import Request
+from rafter_kv.data.search.language.schema import Definition, schema_of
+from rafter_kv.data.search.protocol import TAGVALS
+from rafter_kv.results import Arguments, CommandError
+
+
+def suffices(earlier: Definition, present: Definition, command: Arguments) -> Incremental[bool]:
+    """Return whether a command uses none of the added fields. Raises CommandError if it is invalid.
+
+    A word without a field uses all TEXT fields.
+    """
+    old, new = schema_of(earlier), schema_of(present)
+    added = new.fields.keys() - old.fields.keys()
+    if command[0] == TAGVALS:
+        return command[2] not in added
+    request = Request(command)
+    named = [word.removeprefix(b"@") for word in command[3:]]
+    if added.intersection([*named, *(request.pipeline.implied if request.pipeline else ())]):
+        return False
+    wanted = yield from parse_query(request, new)
+    try:
+        return wanted == (yield from parse_query(request, old))
+    except (CommandError, RecursionError):
+        return False
