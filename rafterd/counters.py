@@ -268,6 +268,9 @@ class GroupCounter(engine.GroupCounter):
     """The progress of a slot migration, at the leader of its source; otherwise 0."""
     INDEX_PERCENT = counter()
     """1 to 99 while the replica builds search indexes; otherwise 0."""
+    INDEXES_BUILT = counter()
+    INDEXES_FAILED = counter()
+    """The search indexes that the replica has given up for now, mostly for lack of memory."""
 
 
 class ShardingCounter(CounterTable):

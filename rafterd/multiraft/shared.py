@@ -38,7 +38,7 @@ from rafterd.multiraft.shared_status import SharedStatus
 from rafterd.multiraft.shared_text import SharedText
 
 COUNTER_WORDS: Final = 144
-GROUP_WORDS: Final = 51
+GROUP_WORDS: Final = 53
 PEER_WORDS: Final = 8
 SHARDING_WORDS: Final = 8
 LOAD_WORDS: Final = 3

@@ -15,7 +15,7 @@ from rafterd.multiraft.leaders.peer_watch import PeerWatch
 from rafterd.multiraft.placement import SYSTEM_GROUP, pack_nodes
 from rafterd.serving.node_status import StatusGatherer
 from rafterd.serving.status_report import replica_rows
-from rafterd.serving.usable_replicas import LAG_SECONDS, lagging, serves
+from rafterd.serving.usable_replicas import LAG_SECONDS, awaits_indexes, lagging, serves
 
 SURVEY_SECONDS: Final = 5
 _START_SECONDS: Final = 10
@@ -85,7 +85,10 @@ class ReplicaWatch:
         for group in sorted(self._starting):
             found = rows.get(group, {})
             if own not in found or (
-                serves(found[own]) and found[own]["leader"] in found and own not in lagging(found)
+                serves(found[own])
+                and found[own]["leader"] in found
+                and own not in lagging(found)
+                and not awaits_indexes(own, found)
             ):
                 self._starting.remove(group)
                 self._shared.set_group(group, GroupCounter.IS_CATCHING_UP, 0)

@@ -58,9 +58,9 @@ _ACTIVITY_FIELDS = ("commands", "snapshot_percent", "migration_percent")
 """Fields of a replica that nodes of earlier versions do not report."""
 _ROW_FIELDS = (
     *_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS, "applied_earlier", "voters", "more_voters",
-    "unheard", "index_percent",
+    "unheard", "index_percent", "indexes_built", "indexes_failed",
 )  # fmt: skip
-_SHOWN_FIELDS = (*_ACTIVITY_FIELDS, "index_percent")
+_SHOWN_FIELDS = (*_ACTIVITY_FIELDS, "index_percent", "indexes_failed")
 _FULL_AT = len(_SHARD_FIELDS) + _NEWER_SHARD_FIELDS.index("disk_full")
 _SPACE_AT = 14
 """Where the row of a shard has the fields of `Space`. Earlier versions do not report them."""
@@ -133,7 +133,8 @@ def local_report(shared: SharedState) -> list[Any]:
         GroupCounter.KEYS, GroupCounter.STATE, GroupCounter.DATA_BYTES, GroupCounter.COMMANDS_TOTAL,
         GroupCounter.SNAPSHOT_PERCENT, GroupCounter.MIGRATION_PERCENT,
         GroupCounter.APPLIED_EARLIER, GroupCounter.VOTERS, GroupCounter.MORE_VOTERS,
-        GroupCounter.UNHEARD, GroupCounter.INDEX_PERCENT,
+        GroupCounter.UNHEARD, GroupCounter.INDEX_PERCENT, GroupCounter.INDEXES_BUILT,
+        GroupCounter.INDEXES_FAILED,
     )  # fmt: skip
     groups = [
         [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last, keys, state, *more]
@@ -393,7 +394,8 @@ def _group_rows(
         found = _group_row(places, group, ",".join(slots.get(group, ())), replicas.get(group, {}))
         found[b"moving"] = int(group in moving)
         if group < len(verdicts):
-            _, usable, lagging, cut_off = verdicts[group]
+            _, usable, lagging, cut_off, unindexed = verdicts[group]
+            found[b"unindexed"] = sorted(unindexed)
             found[b"usable"], found[b"lagging"] = sorted(usable.healthy), sorted(lagging)
             found[b"voters"], found[b"cut_off"] = sorted(usable.members), sorted(cut_off)
         found |= zip(_LOAD_FIELDS, shared.load(group), strict=True)

@@ -7,6 +7,7 @@ A replica is *usable* if it could serve now, should another fail:
 - it is in service, and is not receiving a snapshot;
 - it does not lag: it has applied all that any replica had applied `LAG_SECONDS` ago. So neither a
   burst of writes nor a long command makes it unusable, unless it stays behind for that long;
+- it has built as many search indexes as any other. So an index that none has costs nothing;
 - it and the other usable replicas hear each other, since an idle group shows no lag.
 """
 
@@ -36,6 +37,8 @@ class Verdict(NamedTuple):
     """The nodes whose replica lags, with or without a vote."""
     cut_off: set[int]
     """The voters that would be usable if they and the others heard each other."""
+    unindexed: set[int]
+    """The nodes whose replica lacks a search index that another has."""
 
 
 def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[int]) -> Verdict:
@@ -47,10 +50,10 @@ def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[in
     members, is_exact = voters or planned.members, bool(voters) or planned.is_exact
     damaged = {node for node, row in rows.items() if row["state"] == GroupState.DAMAGED}
     live = (members & up - damaged) if voters else planned.healthy
-    behind = lagging(rows)
+    behind, lacking = lagging(rows), unindexed(rows)
     usable = {
         node
-        for node in live.difference(behind, full)
+        for node in live.difference(behind, lacking, full)
         # Earlier versions report nothing of group 0.
         if (rows[node]["state"] == GroupState.SERVING if node in rows else not planned.group)
     }
@@ -60,7 +63,7 @@ def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[in
     }
     cut_off = _cut_off(usable, rows)
     found = Replicas(planned.group, members, live, is_exact)
-    return Verdict(found, found._replace(healthy=usable - cut_off), behind, cut_off)
+    return Verdict(found, found._replace(healthy=usable - cut_off), behind, cut_off, lacking)
 
 
 def _unheard(nodes: set[int], rows: Rows) -> list[tuple[int, int]]:
@@ -92,6 +95,26 @@ def lagging(rows: Rows) -> set[int]:
     return {
         node for node, row in rows.items() if row["applied"] < due or row.get("snapshot_percent")
     }
+
+
+def unindexed(rows: Rows) -> set[int]:
+    """Return the nodes whose replica is in service, but has fewer search indexes than another."""
+    behind = lagging(rows)  # these may have an index that was dropped
+    rows = {node: row for node, row in rows.items() if serves(row) and node not in behind}
+    due = max((row.get("indexes_built", 0) for row in rows.values()), default=0)
+    found = {node for node, row in rows.items() if row.get("indexes_built", due) < due}
+    # Version 0.5 only reports whether it is building.
+    if any("indexes_built" not in row for row in rows.values()):
+        building = {node for node, row in rows.items() if row.get("index_percent")}
+        if any(not rows[node].get("indexes_failed") for node in rows.keys() - building):
+            found |= building
+    return found
+
+
+def awaits_indexes(node: int, rows: Rows) -> bool:
+    """Return whether a replica is `unindexed`, and has not given up."""
+    has_given_up = rows[node].get("indexes_failed") and not rows[node].get("index_percent")
+    return node in unindexed(rows) and not has_given_up
 
 
 def serves(row: Mapping[str, int]) -> bool:

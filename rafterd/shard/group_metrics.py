@@ -19,6 +19,8 @@ PERIOD_SECONDS = 1.0
 """The shortest time between two counts of the same group."""
 COUNTS_MAX = 16
 """The greatest number of groups that are counted in one round."""
+BUILDING_HANDICAP: Final = 1 << 20
+"""The same for any progress, so that leadership does not follow the fastest build."""
 
 
 class GroupMetrics:
@@ -34,6 +36,8 @@ class GroupMetrics:
         self.key_counts = KeyCounts()
         self.unfinished: set[int] = set()
         """Groups that must stay awake for the next call of `publish`."""
+        self.handicaps: dict[int, int] = {}
+        """The groups that lack search indexes: see `rafterd.multiraft.leaders.handicaps`."""
         self._engine = engine
         self._counters = counters
         self._memory = memory
@@ -68,6 +72,8 @@ class GroupMetrics:
             figures = machine.index_builder.figures
             self._count_indexes(group, figures)
             replica.words[GroupCounter.INDEX_PERCENT] = figures.percent
+            replica.words[GroupCounter.INDEXES_BUILT] = figures.built
+            replica.words[GroupCounter.INDEXES_FAILED] = figures.failed
             used_bytes = machine.used_bytes
             replica.words[GroupCounter.DATA_BYTES] = used_bytes
             self._memory.count(group, used_bytes)
@@ -78,6 +84,9 @@ class GroupMetrics:
     def _count_indexes(self, group: int, figures: Figures) -> None:
         if figures != self._indexes.get(group, NO_FIGURES):
             self._indexes[group] = figures
+            self.handicaps.pop(group, None)
+            if figures.percent or figures.failed:
+                self.handicaps[group] = BUILDING_HANDICAP if figures.percent else figures.failed
             counters, groups = self._counters, self._indexes.values()
             counters[Counter.SEARCH_DOCUMENTS] = sum([each.documents for each in groups])
             counters[Counter.SEARCH_INDEX_BYTES] = sum([each.used_bytes for each in groups])

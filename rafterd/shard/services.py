@@ -128,6 +128,7 @@ class ShardServices:
         self._address_space = self._make_address_space()
         self._memory = memory = self._make_memory()
         self._group_metrics = GroupMetrics(engine=self.engine, counters=counters, memory=memory)
+        self.host.leadership.handicaps.own = self._group_metrics.handicaps
         self._messages = self._make_messages(slices)
         self.expiration = ShardExpiration(self.host, self._group_metrics)
         self.repairs = self._make_repairs(environment)

@@ -119,4 +119,6 @@ def _group_problem(shared: SharedState, group: int) -> str:
     leader, _term = shared.route(group)
     if not leader:
         return "no leader is known"
-    return "it is catching up" if shared.get_group(group, GroupCounter.IS_CATCHING_UP) else ""
+    is_building = shared.get_group(group, GroupCounter.INDEX_PERCENT)
+    reason = "it is building search indexes" if is_building else "it is catching up"
+    return reason if shared.get_group(group, GroupCounter.IS_CATCHING_UP) else ""

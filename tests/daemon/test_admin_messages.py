@@ -15,6 +15,7 @@ from rafterd.integrity.checker import CheckAnswer, CheckEnd, CheckQuery
 from rafterd.library.catalog.gossip import CatalogNews
 from rafterd.multiraft.admin import AdminMessage, AdminTable
 from rafterd.multiraft.host.run_exchange import RunMark
+from rafterd.multiraft.leaders.handicaps import Handicapped
 from rafterd.multiraft.leaders.leader_exchange import Leaders
 from rafterd.multiraft.leaders.leadership import Lead, Unwilling
 from rafterd.multiraft.leaders.progress_watch import DelayReport
@@ -40,6 +41,7 @@ SAMPLES: list[tuple[AdminMessage, str]] = [
         ),
         "96a46d61726b02cf800000000000000503cfffffffffffffffff07",
     ),
+    (Handicapped(unused=1, groups=[(1, 2)]), "93ab68616e64696361707065640191920102"),
     (Unwilling(unused=1), "92a9756e77696c6c696e6701"),
     (Lead(group=300), "92a46c656164cd012c"),
     (DelayReport(sync_ms=4, apply_ms=2000), "93a664656c61797304cd07d0"),

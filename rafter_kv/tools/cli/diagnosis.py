@@ -111,6 +111,7 @@ def _problems(status: ClusterStatus) -> Iterator[Problem]:
     yield from _node_problems(status)
     yield from _replica_problems(status)
     yield from _group_problems(status)
+    yield from _index_problems(status)
     yield from _backup_problems(status)
 
 
@@ -175,6 +176,24 @@ def _group_problems(status: ClusterStatus) -> Iterator[Problem]:
         yield Problem(text, "Check the network.")
     if lost := groups_without_quorum(status):
         yield Problem(f"group {listed(lost)} has no quorum. {RECOVERY_ADVICE}")
+
+
+def _index_problems(status: ClusterStatus) -> Iterator[Problem]:
+    failed: dict[int, list[int]] = {}
+    for group in status.groups:
+        for replica in records_of(group["replicas"]):
+            if replica.get("indexes_failed"):
+                node = number_of(replica.get("node"))
+                failed.setdefault(node, []).append(number_of(group.get("group")))
+    for node, groups in sorted(failed.items()):
+        yield Problem(
+            f"node {node} cannot build a search index in group {listed(groups)}",
+            "See `index failed` in the node's log. An index that does not fit needs more memory.",
+        )
+    for node, groups in unusable_voters(status, "unindexed").items():
+        if building := {*groups}.difference(failed.get(node, ())):
+            text = f"node {node} is building search indexes in group {listed(building)}"
+            yield Problem(text, _WAIT)
 
 
 def _backup_problems(status: ClusterStatus) -> Iterator[Problem]:

@@ -104,7 +104,7 @@ def usable_nodes(group: Record) -> set[int]:
 
 
 def unusable_voters(status: ClusterStatus, reason: str) -> dict[int, list[int]]:
-    """Return, by node, the groups in which it votes, but is "lagging" or "cut_off"."""
+    """Return, by node, the groups in which it votes, but is unusable for a reason."""
     found: dict[int, list[int]] = {}
     for group in status.groups:
         for node in _numbers(group.get(reason)) & _numbers(group.get("voters")):

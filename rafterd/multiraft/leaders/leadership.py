@@ -14,6 +14,8 @@ has moved stays where it is until its next election.
 The server may also rank the nodes by their zones. A leader then transfers in the same way to any
 node of a better rank, so the second-best zone leads while the best is down.
 
+A lower handicap counts before all preferences: see `handicaps`.
+
 Older versions ignore the messages of this module.
 """
 
@@ -29,6 +31,7 @@ from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.leaders.handicaps import VALID_SECONDS, Handicapped, Handicaps
 from rafterd.multiraft.placement import shard_of_group
 
 UNWILLING_SECONDS: Final = 3.0
@@ -97,7 +100,11 @@ class Leadership:
         self._pauses: dict[int, tuple[float, float]] = {}
         # By group: until when a takeover by this node counts as manual.
         self._manual_until: dict[int, float] = {}
+        self.handicaps = Handicaps(self.now_seconds)
+        # Groups that this node leads, and in which another had a lower handicap a second ago.
+        self._outdone: set[int] = set()
         self.handlers: Handlers = {
+            Handicapped: self.handicaps.receive,
             Unwilling: self._on_unwilling,
             Lead: lambda _node, _shard, lead: self.take_over(lead.group),
         }
@@ -181,6 +188,8 @@ class Leadership:
             self._pinned.add(group)
             self._misplaced.discard(group)
             return
+        if self.handicaps.excess(replica.leader, group) < 0:
+            return
         self._manual_until[group] = self.now_seconds() + MANUAL_SECONDS
         self.engine.for_each_of((replica,), lambda replica: _transfer(replica, self.node))
 
@@ -193,6 +202,8 @@ class Leadership:
 
     def housekeep(self) -> None:
         """Transfer the groups that another node should lead. Call it once a second."""
+        if message := self.handicaps.message():
+            self._tell_neighbours(message)
         was_sick = self.now_seconds() < self._recovered_seconds
         if self.is_sick():
             self._recovered_seconds = self.now_seconds() + RECOVERY_SECONDS
@@ -205,6 +216,7 @@ class Leadership:
             # A new leader would keep commands waiting until it has applied its log.
             self._send_unwilling()
         else:
+            self._give_up_outdone()
             self._return_groups()
 
     def poll(self) -> None:
@@ -231,7 +243,32 @@ class Leadership:
         # With a full disk here, other nodes may still have space.
         return self._is_stopping or self.engine.is_disk_full or self.is_sick()
 
+    def _give_up_outdone(self) -> None:
+        """Transfer groups to lower handicaps. Peers get a second to report one of their own."""
+        replicas, excess = self.engine.replicas, self.handicaps.excess
+        outdone = {
+            group
+            for group in self.handicaps.own
+            if group in replicas and replicas[group].is_leader
+            for node in replicas[group].voters
+            if excess(node, group) < 0 and self._is_fit(node, group, VALID_SECONDS)
+        }
+        due, self._outdone = sorted(outdone & self._outdone), outdone
+        if due:
+            self.engine.for_each_of([replicas[group] for group in due], self._give_up)
+
+    def _give_up(self, replica: Replica) -> None:
+        group = replica.group
+        for node in sorted(replica.voters, key=self._rank) if replica.is_leader else ():
+            is_better = self.handicaps.excess(node, group) < 0
+            if is_better and self._is_fit(node, group) and _has_caught_up(replica, node):
+                _transfer(replica, node)
+                return
+
     def _send_unwilling(self) -> None:
+        self._tell_neighbours(Unwilling())
+
+    def _tell_neighbours(self, message: AdminMessage) -> None:
         neighbours = set()
         for replica in self.engine.replicas.values():
             for node in replica.members:
@@ -241,7 +278,7 @@ class Leadership:
         for node, shard in sorted(neighbours):
             # A post without a link would dial the shard, maybe before this shard has a map.
             if self.links.is_up(node, shard):
-                Unwilling().post(self.links, node, shard)
+                message.post(self.links, node, shard)
 
     def _is_fit(self, node: int, group: int, connected_seconds: float = 0.0) -> bool:
         """Whether another node may lead a group: it is willing, and connected for long enough."""
@@ -260,10 +297,11 @@ class Leadership:
         if not replica.is_leader:
             return
         fit = [node for node in replica.voters if self._is_fit(node, replica.group)]
-        if len({*map(self._rank, fit)}) > 1:
+        ranks = {n: (self.handicaps.excess(n, replica.group), self._rank(n)) for n in fit}
+        if len({*ranks.values()}) > 1:
             fit = [node for node in fit if _has_caught_up(replica, node)] or fit
-            best = min(map(self._rank, fit))
-            fit = [node for node in fit if self._rank(node) == best]
+            best = min(ranks[node] for node in fit)
+            fit = [node for node in fit if ranks[node] == best]
         target = _most_advanced(replica, fit) if fit else 0
         if target:
             _transfer(replica, target)
@@ -301,6 +339,7 @@ class Leadership:
             node
             for node in replica.voters
             if self._is_better(node, group) and self._is_fit(node, group, SETTLED_SECONDS)
+            if self.handicaps.excess(node, group) <= 0
         ]
         return sorted(found, key=lambda node: (self._rank(node), node != preferred))
 

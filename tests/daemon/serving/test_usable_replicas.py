@@ -116,6 +116,49 @@ def test_bursts_of_writes_change_nothing_and_later_lag_leaves_a_node_ready(nodes
     assert nodes.is_ready()
 
 
+def index(nodes: Nodes, *states: str) -> None:
+    """Give each node an index that is built, building or failed, and let some time pass."""
+    for shared, state in zip(nodes.shared.values(), states, strict=True):
+        shared.set_group(1, GroupCounter.INDEXES_BUILT, int(state == "built"))
+        shared.set_group(1, GroupCounter.INDEXES_FAILED, int(state == "failed"))
+        shared.set_group(1, GroupCounter.INDEX_PERCENT, 40 * (state == "building"))
+    for _ in range(LAG_SECONDS):
+        nodes.second(9, 9, 9)
+
+
+def test_a_replica_counts_nowhere_until_it_has_the_indexes_of_the_others(nodes: Nodes) -> None:
+    index(nodes, "built", "built", "building")
+    status = nodes.status()
+    assert not nodes.is_ready()
+    assert "node 3 is building search indexes in group 1" in problems_of(status)
+    assert [groups_that_need(node, status, status) for node in (1, 2, 3)] == [[1], [1], []]
+    index(nodes, "built", "built", "built")
+    assert nodes.is_ready()
+    assert not problems_of(nodes.status())
+
+
+def test_an_index_that_no_replica_has_yet_delays_nothing(nodes: Nodes) -> None:
+    index(nodes, "building", "building", "building")
+    assert nodes.is_ready()
+    assert not problems_of(nodes.status())
+
+
+def test_a_node_that_cannot_build_an_index_is_ready_but_not_healthy(nodes: Nodes) -> None:
+    index(nodes, "built", "built", "failed")
+    assert nodes.is_ready()
+    assert "node 3 cannot build a search index in group 1" in problems_of(nodes.status())
+    assert survival_text(nodes.status()) == "does not survive the loss of node 1, 2"
+
+
+@pytest.mark.parametrize("old", [(1, 2), (3,)])
+def test_builds_count_beside_version_0_5(nodes: Nodes, old: tuple[int, ...]) -> None:
+    index(nodes, "built", "built", "building")
+    reports = nodes.reports()
+    for node in old:
+        reports[node][2] = [row[:17] for row in reports[node][2]]
+    assert survival_text(nodes.status(reports)) == "does not survive the loss of node 1, 2"
+
+
 def lag_in_group_0(nodes: Nodes) -> None:
     for _ in range(LAG_SECONDS):
         nodes.second(9, 9, 1, group=0)

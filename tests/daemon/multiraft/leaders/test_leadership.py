@@ -11,6 +11,7 @@ from pathlib import Path
 
 from rafter_core import Message, MessageKind
 from rafter_transport import Channel
+from rafterd.multiraft.leaders.handicaps import Handicapped
 from rafterd.multiraft.leaders.leadership import PAUSE_SECONDS, SETTLED_SECONDS
 from rafterd.shard.services import ShardServices
 from tests.daemon.engine_bench import run
@@ -84,6 +85,39 @@ def test_a_node_that_stops_hands_over_to_no_unwilling_node(tmp_path: Path) -> No
             await until(services.drain.is_drained)
             services.drain.hand_over_leadership()
             assert services.engine.replicas[1].node.status().transferee == 0
+
+    run(main())
+
+
+def test_a_node_that_stops_prefers_a_follower_without_a_handicap(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with leading(tmp_path) as (services, second, third):
+            say(second, 2, MessageKind.APPEND_RESPONSE, 1)
+            second.send(1, 0, Channel.ADMIN, ["handicapped", 1, [[1, 1]]])
+            await until(lambda: services.host.leadership.handicaps.excess(2, 1) > 0)
+            services.drain.begin()
+            services.drain.hand_over_leadership()
+            await third.recorder.until(lambda: MessageKind.TIMEOUT_NOW in raft_kinds(third))
+            assert MessageKind.TIMEOUT_NOW not in raft_kinds(second)
+
+    run(main())
+
+
+def test_a_leader_with_a_handicap_stays_until_a_follower_has_a_lower_one(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with leading(tmp_path) as (services, _, third):
+            leadership, node = services.host.leadership, services.engine.replicas[1].node
+            later_seconds = leadership.now_seconds() + SETTLED_SECONDS
+            leadership.now_seconds = lambda: later_seconds
+            leadership.handicaps.own = {1: 1}
+            for handicap, transferee in ((1, 0), (0, 3)):
+                leadership.handicaps.receive(2, 0, Handicapped(1, [(1, 2)]))  # the preferred
+                leadership.handicaps.receive(3, 0, Handicapped(1, [(1, handicap)]))
+                leadership.housekeep()
+                leadership.housekeep()
+                assert node.status().transferee == transferee
+            told = ["handicapped", 1, [[1, 1]]]
+            await third.recorder.until(lambda: told in third.recorder.of(Channel.ADMIN))
 
     run(main())
 
