@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
@@ -19,10 +19,11 @@ from rafter_kv.data.json.nodes import (
     content_of,
     page_cost,
 )
-from rafter_kv.data.json.path_syntax import parse_path
-from rafter_kv.data.json.paths import select
+from rafter_kv.data.json.scalars import unescaped
 from rafter_kv.data.search.contents import content_at
+from rafter_kv.data.search.indexing.value_codes import NOT_KEPT
 from rafter_kv.data.search.indexing.vectors import vector_of_blob, vector_of_numbers
+from rafter_kv.data.search.json_fields import JsonFields, selecting
 from rafter_kv.data.search.language.arguments import number_of, shown
 from rafter_kv.data.search.language.points import point_of
 from rafter_kv.data.search.language.schema import Field, Kind, Schema, VectorFormat
@@ -41,6 +42,7 @@ SORTED_BYTES_MAX: Final = 1024
 
 _VALUE_COST: Final = 4
 _SHORT_BYTES: Final = 1024
+_QUOTE: Final = ord('"')
 _WORDS: Final = (Kind.TEXT, Kind.TAG)
 _NUMBER_BYTES_MAX: Final = 32
 _decode_numbers: Final = msgspec.json.Decoder(list[float]).decode
@@ -67,6 +69,8 @@ class Extract:
     has_field_deadline: bool = False
     fault: tuple[int, str] = (0, "")
     """Without `entries`: the position of the field, and what is wrong with its value."""
+    values: Sequence[bytes | None] = ()
+    """What each field has, for `ValueCodes`; empty if that is not known."""
 
 
 class _Unsuitable(Exception):
@@ -87,6 +91,7 @@ class Extractor:
         self._fields = [*schema.fields.values()]
         self._sources = [field.source for field in self._fields]
         self._converters = [_converter(field, schema) for field in self._fields]
+        self._paths = JsonFields(self._sources if schema.is_json else ())
 
     def reading(self, keyspace: KeySpace, key: bytes, now_ms: int) -> Incremental[Extract | None]:
         """Return a document as it is when this first runs, without what has expired by a time."""
@@ -99,12 +104,13 @@ class Extractor:
         extract = Extract(entries, min(key_ms or field_ms, field_ms or key_ms), field_ms > 0)
         try:
             if isinstance(content, Document):
-                yield from self._of_json((yield from content.text()), entries)
+                extract.values = yield from self._of_json((yield from content.text()), entries)
             else:
                 if isinstance(content, dict):
                     values = [*map(content.get, self._sources)]
                 else:
                     values = [content.get_at(source, now_ms) for source in self._sources]
+                extract.values = values
                 for field, convert, value in zip(
                     self._fields, self._converters, values, strict=True
                 ):
@@ -119,10 +125,22 @@ class Extractor:
             extract.entries, extract.fault = None, (len(entries), reason.removeprefix("-ERR "))
         return extract
 
-    def _of_json(self, text: bytes, entries: list[Any]) -> Incremental[None]:
-        for field in self._fields:
-            values = yield from _json_values(text, field)
-            entries.append((yield from _entry(field, values, self._schema)) if values else None)
+    def _of_json(self, document: bytes, entries: list[Any]) -> Incremental[list[bytes | None]]:
+        parts = yield from self._paths.splitting(document)
+        for field, convert, (text, rest) in zip(self._fields, self._converters, parts, strict=True):
+            is_short = rest is None and len(text) <= _SHORT_BYTES
+            if not text or text == b"null":
+                entries.append(None)
+            elif is_short and text[0] == _QUOTE and field.kind in _WORDS:
+                entries.append(convert(unescaped(text[1:-1])))
+            elif is_short and text[0] in b"-0123456789" and field.kind is Kind.NUMERIC:
+                entries.append([float(text)])
+            elif is_short and text in (b"true", b"false") and field.kind is Kind.TAG:
+                entries.append(convert(text))
+            else:
+                values = yield from _json_values((yield from selecting(text, rest)), field)
+                entries.append((yield from _entry(field, values, self._schema)) if values else None)
+        return [(NOT_KEPT if rest else text) if text else None for text, rest in parts]
 
 
 def _converter(field: Field, schema: Schema) -> Callable[[bytes], object]:
@@ -197,6 +215,10 @@ def _tags(field: Field, values: list[bytes]) -> Incremental[list[bytes]]:
 def _tags_of(field: Field, value: bytes) -> list[bytes]:
     """Return the distinct tags in one string."""
     separator, flags = field.separator, field.flags
+    if 0 < len(value) <= _SHORT_BYTES and not (separator and separator in value):
+        tag = value.strip() if separator else value
+        if tag:
+            return [tag if b"CASESENSITIVE" in flags else folded(tag)]
     tags = value.split(separator, VALUES_MAX) if separator else [value]
     if len(tags) > VALUES_MAX or len(value) > TAGS_BYTES_MAX:
         raise _Unsuitable(f"More than {VALUES_MAX} tags, or {TAGS_BYTES_MAX} bytes of them")
@@ -207,10 +229,10 @@ def _tags_of(field: Field, value: bytes) -> list[bytes]:
     return [*distinct]
 
 
-def _json_values(text: bytes, field: Field) -> Incremental[list[Any]]:
+def _json_values(nodes: list[Node], field: Field) -> Incremental[list[Any]]:
     """Return the strings, numbers or vectors that a path selects; an array stands for its items."""
     values: list[Any] = []
-    for node in (yield from select(parse_path(field.source), text)):
+    for node in nodes:
         if field.vector is not None:
             values += yield from _json_vectors(node, field.vector)
             if len(values) * field.vector.dimensions > VECTOR_ELEMENTS_MAX:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from time import perf_counter
 from typing import Any, Final
 
@@ -204,4 +205,5 @@ class Follower:
             pages = entry.pages if isinstance(entry, Text) else [entry]
             words += sum([len(page) for page in pages if page])
         if (number is not None or new is not None) and self.history.has_room(words):
+            new = new and replace(new, values=())  # these may be long
             self.history.record(Change(None if number is None else index.extract_of(number), new))

@@ -14,6 +14,7 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data.search.indexing.arrays import as_array, as_bitmap, grown
 from rafter_kv.data.search.indexing.extraction import Extract
 from rafter_kv.data.search.indexing.row_columns import GeoColumn, NumericColumn, RowColumn
+from rafter_kv.data.search.indexing.value_codes import NOT_KEPT, ValueCodes
 from rafter_kv.data.search.indexing.vectors import VectorColumn
 from rafter_kv.data.search.indexing.word_columns import TagColumn, TextColumn
 from rafter_kv.data.search.language.schema import Field, Kind, Schema
@@ -46,6 +47,11 @@ class Index:
     def __init__(self, schema: Schema) -> None:
         self.schema = schema
         self.columns = [_column(field, schema) for field in schema.fields.values()]
+        self.codes = {
+            field.position: ValueCodes(field)
+            for field in schema.fields.values()
+            if field.kind in (Kind.TAG, Kind.NUMERIC) or b"SORTABLE" in field.flags
+        }
         self._texts = [column for column in self.columns if isinstance(column, TextColumn)]
         self.keys: list[bytes] = []
         self.live = BitMap()
@@ -74,6 +80,7 @@ class Index:
     def used_bytes(self) -> int:
         """An estimate of its memory."""
         columns = sum([column.used_bytes for column in self.columns])
+        columns += sum([codes.used_bytes for codes in self.codes.values()])
         return columns + self.key_bytes + _DOCUMENT_BYTES * self.count + self._unused_bytes
 
     @property
@@ -93,7 +100,7 @@ class Index:
 
     def allocations(self) -> list[object]:
         """Return the parts to free one by one."""
-        return [self.keys, self._free, *self._numbers, *self.columns]
+        return [self.keys, self._free, *self._numbers, *self.columns, *self.codes.values()]
 
     def number_of(self, key: bytes) -> int | None:
         """Return the number of a document, be it live or failed."""
@@ -133,6 +140,8 @@ class Index:
             if values > STEPS_PER_SLICE:
                 yield values
                 values = 0
+        for position, codes in self.codes.items():
+            codes.add(number, extract.values[position] if extract.values else NOT_KEPT)
         self.lengths[number] = length
         self.total_length += length
         self.live.add(number)
@@ -168,6 +177,8 @@ class Index:
     def _removing(self, number: int) -> Incremental[None]:
         for documents in self.failed_by_field.values() if number in self.failed else ():
             documents.discard(number)
+        for codes in self.codes.values() if number in self.live else ():
+            codes.remove(number)
         for documents in (self.live, self.failed, self.with_field_deadline, self._masked):
             documents.discard(number)
         for column in self.columns:

@@ -7,11 +7,13 @@ from typing import Any
 
 import hiredis
 
+from rafter_core.slices import Slices
 from rafter_kv.costs import Incremental
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.search.coordination import Groups, searching
 from rafter_kv.data.search.index_set import followers_of
 from rafter_kv.data.search.libraries import LIBRARIES
+from rafter_kv.data.search.resources import Host
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import CommandError, LongCommand, Result, finish
 from rafter_kv.slots import slot_of
@@ -98,6 +100,43 @@ class Store(Groups):
             keyspace = group.machine.databases.first
             for follower in followers_of(keyspace):
                 finish(follower.catching_up(keyspace))
+
+
+class Shard(Host):
+    """Hosts the indexes of a group, with a memory limit. Each look at its clock may take a tick."""
+
+    def __init__(self, group: Group) -> None:
+        self.machine = group.machine
+        self.bytes_max = 1 << 40
+        self.evicts = False
+        self.seconds = self.tick_seconds = 0.0
+        self.reports: list[str] = []
+        self._turns: list[Callable[[], None]] = []
+        self._errors: list[BaseException] = []
+        self._slices = Slices(self._turns.append, self._errors.append)
+        self.machine.index_builder.host = self
+
+    def free_bytes(self) -> int:
+        return self.bytes_max - self.machine.used_bytes
+
+    def makes_space(self) -> bool:
+        return self.evicts
+
+    def now_seconds(self) -> float:
+        self.seconds += self.tick_seconds
+        return self.seconds
+
+    def report(self, _name: bytes, reason: str, _error: Exception | None, /) -> None:
+        self.reports.append(reason)
+
+    def rest(self, seconds: float = 0.0) -> None:
+        """Let time pass, and the background job do what it can."""
+        self.seconds += seconds
+        for _ in range(2):
+            self.machine.index_builder.rest(self.machine, self._slices)
+            while self._turns:
+                self._turns.pop()()
+        assert not self._errors
 
 
 def indexed(schema: str, *commands: str | list[bytes], count: int = 1, head: str = "") -> Store:

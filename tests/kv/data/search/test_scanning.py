@@ -1,0 +1,36 @@
+from rafter_kv.data.search.index_set import followers_of
+from rafter_kv.data.search.scanning import ByPrefix
+from tests.kv.data.search.kit import Store
+
+
+def filled() -> Store:
+    store = Store()
+    store.groups[0].run(*[f"HSET {at % 50}:{at} t x" for at in range(500)])
+    return store
+
+
+def test_many_indexes_cost_about_as_much_as_one_of_the_same_documents() -> None:
+    costs = []
+    for prefixes in (["''"], [f"{at}:" for at in range(50)]):
+        store = filled()
+        store.write(*[f"FT.CREATE i{each} PREFIX 1 {each} SCHEMA t TAG" for each in prefixes])
+        keyspace = store.groups[0].machine.databases.first
+        costs.append(sum(sum(each.catching_up(keyspace)) for each in followers_of(keyspace)))
+    assert costs[1] < 1.2 * costs[0]
+    assert store.ask("FT.SEARCH i7: * LIMIT 0 0") == [10]
+
+
+def test_an_index_that_joins_a_walk_gets_all_keys() -> None:
+    store = filled()
+    keyspace = store.groups[0].machine.databases.first
+    for name in "abc":
+        store.write(f"FT.CREATE {name} SCHEMA t AS {name} TAG")
+        work = followers_of(keyspace)[0].catching_up(keyspace)
+        for _ in range(200):
+            next(work)
+    assert [store.ask(f"FT.SEARCH {name} * LIMIT 0 0") for name in "cab"] == [[500]] * 3
+
+
+def test_an_item_with_overlapping_prefixes_is_found_once() -> None:
+    table = ByPrefix([(1, [b"ab", b"a", b"a"]), (2, [b"abc", b"b"]), (3, [b""])])
+    assert [table.of(key) for key in (b"", b"ab", b"abcd")] == [[3], [3, 1], [3, 1, 2]]
