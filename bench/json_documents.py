@@ -31,7 +31,7 @@ from tests.support.waiting import wait_for
 
 CLIENTS = 64
 ROUNDS = 5
-PARTS = ("cpu", "field", "memory", "pauses")
+PARTS = ("cpu", "embedding", "field", "memory", "pauses")
 _PIPELINE = 1000
 _WORDS = ["agent", "state", "thread", "value", "message", "tool", "result", "step"]
 
@@ -72,9 +72,18 @@ def _checked(reply: bytes) -> None:
         raise RuntimeError(f"a command has failed: {reply!r}")
 
 
-def cpu_ratios(port: int, pid: int, requests: int) -> Iterator[Figure]:
-    """Compare the commands for a whole document of 1 KB with those for a string."""
-    text = records(1100)
+def embedding() -> bytes:
+    """Return a document with 1,536 floats, as Python prints those of a model."""
+    draw = Random(0)
+    return json.dumps({"embedding": [draw.gauss(0, 0.025) for _ in range(1536)]}).encode()
+
+
+def cpu_ratios(port: int, pid: int, requests: int, is_embedding: bool) -> Iterator[Figure]:
+    """Compare the commands for a whole document, of 1 KB or an embedding, with SET and GET."""
+    text, kind, goal = records(1100), "", "<= 1.5"
+    if is_embedding:
+        text, kind, goal = embedding(), "embedding_", "<= 2"
+        requests = CLIENTS * max(1, requests // CLIENTS // 16)
     loads: dict[str, Callable[[int], bytes]] = {
         "set": lambda n: request(b"SET", b"s%d" % n, text),
         "json_set": lambda n: request(b"JSON.SET", b"j%d" % n, b"$", text),
@@ -95,8 +104,8 @@ def cpu_ratios(port: int, pid: int, requests: int) -> Iterator[Figure]:
     for name in ("set", "get"):
         plain, ours = spent[name], spent[f"json_{name}"]
         ratio = statistics.median([a / b for a, b in zip(ours, plain, strict=True)])
-        yield Figure(f"{name}_cpu", statistics.median(plain) * 1e6, "us", "for comparison")
-        yield Figure(f"json_{name}_cpu_ratio", ratio, "x", "<= 1.5")
+        yield Figure(f"{kind}{name}_cpu", statistics.median(plain) * 1e6, "us", "for comparison")
+        yield Figure(f"{kind}json_{name}_cpu_ratio", ratio, "x", goal)
 
 
 def field_ratios() -> Iterator[Figure]:
@@ -183,8 +192,8 @@ def _on_node(part: str, options: argparse.Namespace) -> list[Figure]:
             node.wait_ready()
             wait_for(node.has_all_commands, "the node takes all commands")
             port, (pid,) = node.client_port, node.shard_pids()
-            if part == "cpu":
-                return [*cpu_ratios(port, pid, options.requests)]
+            if part in ("cpu", "embedding"):
+                return [*cpu_ratios(port, pid, options.requests, part == "embedding")]
             if part == "memory":
                 return [memory_ratio(port, pid, options.documents)]
             return [*pauses(cluster, options.mib << 20)]

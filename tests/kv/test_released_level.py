@@ -33,6 +33,7 @@ OPTIONS = {
     "XTRIM k MAXLEN 1 ACKED": 4,
     "XREADGROUP GROUP g c CLAIM 1 STREAMS k >": 4,
     "JSON.GET k INDENT a NEWLINE b SPACE c NOESCAPE": 5,
+    "JSON.GET k FORMAT STRING FORMAT STRINGS FORMAT EXPAND": 6,
 }
 """Commands with an option that raises their level. Every unreleased option needs one."""
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from rafter_core.features import JSON_LEVEL
+from rafter_core.features import JSON_LEVEL, SEARCH_RULES_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Access, Routing, Trait
 from rafter_kv.data.commands.declare import READ
@@ -37,6 +37,7 @@ from rafter_kv.data.json.path_syntax import Path, may_match_several, parse_path
 from rafter_kv.data.json.paths import Evaluation
 from rafter_kv.data.json.printing import indent
 from rafter_kv.data.json.scalars import Number, escaped
+from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.document import Document
 from rafter_kv.results import (
@@ -51,6 +52,8 @@ from rafter_kv.results import (
 
 _AT_ONCE_BYTES_MAX: Final = 256 << 10
 _LAYOUT_OPTIONS: Final = (b"INDENT", b"NEWLINE", b"SPACE")
+_FORMATS: Final = (b"STRING", b"STRINGS", b"EXPAND", b"EXPAND1")
+_OTHER_FORMAT: Final = "-ERR only FORMAT STRING is supported; parse the text of the reply"
 _PATHS_MAX: Final = 4096
 _PATHS_BYTES_MAX: Final = 128 << 10
 """Parsed paths take up to 200 times the memory of their text."""
@@ -67,11 +70,22 @@ def _ends_with_wildcards(arguments: Arguments) -> bool:
     return may_match_several(arguments[-1])
 
 
+def _is_format(arguments: Arguments, at: int) -> bool:
+    """Return whether the option FORMAT is at a position. Without a format, the word is a path."""
+    is_named = arguments[at][:7].upper() == b"FORMAT" and at + 1 < len(arguments)
+    return is_named and arguments[at + 1][:8].upper() in _FORMATS
+
+
+def _level_of_get(arguments: Arguments) -> int:
+    places = range(2, min(len(arguments), 2 * _PATHS_MAX))
+    return SEARCH_RULES_LEVEL if any(_is_format(arguments, at) for at in places) else JSON_LEVEL
+
+
 @command(b"JSON.GET", -2, READ, "8.0.0", "Returns the JSON values at one or more paths.",
-         PER_DOCUMENT, growth=Multiplies(_has_options),
-         differs="`FORMAT` is not supported.")  # fmt: skip
+         PER_DOCUMENT, growth=Multiplies(_has_options), find_level=_level_of_get,
+         differs="The only `FORMAT` is `STRING`.")  # fmt: skip
 def json_get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """JSON.GET key [INDENT text] [NEWLINE text] [SPACE text] [path ...]."""
+    """JSON.GET key [INDENT text] [NEWLINE text] [SPACE text] [FORMAT STRING] [path ...]."""
     document = document_of(keyspace.read(arguments[1], now_ms))
     if document is None:
         return None
@@ -82,25 +96,31 @@ def json_get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             return text
         if path == b"$" and len(text) <= _AT_ONCE_BYTES_MAX:
             return b"[%b]" % text
-    return run_inline(_get(document, arguments))
+    return run_inline(_get(document, arguments, entry_level(keyspace) >= SEARCH_RULES_LEVEL))
 
 
-def _get(document: Document, arguments: Arguments) -> Incremental[Result]:
+def _get(document: Document, arguments: Arguments, knows_format: bool) -> Incremental[Result]:
     layout = dict.fromkeys(_LAYOUT_OPTIONS, b"")
     paths: dict[bytes, Path] = {}
-    words, count, size_bytes = iter(arguments[2:]), 0, 0
-    for word in words:
+    at, count, size_bytes = 2, 0, 0
+    while at < len(arguments):
+        word = arguments[at]
         option = word[:9].upper()
         if option in layout:
-            setting = next(words, None)
-            if setting is None:
+            at += 1
+            if at == len(arguments):
                 return SYNTAX_ERROR
-            layout[option] = setting
+            layout[option] = arguments[at]
+        elif knows_format and _is_format(arguments, at):
+            at += 1
+            if arguments[at].upper() != b"STRING":
+                return _OTHER_FORMAT
         elif option != b"NOESCAPE":
             paths[word] = parse_path(word)
             count, size_bytes = count + 1, size_bytes + len(word)
         if count > _PATHS_MAX or size_bytes > _PATHS_BYTES_MAX:
             return _TOO_MANY_PATHS
+        at += 1
         yield 1 + len(word)
     text = yield from document.text()
     reply = yield from _selected(text, [*paths.values()] or [parse_path(b".")], count > 1)

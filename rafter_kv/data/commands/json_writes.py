@@ -49,6 +49,7 @@ _TOO_MANY_EDITED: Final = "-ERR the documents to change are too large together; 
 _EDITED_DOCUMENTS_MAX: Final = 4
 """JSON.MSET holds its results until all are built. They may be this many of the largest size."""
 _AT_ONCE_BYTES_MAX: Final = 4 << 10
+_COUNTED_BYTES_MIN: Final = 16 << 10
 _PATCH_BYTES_PER_STEP: Final = 8
 
 command: Final = json_commands(growth=Multiplies(has_wildcards))
@@ -92,6 +93,8 @@ def _with_value(
         if not path.is_root:
             raise CommandError(_NOT_AT_ROOT)
         return value
+    if len(old) >= _COUNTED_BYTES_MIN and not path.query.is_singular and condition != b"NX":
+        yield from _check_children(old, path, value, bytes_max)
     matches = yield from matches_in(old, path)
     if condition == (b"NX" if matches.nodes else b"XX"):
         yield from canonical(value, bytes_max)
@@ -100,10 +103,29 @@ def _with_value(
         return (yield from _with_member(old, path, value, bytes_max))
     depth = yield from depth_of_deepest(matches.nodes)
     value = yield from canonical(value, bytes_max, DEPTH_MAX - depth)
+    may_nest = any(segment.is_deep for segment in path.query.segments)
+    room_bytes, end = max(bytes_max, len(old)), 0
     for node in draining(matches.nodes):
+        if node.begin >= end and not may_nest:
+            room_bytes, end = room_bytes - len(value), node.end
+            if room_bytes < 0:
+                raise CommandError(TOO_LARGE)
         matches.edits.append((node.begin, node.end, value))
         yield 1
     return (yield from edited(old, matches.edits, bytes_max))
+
+
+def _check_children(old: bytes, path: Path, value: bytes, bytes_max: int) -> Incremental[None]:
+    """Raise early what setting all children of one container is certain to raise in the end."""
+    query, evaluation = path.query.container(), Evaluation(old)
+    if query is None:
+        return
+    parents = yield from evaluation.matches(query)
+    if parents and parents[0].has_children:
+        count = yield from evaluation.counting(parents[0])
+        value = yield from canonical(value, bytes_max, DEPTH_MAX - parents[0].depth - 1)
+        if len(old) - parents[0].size + 1 + count * (len(value) + 1) > max(bytes_max, len(old)):
+            raise CommandError(TOO_LARGE)
 
 
 def _with_member(old: bytes, path: Path, value: bytes, bytes_max: int) -> Incremental[bytes | None]:

@@ -4,7 +4,6 @@ It never refuses a text: it declines, and the parser decides. It declines texts 
 libraries differ, and all texts if the installed version fails any of the probes below.
 """
 
-import re
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -16,10 +15,10 @@ SHORT_BYTES_MAX: Final = 64 << 10
 
 _decode: Final[Callable[[bytes], Any]] = msgspec.json.Decoder().decode
 _encode: Final[Callable[[object], bytes]] = msgspec.json.Encoder().encode
-_SHAPES: Final = bytes.maketrans(b"-123456789{", b"0000000000[")
+_SHAPES: Final = bytes.maketrans(b"-123456789{:eE+ \t\n\r\f\v", b"0000000000[,,,,,,,,,,")
+"""Digits become zeros, and what may precede an integer or an exponent a comma or a bracket."""
 _LONG_DIGITS: Final = b"0" * 20
 _ENDLESS_DIGITS: Final = b"0" * 300
-_UNUSUAL_NUMBER: Final = re.compile(rb"(?:^|[:,\[\seE+])0{20}")
 
 _PROBES: Final[dict[bytes, bytes | None]] = {
     b" [1.0, 1.50, -0, -0.0, 1E2, 1e15, 1e16, 1.5e+300, 1e-5, 1.2e-5, 1e-6, 1e-999, 5e-324]\r\n\t":
@@ -55,8 +54,14 @@ def short_canonical(text: bytes, depth_max: int = DEPTH_MAX) -> bytes | None:
     shapes = text.translate(_SHAPES)
     if shapes.count(b"[") > depth_max and depth_of(text) > depth_max:
         return None
-    if shapes.find(_LONG_DIGITS) >= 0 and (
-        _ENDLESS_DIGITS in shapes or _UNUSUAL_NUMBER.search(shapes)
-    ):
-        return None
-    return _reprinted(text)
+    return None if _has_unusual_number(shapes) else _reprinted(text)
+
+
+def _has_unusual_number(shapes: bytes) -> bool:
+    """Return whether an integer or an exponent may be long. Long fractions are common."""
+    at = shapes.find(_LONG_DIGITS)
+    while at >= 0:
+        if at == 0 or shapes[at - 1] in b",[" or shapes.startswith(_ENDLESS_DIGITS, at):
+            return True
+        at = shapes.find(_LONG_DIGITS, at + len(_LONG_DIGITS))
+    return False

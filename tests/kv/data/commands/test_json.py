@@ -13,6 +13,7 @@ from rafter_kv.data.json.parser import TOO_DEEP, TOO_LARGE
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import EITHER, OK, WRONG_TYPE, LongCommand, PagedArray, finish
 from tests.kv.data.json.kit import Documents, random_value, text_of
+from tests.kv.data.slot_transfer.kit import Group
 from tests.kv.server.transactions.kit import connected, script
 from tests.support.scale import scaled
 
@@ -233,6 +234,27 @@ def test_a_large_reply_travels_in_small_pages(line: str) -> None:
         assert kept_bytes(values) < 400_000
         received.receive(position, values)
     assert encode(received, 3) == encode(result.whole(), 3)
+
+
+@pytest.mark.parametrize(("count", "error"), [(600_000, TOO_LARGE), (1_100_000, "selects more")])
+def test_an_oversized_set_of_all_elements_visits_none(count: int, error: str) -> None:
+    documents = Documents(b'{"a":[%b0]}' % (b"0," * count))
+    command = "JSON.SET k $.a[*]", b'"%b"' % (b"x" * 1000)
+    result = documents.begin(*command)
+    assert isinstance(result, LongCommand)
+    assert sum(result.executed()) < count // 8
+    assert error in documents.run(*command)
+
+
+@pytest.mark.parametrize(
+    ("level", "reply"), [(5, b'{"FORMAT":[],"STRING":[],"$.format":[1]}'), (6, b"[1]")]
+)
+def test_format_is_an_option_from_level_6_on(level: int, reply: bytes) -> None:
+    group = Group()
+    group.trailer = [0, [], level]
+    assert group.run('JSON.SET k $ {"format":1}', "JSON.GET k FORMAT STRING $.format") == reply
+    assert group.run("JSON.GET k format") == b"1"
+    assert ("only FORMAT STRING" in str(group.run("JSON.GET k $ FORMAT EXPAND"))) == (level == 6)
 
 
 def patched(target: Any, patch: Any) -> Any:
