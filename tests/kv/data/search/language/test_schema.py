@@ -42,3 +42,19 @@ def test_what_is_invalid_or_left_out_is_refused_by_name(definition: str, error: 
 
 def test_every_language_has_a_stemmer() -> None:
     assert all(stem_of(b"words", language) for language in LANGUAGES)
+
+
+@pytest.mark.parametrize(
+    ("language", "word", "stem"),
+    [
+        ("english", "international", "internat"),
+        ("english", "intervals", "interval"),
+        ("english", "skis", "ski"),
+        ("dutch", "lichamelijke", "lichamelijk"),
+        ("french", "continuellement", "continuel"),
+        ("german", "häuser", "haus"),
+    ],
+)
+def test_stems_are_those_of_pystemmer_3_1(language: str, word: str, stem: str) -> None:
+    """Results would depend on the leader if nodes differed. 3.0 has other English stems."""
+    assert stem_of(word.encode(), language).decode() == stem
