@@ -188,7 +188,7 @@ programs:
 	@$(MAKE) --silent $(PROGRAMS)/.installed \
 	  || { echo "Cannot install the applications for tests/programs" >&2; [ "$$CI" != true ]; }
 
-# arq and LangGraph need an older redis-py than the others.
+# arq and LangGraph need an older redis-py than the others, and the search libraries an older node-redis.
 $(PROGRAMS)/.installed: tests/programs/requirements.txt
 	@echo "Installing the applications for tests/programs"
 	@'$(PYTHON)' -m venv --clear $(PROGRAMS)
@@ -199,6 +199,9 @@ $(PROGRAMS)/.installed: tests/programs/requirements.txt
 	@! command -v npm > /dev/null \
 	  || $(RETRY) npm install --loglevel error --no-audit --no-fund --no-save --prefix $(PROGRAMS) \
 	    bullmq@6 connect-redis@9 express@5 express-session@1 ioredis@5 redis@5 redlock@4
+	@! command -v npm > /dev/null \
+	  || $(RETRY) npm install --loglevel error --no-audit --no-fund --no-save --prefix $(PROGRAMS)/search \
+	    @langchain/core@1 @langchain/redis@1 redis@4 redis-om@0.4
 	@touch $@
 
 # The mypyc check is skipped if the current sources are already compiled.

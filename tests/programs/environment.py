@@ -69,9 +69,9 @@ def ask(process: subprocess.Popen[str], log: Path, lines: int) -> list[str]:
     return [next_line(process, log) for _ in range(lines)]
 
 
-def node_with(package: str) -> str:
+def node_with(package: str, modules: Path = MODULES) -> str:
     """Return the path of Node.js, if a package for it is installed."""
     node = shutil.which("node")
-    if node is None or not (MODULES / package).exists():
+    if node is None or not (modules / package).exists():
         pytest.skip(f"{package} is not installed: make programs")
     return node
