@@ -11,7 +11,7 @@ from rafter_kv.data.lua_runtime import functions, meter, program, replies
 from rafter_kv.data.machine import admission, feed_writer, growth, machine
 from rafter_kv.data.rdb import payload
 from rafter_kv.data.search import catalog, parts, protocol
-from rafter_kv.data.search.evaluation import answers
+from rafter_kv.data.search.evaluation import answers, highlighting
 from rafter_kv.data.search.indexing import extraction, vocabulary
 from rafter_kv.data.search.language import arguments, expressions, query_parser, schema, steps
 from rafter_kv.data.search.language import functions as search_functions
@@ -158,6 +158,7 @@ SOURCE: dict[str, list[float]] = {
     "Reply of a search": [parts.RESULTS_MAX, 2 * parts.BYTES_MAX],
     "What a search loads": [parts.ROWS_MAX, parts.BYTES_MAX],
     "Fields of a hash": [answers._FIELDS_MAX],
+    "`SUMMARIZE`": [highlighting.FRAGMENTS_MAX, highlighting.FRAGMENT_WORDS_MAX],
     "Aggregation": [
         steps.STEPS_MAX,
         steps.PROPERTIES_MAX,
