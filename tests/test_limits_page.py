@@ -174,6 +174,10 @@ SOURCE: dict[str, list[float]] = {
     "Command; result": [group.COMMAND_BYTES_MAX, values.PACKED_VALUE_BYTES_MAX],
     "Unread events": [events.QUEUED_MAX],
     "Connections to a node's socket": [socket_server.CONNECTIONS_MAX],
+    "Of these, held by waits": [
+        socket_server.WAITING_CONNECTIONS_MAX,
+        socket_server.SHARED_WAITS_MAX,
+    ],
     "Key of a dict": [length_max(deadlines.Name)],
     "Value in a dict": [length_max(shapes.Value)],
     "Changes that a dict": [dict_state.HISTORY_MAX, dict_state.HISTORY_BYTES_MAX],

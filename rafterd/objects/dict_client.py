@@ -173,7 +173,7 @@ class Watch(Generic[V]):
             await self.locate()
             if self._has_commits:
                 return iter(())
-        self._after, continued = reached, set(*rest)
+        self._after, continued = reached, set[int](*rest)
         return (self._change(at, event, at in continued) for at, event in events.items())
 
     def _change(self, revision: int, event: Event, has_more: bool) -> Change[V]:

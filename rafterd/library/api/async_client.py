@@ -15,21 +15,28 @@ from rafterd.library.api.config import check_group
 from rafterd.library.api.errors import GroupError, NodeClosed, NotExecuted
 from rafterd.library.api.group import check_command
 from rafterd.library.api.machine import Result
+from rafterd.library.api.shared_waits import SharedWaits
 from rafterd.library.api.socket_calls import (
     GRACE_SECONDS,
+    POLL_SECONDS,
     RECEIVE_BYTES,
+    RECONNECT_SECONDS,
     Connections,
     RemoteGroup,
     Sending,
+    must_poll,
     reply_in,
     value_in,
 )
+from rafterd.library.api.socket_protocol import NO_ROOM_TO_WAIT, SHARE
 from rafterd.library.api.status import GroupStatus
 
 T = TypeVar("T")
 
 CALLS_MAX: Final = 32
 """How many calls of a client are in flight, besides waits. The node's connections are limited."""
+SEPARATE_WAITS_MAX: Final = 8
+"""How many waits of a client have connections of their own. All further ones share one."""
 
 
 class AsyncNodeClient(Connections):
@@ -38,6 +45,8 @@ class AsyncNodeClient(Connections):
     def __init__(self, path: Path | str) -> None:
         super().__init__(path, CALLS_MAX)
         self._turns = asyncio.Semaphore(CALLS_MAX)
+        self._separate_waits = 0
+        self._shared = SharedWaits(self._share)
 
     async def __aenter__(self) -> Self:
         return self
@@ -52,7 +61,13 @@ class AsyncNodeClient(Connections):
 
     async def find_group(self, number: int, *, timeout: float = 60.0) -> AsyncClientGroup:
         """See `Node.find_group`."""
-        await self._request(object, "find_group", None, number=number, timeout=timeout)
+        sending = Sending(self, "find_group", None, {"number": number, "timeout": timeout})
+        try:
+            await self._wait(sending)
+        except NotExecuted as error:
+            if not must_poll(error):
+                raise
+            sending.result(await self._exchange(sending), object)
         return self.group(number)
 
     async def status(self) -> list[GroupStatus]:
@@ -65,17 +80,49 @@ class AsyncNodeClient(Connections):
         self, returns: type[T], name: str, group: RemoteGroup | None, /, **arguments: object
     ) -> T:
         sending = Sending(self, name, group, arguments)
-        with contextlib.ExitStack() as held:
-            if name not in ("_next_answer", "find_group"):
-                busy = NotExecuted("no answer in time: too many calls wait")
-                async with in_time(sending.left_seconds, busy):
-                    await self._turns.acquire()
-                held.callback(self._turns.release)
-            connection = await self._send(sending)
-            with sending.receiving(connection):
-                async with asyncio.timeout(sending.left_seconds + GRACE_SECONDS):
-                    reply = await _receive(connection)
-        return sending.result(reply, returns)
+        async with in_time(
+            sending.left_seconds, NotExecuted("no answer in time: too many calls wait")
+        ):
+            await self._turns.acquire()
+        try:
+            return sending.result(await self._exchange(sending), returns)
+        finally:
+            self._turns.release()
+
+    async def _wait(self, sending: Sending) -> Any:  # noqa: ANN401 - a value of any kind
+        """Make a call that may take long, without a turn. For its errors, see `must_poll`."""
+        if self._separate_waits < SEPARATE_WAITS_MAX:
+            self._separate_waits += 1
+            try:
+                return sending.result(await self._exchange(sending), object)
+            finally:
+                self._separate_waits -= 1
+        if not self._shared.users:  # the event loop may be another by now
+            self._shared = SharedWaits(self._share)
+        try:
+            reply = await self._shared.reply_to(sending)
+        except OSError as failure:
+            raise sending.unanswered(failure) from failure
+        return sending.result(reply, object)
+
+    async def _share(self, timeout: float) -> socket.socket:
+        """Return a connection for many waits. Nodes up to 0.5.0 refuse that, as full ones do."""
+        connection = await self._send(Sending(self, SHARE, None, {"timeout": timeout}))
+        try:
+            refusal, *_ = await _receive(connection)
+        except BaseException:
+            connection.close()
+            raise
+        if refusal:
+            self._keep(connection)
+            raise NotExecuted(NO_ROOM_TO_WAIT)
+        return connection
+
+    async def _exchange(self, sending: Sending) -> list[Any]:
+        connection = await self._send(sending)
+        with sending.receiving(connection):
+            async with asyncio.timeout(sending.left_seconds + GRACE_SECONDS):
+                return await _receive(connection)
 
     async def _send(self, sending: Sending) -> socket.socket:
         """Send a request, and return its connection. An incomplete one is never executed."""
@@ -122,28 +169,64 @@ class AsyncClientGroup(RemoteGroup):
         """See `Group.wait_for`."""
         seen, end_seconds = -1, time.monotonic() + timeout
         while True:
-            seen, answer = await self._client._request(
-                list, "_next_answer", self, question=question, seen=seen, timeout=timeout
+            client, arguments = (
+                self._client,
+                {"question": question, "seen": seen, "timeout": timeout},
             )
+            try:
+                seen, answer = await client._wait(Sending(client, "_next_answer", self, arguments))
+            except NotExecuted as error:
+                if not must_poll(error):
+                    raise
+                seen, answer = -1, await self.read(question, stale=True, timeout=timeout)
             if condition(answer):
                 return cast("Result", answer)
+            if seen < 0:
+                await asyncio.sleep(min(POLL_SECONDS, timeout))
             timeout = end_seconds - time.monotonic()
             if timeout <= 0:
                 raise NotExecuted("the condition was not met in time")
 
     async def while_leading(self, task: Callable[[int], Awaitable[T]]) -> T:
-        """See `Group.while_leading`. Of all clients of a node, one at a time runs its task."""
-        client, loop = self._client, asyncio.get_running_loop()
+        """See `Group.while_leading`. Of all clients of a node, one at a time runs its task.
+
+        Once the node has answered, the call continues through its restarts.
+        """
+
+        async def lead(term: int) -> T:
+            try:
+                return await task(term)
+            except GroupError as error:
+                if self._may_pass(error):  # a call may notice a restart before the watch does
+                    await asyncio.sleep(GRACE_SECONDS)
+                raise
+
         while True:
-            with await client._send(Sending(client, "_wait_elected", self, {})) as connection:
+            with contextlib.ExitStack() as held:
                 try:
-                    term = value_in(await _receive(connection), self)
-                    request = Sending(client, "_wait_deposed", self, {"term": term})
-                    await loop.sock_sendall(connection, request.frame())
-                except OSError as error:
-                    raise NodeClosed(f"the node at {client.path} has stopped") from error
-                if results := await result_before(task(term), _wait_deposed(connection)):
-                    return results[0]
+                    term, connection = await self._campaign(held)
+                except GroupError as error:
+                    if not self._may_pass(error):
+                        raise
+                else:
+                    if results := await result_before(lead(term), _wait_deposed(connection)):
+                        return results[0]
+            await asyncio.sleep(RECONNECT_SECONDS)
+
+    async def _campaign(self, held: contextlib.ExitStack) -> tuple[int, socket.socket]:
+        """Return the term once elected, and the connection on which its end will be reported."""
+        client = self._client
+        await self.status()  # ties the handle to its group, also on a node that never leads
+        connection = held.enter_context(
+            await client._send(Sending(client, "_wait_elected", self, {}))
+        )
+        try:
+            term = value_in(await _receive(connection), self)
+            request = Sending(client, "_wait_deposed", self, {"term": term})
+            await asyncio.get_running_loop().sock_sendall(connection, request.frame())
+        except OSError as error:
+            raise NodeClosed(f"the node at {client.path} has stopped") from error
+        return term, connection
 
 
 async def _wait_deposed(connection: socket.socket) -> None:

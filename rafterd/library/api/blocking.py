@@ -79,11 +79,11 @@ class BlockingGroup(_Caller):
         leads. If it returns earlier, or raises, so does this call. See `Group.while_leading`.
         """
         while True:
-            result, is_lost = self._lead_once(task)
-            if not is_lost:
-                return result
+            if results := self._lead_once(task):
+                return results[0]
 
-    def _lead_once(self, task: Callable[[int, threading.Event], T]) -> tuple[T, bool]:
+    def _lead_once(self, task: Callable[[int, threading.Event], T]) -> list[T]:
+        """Return the task's result in a list, or an empty one to campaign again."""
         raise NotImplementedError
 
     def add(self, node: int, address: str, *, learner: bool = False, timeout: float = 60.0) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, TypeVar
 
@@ -237,10 +238,16 @@ class Group:
                 observer, topic = machine.observer, machine.topic_of(question)
                 if observer.has_news(topic, seen):
                     return observer.applied, await self.read(question, stale=True, timeout=timeout)
-                await observer.wait(topic, seen)
+                await observer.wait(topic, seen, partial(self._follows, replica))
             if seen >= 0:
                 await self._node.next_look()
             return 0, await self.read(question, timeout=timeout)
+
+    def _follows(self, replica: Replica) -> bool:
+        """Tell whether a replica is still the one that follows the group on this node."""
+        with contextlib.suppress(NotExecuted):
+            return self._replica() is replica and self._node.runtime.admission.is_current(replica)
+        return False
 
     async def while_leading(self, task: Callable[[int], Awaitable[T]]) -> T:
         """Run `task(term)` whenever this node leads the group, and cancel it when that ends.

@@ -20,7 +20,7 @@ LOG_SECONDS: Final = 1.0
 TEXT_LENGTH_MAX: Final = 200
 TOPICS_MAX: Final = 4096
 WAIT_SECONDS: Final = 0.1
-"""How often a waiting caller checks that its replica still runs."""
+"""How often one check, for all waiting callers, tests that their replica still runs."""
 
 
 class MachineObserver(Observer):
@@ -43,6 +43,7 @@ class MachineObserver(Observer):
         """By topic: the index of its last signal, if that is after `_forgotten`."""
         self._forgotten = 0
         self._waiting: dict[Hashable, dict[asyncio.Future[None], None]] = {}
+        self._is_checking = False
 
     def error(self, where: str, error: Exception) -> None:
         index, seconds = self._position()
@@ -85,18 +86,31 @@ class MachineObserver(Observer):
             return self.applied != seen
         return (self._signalled.get(topic) or self._forgotten) > seen
 
-    async def wait(self, topic: Hashable, seen: int) -> None:
-        """Wait for news of a topic, or a short time."""
+    async def wait(self, topic: Hashable, seen: int, is_running: Callable[[], bool]) -> None:
+        """Wait for news of a topic, or until the replica has stopped following its group."""
         woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         waiting = self._waiting.setdefault(topic, {})
         waiting[woken] = None
+        if not self._is_checking:
+            self._check_later(is_running, self._forgotten)
         try:
             if not self.has_news(topic, seen):  # only now, since the machine may have a thread
-                await asyncio.wait([woken], timeout=WAIT_SECONDS)
+                await woken
         finally:
             del waiting[woken]
             if not waiting:
                 del self._waiting[topic]
+
+    def _check_later(self, is_running: Callable[[], bool], forgotten: int) -> None:
+        def check() -> None:
+            if self._waiting and self._forgotten == forgotten and is_running():
+                self._check_later(is_running, forgotten)
+            else:
+                self._is_checking = False
+                self._wake(self._waiting)
+
+        self._is_checking = True
+        asyncio.get_running_loop().call_later(WAIT_SECONDS, check)
 
     def _wake(self, topics: Collection[Hashable]) -> None:
         for topic in topics:

@@ -12,9 +12,23 @@ from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
-from rafterd.library.api.errors import GroupError, GroupFailed, NodeClosed, OutcomeUnknown
+from rafterd.library.api.errors import (
+    GroupError,
+    GroupFailed,
+    NodeClosed,
+    NotExecuted,
+    OutcomeUnknown,
+)
 from rafterd.library.api.replicas import NOT_OPEN
-from rafterd.library.api.socket_protocol import LENGTH, LINEAGES, error_of, frame, is_own_user
+from rafterd.library.api.socket_protocol import (
+    LENGTH,
+    LINEAGES,
+    NO_ROOM_TO_CONNECT,
+    NO_ROOM_TO_WAIT,
+    error_of,
+    frame,
+    is_own_user,
+)
 from rafterd.library.api.values import pack_value, unpack_value
 
 T = TypeVar("T")
@@ -24,6 +38,8 @@ CALL_SECONDS: Final = 5.0
 GRACE_SECONDS: Final = 1.0
 """How long after a call's timeout the node's own, more precise error is awaited."""
 RECONNECT_SECONDS: Final = 0.05
+POLL_SECONDS: Final = 0.5
+"""How often a wait asks for which the node has no room. A called lock waiter has 2 s to respond."""
 RECEIVE_BYTES: Final = 64 << 10
 _READS: Final = frozenset(
     {"read", "_next_answer", "leader", "members", "status", "stored_groups", "metrics"}
@@ -84,6 +100,15 @@ class RemoteGroup:
             return bool(self._lineage) and str(error).endswith(NOT_OPEN)
         return isinstance(error, NodeClosed) and self._client._has_connected
 
+    def _may_pass(self, error: GroupError) -> bool:
+        """Tell whether a call may only have failed because of a restart or an election."""
+        return self._is_restart(error) or type(error) in (NotExecuted, OutcomeUnknown)
+
+
+def must_poll(error: NotExecuted) -> bool:
+    """Tell whether the node has had no room for a wait."""
+    return str(error).endswith(NO_ROOM_TO_WAIT)
+
 
 class Sending:
     """One request. It may be sent again until a connection has taken all of it."""
@@ -120,6 +145,8 @@ class Sending:
     def pause_after(self, error: BaseException, connection: socket.socket, is_new: bool) -> float:
         """Close a connection that has failed, and return the time until the next try, or raise."""
         connection.close()
+        if str(error).endswith(NO_ROOM_TO_CONNECT) and self.left_seconds:
+            return min(RECONNECT_SECONDS, self.left_seconds)
         if not isinstance(error, OSError):
             raise error
         may_return = isinstance(error, ConnectionError | FileNotFoundError | BlockingIOError)
@@ -135,11 +162,14 @@ class Sending:
         except BaseException as failure:
             connection.close()
             if isinstance(failure, OSError):
-                kind = NodeClosed if self._name in _READS else OutcomeUnknown
-                reason = str(failure) or "timed out"
-                raise kind(f"no reply from the node at {self._client.path}: {reason}") from failure
+                raise self.unanswered(failure) from failure
             raise
         self._client._keep(connection)
+
+    def unanswered(self, failure: OSError) -> GroupError:
+        """Return the error for a request whose connection has failed."""
+        kind = NodeClosed if self._name in _READS else OutcomeUnknown
+        return kind(f"no reply from the node at {self._client.path}: {str(failure) or 'timed out'}")
 
     def result(self, reply: list[Any], returns: type[T]) -> T:
         """Return the value of the reply, or raise its error."""

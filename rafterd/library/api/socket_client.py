@@ -17,10 +17,13 @@ from rafterd.library.api.errors import GroupError, NodeClosed, NotExecuted
 from rafterd.library.api.machine import Result
 from rafterd.library.api.socket_calls import (
     GRACE_SECONDS,
+    POLL_SECONDS,
     RECEIVE_BYTES,
+    RECONNECT_SECONDS,
     Connections,
     RemoteGroup,
     Sending,
+    must_poll,
     reply_in,
     value_in,
 )
@@ -91,7 +94,8 @@ class NodeClient(Connections, BlockingNode):
 class ClientGroup(RemoteGroup, BlockingGroup):
     """A group behind a `NodeClient`, with the calls, guarantees and errors of a `SyncGroup`.
 
-    Of all clients of a node, one at a time runs the task of `while_leading`.
+    Of all clients of a node, one at a time runs the task of `while_leading`. Once the node has
+    answered, that call continues through its restarts.
     """
 
     _client: NodeClient
@@ -105,26 +109,46 @@ class ClientGroup(RemoteGroup, BlockingGroup):
         """See `Group.wait_for`. `condition` runs in the calling thread."""
         seen, end_seconds = -1, time.monotonic() + timeout
         while True:
-            seen, answer = self._call(
-                list, "_next_answer", question=question, seen=seen, timeout=timeout
-            )
+            try:
+                seen, answer = self._call(
+                    list, "_next_answer", question=question, seen=seen, timeout=timeout
+                )
+            except NotExecuted as error:
+                if not must_poll(error):
+                    raise
+                seen, answer = -1, self.read(question, stale=True, timeout=timeout)
             if condition(answer):
                 return cast("Result", answer)
+            if seen < 0:
+                time.sleep(min(POLL_SECONDS, timeout))
             timeout = end_seconds - time.monotonic()
             if timeout <= 0:
                 raise NotExecuted("the condition was not met in time")
 
-    def _lead_once(self, task: Callable[[int, threading.Event], T]) -> tuple[T, bool]:
+    def _campaign(self, held: contextlib.ExitStack) -> tuple[int, socket.socket]:
+        """Return the term once elected, and the connection on which its end will be reported."""
+        client = self._client
+        self.status()  # ties the handle to its group, also on a node that never leads
+        connection = held.enter_context(client._send(Sending(client, "_wait_elected", self, {})))
+        connection.settimeout(None)
+        try:
+            term = value_in(_receive(connection), self)
+            request = Sending(client, "_wait_deposed", self, {"term": term})
+            connection.sendall(request.frame(), MSG_NOSIGNAL)
+        except OSError as error:
+            raise NodeClosed(f"the node at {client.path} has stopped") from error
+        return term, connection
+
+    def _lead_once(self, task: Callable[[int, threading.Event], T]) -> list[T]:
         lost = threading.Event()
-        with self._client._send(Sending(self._client, "_wait_elected", self, {})) as connection:
-            connection.settimeout(None)
+        with contextlib.ExitStack() as held:
             try:
-                term = value_in(_receive(connection), self)
-                connection.sendall(
-                    Sending(self._client, "_wait_deposed", self, {"term": term}).frame()
-                )
-            except OSError as error:
-                raise NodeClosed(f"the node at {self._client.path} has stopped") from error
+                term, connection = self._campaign(held)
+            except GroupError as error:
+                if not self._may_pass(error):
+                    raise
+                time.sleep(RECONNECT_SECONDS)
+                return []
 
             def watch() -> None:
                 with contextlib.suppress(OSError, GroupError):
@@ -134,7 +158,13 @@ class ClientGroup(RemoteGroup, BlockingGroup):
             watcher = threading.Thread(target=watch, name="rafter-leading", daemon=True)
             watcher.start()
             try:
-                return task(term, lost), lost.is_set()
+                result = task(term, lost)
+                return [] if lost.is_set() else [result]
+            except GroupError as error:
+                # A call may notice a restart before the watcher does.
+                if self._may_pass(error) and lost.wait(GRACE_SECONDS):
+                    return []
+                raise
             finally:
                 with contextlib.suppress(OSError):  # on macOS, if the node has closed it
                     connection.shutdown(socket.SHUT_RDWR)

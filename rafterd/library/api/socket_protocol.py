@@ -6,6 +6,9 @@ where `error` is the name of an exception, or empty. The first reply accepts the
 
 If its value is LINEAGES, a request for a group may have a fourth field: the lineage of the group
 that the handle belongs to, or 0 at first. A successful reply then has the lineage as its third.
+
+After the call SHARE has succeeded, a connection carries any number of WAITS at once. Each frame is
+then [number, frame of the request or reply]. The client cancels a wait with [number, None].
 """
 
 import os
@@ -28,6 +31,11 @@ from rafterd.library.api.errors import (
 from rafterd.library.api.values import PACKED_VALUE_BYTES_MAX
 
 LINEAGES: Final = 1
+SHARE: Final = "_share"
+WAITS: Final = frozenset({"_next_answer", "find_group"})
+NO_ROOM_TO_WAIT: Final = "too many calls wait at this node already"
+NO_ROOM_TO_CONNECT: Final = "local connections already"
+"""These two end the texts of NotExecuted, since older clients would not know another class."""
 LENGTH: Final = struct.Struct("<I")
 REQUEST_BYTES_MAX: Final = PACKED_VALUE_BYTES_MAX + 4096
 _ERRORS: Final[tuple[type[Exception], ...]] = (

@@ -16,7 +16,11 @@ from rafterd.library.api.group import Group, GroupNode
 from rafterd.library.api.socket_protocol import (
     LENGTH,
     LINEAGES,
+    NO_ROOM_TO_CONNECT,
+    NO_ROOM_TO_WAIT,
     REQUEST_BYTES_MAX,
+    SHARE,
+    WAITS,
     error_frame,
     frame,
     is_own_user,
@@ -24,7 +28,12 @@ from rafterd.library.api.socket_protocol import (
 from rafterd.library.api.targets import REPLACED
 from rafterd.library.api.values import unpack_value
 
-CONNECTIONS_MAX = 512
+CONNECTIONS_MAX = 768
+WAITING_CONNECTIONS_MAX = 512
+"""How many may be held by waits. The others stay free for the calls that would end those."""
+SHARED_WAITS_MAX = 20_000
+_ACCEPT_ITERATIONS: Final = 5
+"""How long asyncio takes to pass on a connection. It leaks one whose server closes meanwhile."""
 _NODE_CALLS: Final = frozenset(
     {
         "status", "stored_groups", "metrics", "find_group", "delete_group", "drop_replica",
@@ -39,6 +48,21 @@ _GROUP_CALLS: Final = frozenset(
 )  # fmt: skip
 
 
+class _Connection:
+    """What the server keeps for one connection."""
+
+    def __init__(self, writer: asyncio.StreamWriter) -> None:
+        self.writer = writer
+        self.is_shared = False
+        self.calls: dict[int | None, asyncio.Task[None]] = {}
+        """The calls in flight by their numbers, which only a shared connection has."""
+        self.held = contextlib.AsyncExitStack()
+
+    def reply(self, number: int | None, reply: bytes) -> None:
+        if not self.writer.is_closing():
+            self.writer.write(reply if number is None else frame(number, reply))
+
+
 class SocketServer:
     """Use it on the node's loop."""
 
@@ -46,6 +70,8 @@ class SocketServer:
         self._node = node
         self._listening: tuple[asyncio.Server, Path] | None = None
         self._connections: dict[asyncio.StreamWriter, asyncio.Task[None]] = {}
+        self._waiting: set[_Connection] = set()
+        self._shared_waits: set[asyncio.Task[None]] = set()
         # By group: held by the one connection whose process runs the leader's task.
         self._leading: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
 
@@ -63,6 +89,8 @@ class SocketServer:
         if self._listening is not None:
             (server, path), self._listening = self._listening, None
             path.unlink(missing_ok=True)
+            for _ in range(_ACCEPT_ITERATIONS):
+                await asyncio.sleep(0)
             server.close()
         for writer in self._connections:
             writer.transport.abort()
@@ -78,7 +106,7 @@ class SocketServer:
         if not is_own_user(writer.get_extra_info("socket")):
             refusal = "the node belongs to another user"
         elif len(self._connections) >= CONNECTIONS_MAX:
-            refusal = f"the node has {CONNECTIONS_MAX} local connections already"
+            refusal = f"the node has {CONNECTIONS_MAX} {NO_ROOM_TO_CONNECT}"
         else:
             writer.write(frame("", LINEAGES))
             task = self._connections[writer] = asyncio.create_task(self._serve(reader, writer))
@@ -88,40 +116,80 @@ class SocketServer:
         writer.close()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        call: asyncio.Task[None] | None = None
-        async with contextlib.AsyncExitStack() as held:
+        connection = _Connection(writer)
+        calls = connection.calls
+        async with connection.held:
             try:
                 while True:
                     (size,) = LENGTH.unpack(await reader.readexactly(LENGTH.size))
-                    if size > REQUEST_BYTES_MAX or not (call is None or call.done()):
+                    if size > REQUEST_BYTES_MAX or None in calls:
                         break
                     request = await reader.readexactly(size)
                     await writer.drain()
-                    call = asyncio.create_task(self._answer(request, writer, held))
-            except (OSError, EOFError):
+                    if connection.is_shared:
+                        self._take_shared(connection, *unpack_value(request))
+                    else:
+                        calls[None] = asyncio.create_task(self._answer(connection, None, request))
+            except (OSError, EOFError, ValueError, TypeError):  # the last two: a malformed frame
                 pass
             finally:
                 writer.transport.abort()
-                if call is not None and call.cancel():
-                    await asyncio.wait([call])
+                if running := [call for call in calls.values() if call.cancel()]:
+                    await asyncio.wait(running)
+                self._waiting.discard(connection)
 
-    async def _answer(
-        self, request: bytes, writer: asyncio.StreamWriter, held: contextlib.AsyncExitStack
-    ) -> None:
+    def _take_shared(self, connection: _Connection, call: int, request: bytes | None) -> None:
+        if earlier := connection.calls.pop(call, None):
+            earlier.cancel()
+        if request is None:
+            return
+        if len(self._shared_waits) >= SHARED_WAITS_MAX:
+            connection.reply(call, error_frame(NotExecuted(NO_ROOM_TO_WAIT)))
+            return
+        task = asyncio.create_task(self._answer(connection, call, request[LENGTH.size :]))
+        connection.calls[call] = task
+        self._shared_waits.add(task)
+        task.add_done_callback(self._shared_waits.discard)
+
+    def _admit(self, connection: _Connection, name: str, group: int) -> None:
+        """Count a connection that is going to wait. Raises NotExecuted."""
+        is_known = name == SHARE or name in (_GROUP_CALLS if group else _NODE_CALLS)
+        if not is_known or (connection.is_shared and name not in WAITS):
+            raise NotExecuted(f"this node does not know the call {name!r}")
+        can_poll = name in (SHARE, "_next_answer") and not connection.is_shared
+        if can_poll and len(self._waiting) >= WAITING_CONNECTIONS_MAX:
+            raise NotExecuted(NO_ROOM_TO_WAIT)
+        if name in (SHARE, *WAITS, "_wait_elected", "_wait_deposed"):
+            self._waiting.add(connection)
+
+    async def _answer(self, connection: _Connection, call: int | None, request: bytes) -> None:
         try:
-            name, number, arguments, *lineage = unpack_value(request)
-            if name not in (_GROUP_CALLS if number else _NODE_CALLS):
-                raise NotExecuted(f"this node does not know the call {name!r}")
-            if name == "_wait_elected":
-                await held.enter_async_context(self._leading[number])
-            target = await self._group(number, arguments, *lineage) if number else self._node
-            result = await call_by_name(target, name, arguments)
-            own = [target._life.lineage] if lineage and isinstance(target, Group) else []
-            reply = frame("", None if isinstance(result, Group) else result, *own)
+            reply = await self._execute(connection, *unpack_value(request))
         except Exception as error:  # noqa: BLE001 - the caller gets it
             reply = error_frame(error)
-        if not writer.is_closing():
-            writer.write(reply)
+        connection.calls.pop(call, None)
+        if not connection.is_shared:
+            self._waiting.discard(connection)
+        connection.reply(call, reply)
+
+    async def _execute(
+        self,
+        connection: _Connection,
+        name: str,
+        number: int,
+        arguments: dict[str, Any],
+        *lineage: int,
+    ) -> bytes:
+        self._admit(connection, name, number)
+        if name == SHARE:
+            connection.is_shared = True
+            return frame("", None)
+        if name == "_wait_elected":
+            await connection.held.enter_async_context(self._leading[number])
+        target = await self._group(number, arguments, *lineage) if number else self._node
+        result = await call_by_name(target, name, arguments)
+        own = [target._life.lineage] if lineage and isinstance(target, Group) else []
+        return frame("", None if isinstance(result, Group) else result, *own)
 
     async def _group(self, number: int, arguments: dict[str, Any], lineage: int = 0) -> Group:
         """Wait within the call's timeout for a group that the program has yet to open."""

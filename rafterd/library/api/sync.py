@@ -249,12 +249,13 @@ class SyncGroup(BlockingGroup):
         """See `Group.wait_for`. `condition` runs in the node's thread."""
         return self._thread.call(lambda: self._group.wait_for(question, condition, timeout=timeout))
 
-    def _lead_once(self, task: Callable[[int, threading.Event], T]) -> tuple[T, bool]:
+    def _lead_once(self, task: Callable[[int, threading.Event], T]) -> list[T]:
         term = self._thread.call(self._group._wait_elected)
         watch = self._thread.submit(lambda: self._group._wait_deposed(term))
         lost = threading.Event()
         watch.add_done_callback(lambda _: lost.set())
         try:
-            return task(term, lost), lost.is_set()
+            result = task(term, lost)
+            return [] if lost.is_set() else [result]
         finally:
             watch.cancel()

@@ -108,7 +108,7 @@ def test_bad_requests_and_surplus_connections_are_refused(client, path, monkeypa
         assert raw.recv(100) == b""
     monkeypatch.setattr(socket_server, "CONNECTIONS_MAX", 1)
     with pytest.raises(NotExecuted, match="1 local connections"):
-        NodeClient(path).status()
+        NodeClient(path).group(1).read("value", timeout=0.1)
     assert client.group(1).read("value") == 1
 
 
