@@ -10,7 +10,8 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator
+from contextlib import closing, suppress
 from itertools import islice
 from typing import Final, NoReturn
 
@@ -129,6 +130,9 @@ class _RafterGroup(PrintingGroup):
 
     command_class = TextCommand
 
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        return super().get_command(ctx, "put" if cmd_name == "set" else cmd_name)
+
     def invoke(self, ctx: click.Context) -> object:
         try:
             return super().invoke(ctx)
@@ -227,7 +231,7 @@ def put(
 ) -> None:
     """Set KEY to VALUE.
 
-    With `-` as VALUE, or with -x, the raw value is read from standard input.
+    With `-` as VALUE, or with -x, the raw value is read from standard input. `set` is an alias.
     """
     if nx and xx:
         raise click.UsageError("--nx and --xx are mutually exclusive")
@@ -294,7 +298,9 @@ def incr(settings: Settings, key: bytes, by: int) -> None:
     "--count", type=click.IntRange(1, 1_000_000), help="Keys to examine per request (a hint)."
 )
 @click.option("--limit", type=click.IntRange(1), help="Stop after this many keys.")
-@click.option("--values", is_flag=True, help="Print the values too.")
+@click.option(
+    "--values", is_flag=True, help="Print the values too, and leave out other types than strings."
+)
 @pass_settings
 def scan(
     settings: Settings, pattern: bytes | None, count: int | None, limit: int | None, values: bool
@@ -307,8 +313,7 @@ def scan(
     """
     output = settings.output()
     columns = ["key", "value"] if values else ["key"]
-    with settings.client() as client:
-        rows = _scan_rows(client, pattern, count, values)
+    with settings.client() as client, closing(_scan_rows(client, pattern, count, values)) as rows:
         if output.format != "table":
             output.rows(columns, islice(rows, limit))
             return
@@ -322,14 +327,29 @@ def scan(
 
 def _scan_rows(
     client: Client, pattern: bytes | None, count: int | None, with_values: bool
-) -> Iterator[list[bytes]]:
-    for keys in client.scan(pattern, count):
-        if not with_values:
-            yield from ([key] for key in keys)
-        elif keys:
-            for key, value in zip(keys, client.get_many(keys), strict=True):
-                if value is not None:  # else it was removed since
-                    yield [key, value]
+) -> Generator[list[bytes], None, None]:
+    """Yield the rows. At the end, or when closed, report the keys that were left out."""
+    omitted = 0
+    try:
+        for keys in client.scan(pattern, count):
+            if not with_values:
+                yield from ([key] for key in keys)
+            elif keys:
+                pairs = [*zip(keys, client.get_many(keys), strict=True)]
+                omitted += _count_existing(client, [key for key, value in pairs if value is None])
+                yield from ([key, value] for key, value in pairs if value is not None)
+    finally:
+        if omitted:
+            complain(
+                f"Keys left out because they are not strings: {omitted:,}; scan without --values"
+            )
+
+
+def _count_existing(client: Client, keys: list[bytes]) -> int:
+    """Count the keys that were not removed meanwhile; all of them if the user may not ask."""
+    with suppress(ServerError):
+        return number_of(client.call(b"EXISTS", *keys)) if keys else 0
+    return len(keys)
 
 
 @cli.command()

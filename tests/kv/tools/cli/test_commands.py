@@ -363,3 +363,21 @@ def test_a_server_that_asks_for_a_password_is_explained(server: RespServer) -> N
     done = run(server, "get", "k")
     assert done.returncode == 1
     assert done.stderr.startswith(b"Error: authentication required: use RAFTERCLI_PASSWORD")
+
+
+@pytest.mark.parametrize("options", [(), ("--limit", "1")])
+def test_scan_counts_the_other_types_on_standard_error(
+    server: RespServer, options: tuple[str, ...]
+) -> None:
+    keys = array([*map(bulk, (b"hash", b"gone", b"a"))])
+    server.handlers[b"SCAN"] = lambda _: array([bulk(b"0"), keys])
+    server.handlers[b"EXISTS"] = lambda asked: b":%d\r\n" % len({*asked} & {b"hash", b"a"})
+    server.values = {b"a": b"1"}
+    done = run(server, "scan", "--values", *options)
+    assert (done.returncode, done.stdout) == (0, b"a\t1\n")
+    assert b"not strings: 1;" in done.stderr
+
+
+def test_set_is_put(server: RespServer) -> None:
+    assert run(server, "set", "key", "-5").stdout == b"OK\n"
+    assert server.values == {b"key": b"-5"}
