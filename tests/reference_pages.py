@@ -142,7 +142,9 @@ def commands(name: str, command: click.Command) -> Iterator[tuple[str, click.Com
     """Yield a command and all its subcommands, with their full names."""
     yield name, command
     if isinstance(command, click.Group):
-        for word, child in sorted(command.commands.items()):
+        for word, child in sorted(
+            command.commands.items(), key=lambda each: (not each[1].hidden, each[0])
+        ):
             yield from commands(f"{name} {word}", child)
 
 

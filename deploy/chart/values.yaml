@@ -98,7 +98,7 @@ drill:
   source: backup
   # The drill fails if that is older.
   ageMaxSeconds: 93600
-  # It needs memory for all data. Default: the resources of a server.
+  # It needs memory for the largest group. Default: the resources of a server.
   resources: {}
 
 # The ServiceAccount of backups, archivers and drills, for access to S3 without keys.

@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 from contextlib import closing
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -77,8 +78,8 @@ def test_backups_and_archives_of_a_cluster_pass_and_damaged_ones_fail(tmp_path: 
             client.xread({"changes": 0}, block=60_000)
             restored = cli(cluster, "restore", str(archive), "--match", "small:set")
             assert restored.returncode == 0, "the feed's report of the flush is no obstacle"
-    for path in (backup, archive):
-        done = drill(tmp_path, str(path))
+    for path, part_mib in product((backup, archive), ("0", "256")):
+        done = drill(tmp_path, str(path), "--part-mib", part_mib)
         assert done.returncode == 0, done.stderr
         assert json.loads(done.stdout)["keys"] == 18
     backup.write_bytes(backup.read_bytes()[:-1])
@@ -102,3 +103,26 @@ def test_an_old_backup_fails_the_drill_and_the_cluster_knows_until_one_passes(
         wait_for(lambda: node.metric("rafter_last_drill_timestamp_seconds"), "it is recorded")
         assert b"last drill that passed: " in cli(cluster, "health").stdout
         assert not node.metric("rafter_drill_failed")
+
+
+def test_a_folder_of_backups_is_verified_restored_and_drilled_part_by_part(tmp_path: Path) -> None:
+    folder = tmp_path / "backups"
+    folder.mkdir()
+    with running_cluster(tmp_path, 1, groups=3) as cluster:
+        client: Any = connect(cluster[1].client_port)
+        with closing(client):
+            client.execute_command("FT.CREATE", "index", "SCHEMA", "field", "TAG")
+            client.execute_command("RAFTER.FEED", "CREATE", "changes")
+            for key in "abc":  # one in each group
+                client.set(key, os.urandom(600_000), ex=3600)
+            assert cli(cluster, "backup", "--keep", "2", str(folder)).returncode == 0
+            (file,) = folder.iterdir()
+            client.flushall()
+            for words in (("backup", "verify"), ("restore",)):
+                done = cli(cluster, *words, str(folder))
+                assert (done.returncode, bytes(file) in done.stderr) == (0, True), done.stderr
+            assert client.exists(*"abc") == 3
+    done = drill(tmp_path, str(folder), "--part-mib", "1")
+    assert done.returncode == 0, done.stderr
+    record = json.loads(done.stdout)
+    assert (record["source"], record["keys"], record["parts"]) == (str(file), 3, 2)

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import msgspec
 from xxhash import xxh3_64_intdigest
@@ -190,16 +190,17 @@ class Fingerprint:
     The checksums do not depend on groups or encodings.
     """
 
-    def __init__(
-        self, images: Iterable[GroupSnapshot], at_ms: int, skipped: Collection[tuple[int, bytes]]
-    ) -> None:
-        """Read snapshots, without what expires until `at_ms` and the keys that are `skipped`."""
+    def __init__(self) -> None:
         self.keys_read = 0
-        self._at_ms = at_ms
         self._keys = Counter[tuple[int, str]]()
         self._sums = Counter[tuple[int, str]]()
         self._commands: set[tuple[bytes, ...]] = set()
         self._state: Names = {}
+
+    def read(
+        self, images: Iterable[GroupSnapshot], at_ms: int, skipped: Collection[tuple[int, bytes]]
+    ) -> Self:
+        """Add snapshots, without what expires until `at_ms` and the keys that are `skipped`."""
         for image in images:
             state = Databases()
             for found in snapshot_content(image.chunks, image.ahead_ms, state):
@@ -210,8 +211,9 @@ class Fingerprint:
                 lasts = found.expires_ms is None or found.expires_ms > at_ms
                 is_skipped = (found.database, found.key) in skipped
                 if lasts and not (is_skipped or is_temporary(found, state.feeds)):
-                    self._add(found)
+                    self._add(found, at_ms)
             add_names(self._state, state)
+        return self
 
     @property
     def keys(self) -> int:
@@ -231,10 +233,10 @@ class Fingerprint:
         if not any(lost.values()) and (changed := self._commands - restored._commands):
             yield f"{len(changed):,} libraries or other definitions have changed"
 
-    def _add(self, entry: Entry) -> None:
+    def _add(self, entry: Entry, at_ms: int) -> None:
         seed = xxh3_64_intdigest(_pack([entry.key, entry.expires_ms]))
         data_type, total = BY_CLASS[type(entry.value)], 0
-        for record in data_type.content(chain([entry.value], entry.more), self._at_ms):
+        for record in data_type.content(chain([entry.value], entry.more), at_ms):
             total += xxh3_64_intdigest(_pack(record), seed)
         if total:  # else all its members expire
             self._keys[entry.database, data_type.plural] += 1

@@ -122,6 +122,15 @@ def _without_retries(backups: list[str], names: set[str]) -> list[str]:
     return scheduled
 
 
+def cluster_count(store: FileStore, names: Iterable[str]) -> int:
+    """Count the clusters that wrote these backups. Pass them in order: nodes change over time."""
+    count, known = 0, set[str]()
+    for nodes in filter(None, (_nodes_of(store, name) for name in names)):
+        count += known.isdisjoint(nodes)
+        known.update(nodes)
+    return count
+
+
 def _nodes_of(store: FileStore, name: str) -> list[str]:
     try:
         with store.read(name) as file, suppress(BackupError):

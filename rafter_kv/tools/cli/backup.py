@@ -19,8 +19,9 @@ from rafter_kv.terminal.printing import PrintingGroup, complain, printable
 from rafter_kv.tools.backup.backup_settings import users_for_backup
 from rafter_kv.tools.backup.file_store import file_store, is_remote, split_location
 from rafter_kv.tools.backup.timestamps import timestamp_text
+from rafter_kv.tools.cli.chosen_backup import chosen_backup
 from rafter_kv.tools.cli.health import record_backup
-from rafter_kv.tools.cli.opened_files import Location, fail, is_archive, opened_input, opened_output
+from rafter_kv.tools.cli.opened_files import Location, fail, opened_input, opened_output
 from rafter_kv.tools.cli.options import Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -41,11 +42,18 @@ class _BackupGroup(PrintingGroup):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Insert the default subcommand if none is given."""
-        if args and args[0] in _VERBS:
-            complain(f"Warning: {args[0]!r} is not a command, so the backup goes to ./{args[0]}")
         if args and args[0] not in (*self.commands, *self.get_help_option_names(ctx)):
+            self._warn_of_mistake(args[0])
             args = [_TAKE, *args]
         return super().parse_args(ctx, args)
+
+    def _warn_of_mistake(self, word: str) -> None:
+        from difflib import get_close_matches
+
+        similar = get_close_matches(word.lower(), self.commands.keys() - {_TAKE}, 1, 0.7)
+        if word in _VERBS or (similar and word.isalpha()):
+            hint = f"; did you mean `backup {similar[0]}`?" if similar else ""
+            complain(f"Warning: {word!r} is not a command, so the backup goes to ./{word}{hint}")
 
 
 @click.group(cls=_BackupGroup, subcommand_metavar="FILE | COMMAND [ARGS]...")
@@ -201,11 +209,13 @@ def verify(settings: Settings, name: str) -> None:
     """Verify a backup or archive offline.
 
     Reads all of FILE, and reports its contents or the damaged ranges. For an archive FOLDER, lists
-    the restore points and each FLUSHALL and FLUSHDB.
+    the restore points and each FLUSHALL and FLUSHDB. In a FOLDER from `backup --keep`, verifies the
+    newest backup.
     """
     from rafter_kv.tools.cli.archive_verify import verify_archive
 
-    if is_archive(name):
+    name, newest_ms = chosen_backup(name)
+    if newest_ms is not None:
         verify_archive(settings, name)
         return
     with opened_input(name) as (file, size_bytes):

@@ -7,19 +7,20 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
 from rafter_kv.terminal.printing import complain, printable
-from rafter_kv.tools.backup.file_store import file_store, is_remote
+from rafter_kv.tools.backup.file_store import is_remote
 from rafter_kv.tools.backup.timestamps import Timestamp, exact_text
+from rafter_kv.tools.cli.chosen_backup import chosen_backup
 from rafter_kv.tools.cli.import_progress import shown_progress
-from rafter_kv.tools.cli.opened_files import EXIT_ERROR, Location, fail, is_archive
+from rafter_kv.tools.cli.opened_files import EXIT_ERROR, Location, fail
 from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
 from rafter_kv.tools.cli.restore import Restoring, Source, opened_archive, opened_file
 from rafter_kv.tools.cli.termination import unwinding_on_sigterm
@@ -28,6 +29,14 @@ if TYPE_CHECKING:
     from rafter_kv.tools.backup.backup_entries import Fingerprint
 
 _EXPIRY_MARGIN_MS: Final = 1000
+
+
+class _Result(NamedTuple):
+    source: Source
+    expected: Fingerprint
+    restored: Fingerprint
+    parts: int
+    restore_seconds: float
 
 
 @click.command()
@@ -47,18 +56,31 @@ _EXPIRY_MARGIN_MS: Final = 1000
     is_flag=True,
     help="Record the result in the cluster, for `rafter-cli health` and the alerts.",
 )
+@click.option(
+    "--part-mib",
+    type=click.IntRange(0),
+    default=256,
+    show_default=True,
+    help="Continue on a new node after the group with which a node has received this much data.",
+)
 @pass_settings
 def drill(
-    settings: Settings, name: str, to_ms: int | None, age_seconds_max: float | None, records: bool
+    settings: Settings,
+    name: str,
+    to_ms: int | None,
+    age_seconds_max: float | None,
+    records: bool,
+    part_mib: int,
 ) -> None:
     """Restore into a temporary local node, and compare the result.
 
     Restores FILE, or the newest backup or restore point in FOLDER. Exits with code 1 if that fails,
     or if keys, values, TTLs, scripts or functions differ. No cluster is contacted, except for
-    --record. The node needs memory for all data, and space in TMPDIR.
+    --record. Large data is restored part by part: the drill needs memory, and space in TMPDIR,
+    for the largest group plus --part-mib.
     """
     try:
-        _drill(settings, name, to_ms, age_seconds_max)
+        _drill(settings, name, to_ms, age_seconds_max, part_mib)
     except Exception:
         if records:
             _record(settings, b"FAILED")
@@ -78,21 +100,21 @@ def _record(settings: Settings, result: bytes) -> bool:
     return True
 
 
-def _drill(settings: Settings, name: str, to_ms: int | None, age_seconds_max: float | None) -> None:
+def _drill(
+    settings: Settings, name: str, to_ms: int | None, age_seconds_max: float | None, part_mib: int
+) -> None:
     from rafter_kv.tools.backup.blocks import BackupError
-    from rafter_kv.tools.cli.temporary_node import temporary_node
 
     if not (is_remote(name) or os.path.exists(name)):  # not left to click, so that it is recorded
         raise click.UsageError(f"{printable(name)} does not exist")
     started, started_seconds = time.monotonic(), time.time()
     try:
-        name, to_ms = _chosen(name, to_ms)
-        with (
-            unwinding_on_sigterm(),
-            temporary_node() as connect,
-            _timed_restore(name, to_ms, connect) as (source, restore_seconds),
-        ):
-            expected, restored = _fingerprints(source, connect)
+        name, newest_ms = chosen_backup(name, to_ms, prefers_archive=False)
+        point_ms = to_ms if newest_ms and to_ms is not None else newest_ms
+        with unwinding_on_sigterm():
+            source, expected, restored, parts, restore_seconds = _restore_parts(
+                name, point_ms, part_mib << 20
+            )
     except BackupError as error:
         fail(f"{printable(name)}: {error}")
     except OSError as error:
@@ -109,6 +131,7 @@ def _drill(settings: Settings, name: str, to_ms: int | None, age_seconds_max: fl
         "moment_ms": source.moment_ms,
         "keys": expected.keys,
         "not_compared": expected.keys_read - expected.keys,
+        "parts": parts,
         "differences": differences,
         "restore_seconds": round(restore_seconds, 3),
         "seconds": round(time.monotonic() - started, 3),
@@ -126,48 +149,38 @@ def _drill(settings: Settings, name: str, to_ms: int | None, age_seconds_max: fl
         fail(f"the data is {age_seconds:,.0f} s old, more than --age-max: check the backup job")
 
 
-def _chosen(name: str, to_ms: int | None) -> tuple[str, int | None]:
-    """Return a backup and None, or an archive and the time to restore. Raises OSError."""
-    from rafter_kv.tools.backup.archive_folder import ArchiveFolder
-    from rafter_kv.tools.backup.retention import dated_backups
+def _restore_parts(name: str, to_ms: int | None, part_bytes: int) -> _Result:
+    """Restore each part into a node of its own, and then read the source again to compare."""
+    from rafter_kv.tools.backup.backup_entries import Fingerprint
+    from rafter_kv.tools.backup.backup_parts import parts_of
+    from rafter_kv.tools.cli.temporary_node import temporary_node
 
-    if not is_archive(name):
-        if to_ms is not None:
-            raise click.UsageError("--to requires an archive: a backup has only one restore point")
-        return name, None
-    if to_ms is not None:
-        return name, to_ms
-    store = file_store(name)
-    point_ms, backups = ArchiveFolder(store).newest_chunk_ms, dated_backups(store)
-    if backups and max(backups) > point_ms:
-        return os.path.join(name, backups[max(backups)].name), None
-    if not point_ms:
-        fail(f"{printable(name)} has no backup and no restore point")
-    return name, point_ms
-
-
-@contextmanager
-def _timed_restore(
-    name: str, to_ms: int | None, connect: Callable[[int], Client]
-) -> Iterator[tuple[Source, float]]:
-    """Restore as `rafter-cli restore` does; yield the source, to be read again, and the seconds."""
+    expected, restored, parts = Fingerprint(), Fingerprint(), []
     started = time.monotonic()
     with opened_file(name) if to_ms is None else opened_archive(name, to_ms) as (source, size):
         if to_ms is None and size is None:
             raise click.UsageError("a drill reads the backup twice, so it cannot be a pipe")
+        seconds = time.monotonic() - started
         with shown_progress(printable(name), size) as progress:
-            restoring = Restoring(connect, False, source, None)
-            restoring.run(progress)
-        restoring.check()
+            for part in parts_of(source, part_bytes):
+                with temporary_node() as connect:
+                    started = time.monotonic()
+                    restoring = Restoring(connect, False, part, None)
+                    restoring.run(lambda keys, offset: progress(restored.keys_read + keys, offset))
+                    restoring.check()
+                    seconds += time.monotonic() - started
+                    parts.append((part.groups_read, *_read_node(connect, restored)))
         source.rewind()
-        yield source, time.monotonic() - started
+        images = source.groups()
+        for groups, at_ms, streams in parts:
+            expected.read(islice(images, groups), at_ms, streams)
+    return _Result(source, expected, restored, len(parts), seconds)
 
 
-def _fingerprints(
-    source: Source, connect: Callable[[int], Client]
-) -> tuple[Fingerprint, Fingerprint]:
-    """Return what the source has, and what a backup of the node has."""
-    from rafter_kv.tools.backup.backup_entries import Fingerprint
+def _read_node(
+    connect: Callable[[int], Client], restored: Fingerprint
+) -> tuple[int, set[tuple[int, bytes]]]:
+    """Add a backup of the node to `restored`; return its time, and the keys that were left out."""
     from rafter_kv.tools.backup.backup_feeds import live_streams
     from rafter_kv.tools.backup.backup_file import GroupSnapshot
     from rafter_kv.tools.backup.backup_source import BackupSource
@@ -178,5 +191,5 @@ def _fingerprints(
         images = (
             GroupSnapshot(each, node.ahead_ms(each), node.chunks(each)) for each in node.groups
         )
-        restored = Fingerprint(images, at_ms, streams)
-    return Fingerprint(source.groups(), at_ms, streams), restored
+        restored.read(images, at_ms, streams)
+    return at_ms, streams

@@ -24,8 +24,9 @@ from rafter_kv.tools.backup.import_check import DATABASES
 from rafter_kv.tools.backup.importer import Importer
 from rafter_kv.tools.backup.timestamps import Timestamp, exact_text, timestamp_text
 from rafter_kv.tools.cli.backup import verified
+from rafter_kv.tools.cli.chosen_backup import chosen_backup
 from rafter_kv.tools.cli.import_progress import Progress, shown_progress
-from rafter_kv.tools.cli.opened_files import Location, fail, is_archive, opened_input
+from rafter_kv.tools.cli.opened_files import Location, fail, opened_input
 from rafter_kv.tools.cli.options import BYTES, Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     from rafter_kv.data.state.feed_set import FeedSet
     from rafter_kv.tools.backup.archive_replay import RestorePoint
     from rafter_kv.tools.backup.backup_file import BackupReader
+    from rafter_kv.tools.backup.backup_parts import BackupPart
     from rafter_kv.tools.backup.backup_state import Commands
     from rafter_kv.tools.backup.feed_streams import Trimmed
 
@@ -45,7 +47,7 @@ Source: TypeAlias = "BackupReader | RestorePoint"
     "--to",
     "to_ms",
     type=Timestamp(),
-    help="Use the archive's last restore point at or before this time: 2026-12-20T14:30:00 with "
+    help="Use the last restore point or backup at or before this time: 2026-12-20T14:30:00 with "
     "an optional UTC offset, a Unix time, or a time from `backup verify`. Default: the "
     "newest.",
 )
@@ -86,7 +88,7 @@ def restore(
     """Restore a backup or archive into a running cluster.
 
     FILE is from `rafter-cli backup`, or `-` for standard input. FOLDER is from `rafter-cli
-    archive`, and allows point-in-time recovery.
+    archive`, and allows point-in-time recovery, or from `rafter-cli backup --keep`.
 
     The number of nodes and groups may differ from the original. The cluster must be empty unless
     --continue or --replace is given. Expired keys are skipped.
@@ -95,9 +97,9 @@ def restore(
 
     started = time.monotonic()
     connect = settings.connector()
-    from_archive = is_archive(name)
-    if to_ms is not None and not from_archive:
-        raise click.UsageError("--to requires an archive: a backup has only one restore point")
+    given = name
+    name, newest_ms = chosen_backup(given, to_ms)
+    from_archive = newest_ms is not None
     with opened_archive(name, to_ms) if from_archive else opened_file(name) as (source, size_bytes):
         users = source.users
         if with_users and users is None:
@@ -113,8 +115,9 @@ def restore(
             try:
                 restoring.run(progress)
             except (BackupError, OSError, RafterError) as error:
-                # By then, the archive may have a newer restore point.
+                # By then, the folder may have a newer restore point or backup.
                 to = f" --to '{exact_text(source.moment_ms)}'" * from_archive
+                to += f" {printable(name)}" * (name != given)
                 complain(f"Interrupted: resume with --{'replace' if replace else 'continue'}{to}")
                 if isinstance(error, BackupError):
                     fail(f"{printable(name)}: {error}")
@@ -206,7 +209,7 @@ class Restoring:
         self,
         connect: Callable[[int], Client],
         replace: bool,
-        source: Source,
+        source: Source | BackupPart,
         pattern: bytes | None,
     ) -> None:
         """Read up to the first key, and change nothing. Raises BackupError and OSError.

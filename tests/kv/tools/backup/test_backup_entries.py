@@ -129,7 +129,7 @@ def fingerprint(*groups: tuple[bytes, ...], at_ms: int = 0) -> Fingerprint:
         for line in lines:
             run(databases.first, line)
         images.append(GroupSnapshot(1, 0, iter(image(databases))))
-    return Fingerprint(images, at_ms, {(0, b"skipped")})
+    return Fingerprint().read(images, at_ms, {(0, b"skipped")})
 
 
 @pytest.mark.parametrize(

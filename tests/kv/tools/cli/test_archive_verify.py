@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from rafter_kv.tools.backup.retention import dated_name
 from rafter_kv.tools.backup.timestamps import Timestamp
 from tests.kv.tools.backup.archives import archiving, damage, names_of_marks, restored
 from tests.kv.tools.cli.kit import run
@@ -76,3 +77,11 @@ def test_a_flush_is_listed_once_with_the_time_that_undoes_it(
     assert line.startswith("FLUSHALL at 2023-11-14 ")
     to_ms = Timestamp().convert(line.split("'")[1], None, None)
     assert restored(tmp_path, to_ms) == cluster.expected(names_of_marks(cluster)[0])
+
+
+def test_a_newer_backup_beside_an_archive_is_pointed_out(directory: Path) -> None:
+    name = dated_name(1_800_000_000_000)
+    (directory / name).touch()
+    done = run(NOWHERE, "backup", "verify", str(directory))
+    assert b"3 restore points" in done.stdout
+    assert f"although {name} is newer".encode() in done.stderr

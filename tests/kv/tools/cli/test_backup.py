@@ -6,6 +6,8 @@ import json
 import os
 from pathlib import Path
 
+import pytest
+
 from rafter_kv.tools.backup.file_store import file_store
 from rafter_kv.version import RAFTER_VERSION
 from tests.kv.tools.backup.backups import ClusterServer, images, put_backup, server
@@ -131,3 +133,14 @@ def test_a_missing_file_or_wrong_option_shows_the_usage(server: ClusterServer) -
         done = run(server, "backup", *arguments)
         assert (done.returncode, server.commands) == (2, [])
     assert b"Write a consistent backup" in run(server, "backup", "--help").stdout
+
+
+@pytest.mark.parametrize(
+    ("word", "is_typo"), [("verfy", True), ("verify.bak", False), ("daily", False)]
+)
+def test_a_file_named_almost_like_a_subcommand_gets_a_hint(
+    server: ClusterServer, tmp_path: Path, word: str, is_typo: bool
+) -> None:
+    variables = environment(str(server.endpoint))
+    done = warm.run("rafter_kv.cli", "backup", word, environment=variables, directory=tmp_path)
+    assert (done.returncode, b"did you mean" in done.stderr) == (0, is_typo)

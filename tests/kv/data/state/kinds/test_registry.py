@@ -259,7 +259,8 @@ def test_a_backup_is_counted_compared_and_restored(sample: Sample, target: Targe
     counts.take([image_of(group.machine)])
     assert counts.state[sample.name] == sample.names(group.machine)
     whole, empty = (
-        Fingerprint(BackupReader(backup_of(each)).groups(), 0, ()) for each in (group, Group())
+        Fingerprint().read(BackupReader(backup_of(each)).groups(), 0, ())
+        for each in (group, Group())
     )
     assert [*whole.differences(whole)] == []
     assert [*whole.differences(empty)] == [*sample.also_missing, f"2 {sample.name} are missing"]
