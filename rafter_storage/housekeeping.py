@@ -74,6 +74,21 @@ class Housekeeper:
             else:
                 self._files.unlink(path)
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether a file is becoming a spare, or being removed."""
+        return self._prewriting is not None or self._retiring is not None
+
+    def keep_spares(self, count: int) -> None:
+        """Keep this many spares from now on. Do not lower the number while `is_busy`."""
+        self._spares_max = count
+        self._remove_spares(count)
+
+    def _remove_spares(self, kept: int) -> None:
+        while len(self._spares) > kept:
+            with contextlib.suppress(OSError):
+                self._files.unlink(self._spares.pop())
+
     def take_spare(self) -> Path | None:
         """Return a spare, which then belongs to the caller; None if there is none."""
         return self._spares.pop() if self._spares else None
@@ -176,9 +191,7 @@ class Housekeeper:
         self.is_stalled = True
         if self._spares and segment_bytes == self._segment_bytes:
             return self._spares.pop()
-        while self._spares:
-            with contextlib.suppress(OSError):
-                self._files.unlink(self._spares.pop())
+        self._remove_spares(0)
         if self._prewriting is not None:
             self._prewriting.give_up()
             self._prewriting = None

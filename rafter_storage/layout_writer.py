@@ -5,7 +5,7 @@ the caller replaces the identity, which commits the new layout.
 """
 
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
@@ -16,6 +16,7 @@ from rafter_storage.errors import DataDirectoryError, StorageError
 from rafter_storage.group_metadata import GroupMetadata
 from rafter_storage.group_state import FoundedGroup, GroupWrite
 from rafter_storage.identity import Identity
+from rafter_storage.segment import DORMANT_SEGMENT_BYTES
 from rafter_storage.segment_manager import SegmentManager
 
 _JOB_BYTES_MAX = 1 << 20
@@ -87,17 +88,21 @@ class LayoutWriter:
         if self.directory.files.status(tree) is not None:
             raise DataDirectoryError(f"{tree} is in the way: remove it, nothing in it is used")
 
-    def write(self, shards: list[list[GroupCopy]], live_bytes: int) -> None:
+    def write(
+        self, shards: list[list[GroupCopy]], live_bytes: int, awaiting: Collection[int] = ()
+    ) -> None:
         """Write the groups of each shard, `live_bytes` in all; complete and durable on return.
 
+        Shards without groups get dormant logs, unless they are `awaiting` one.
         Raises `OSError` and `StorageError`. Part of the layout may be there then.
         """
         groups = sum(map(len, shards))
-        self._check_space(live_bytes + _RECORD_BYTES * groups)
+        used = {shard for shard, sources in enumerate(shards) if sources or shard in awaiting}
+        self._check_space(live_bytes + _RECORD_BYTES * groups, len(used))
         self._progress = self._progress._replace(groups_total=groups)
         self.directory.make_layout(self.target.layout, self.target.shards)
         for shard, sources in enumerate(shards):
-            self._manager(self.target.layout, shard).create()
+            self._manager(self.target.layout, shard).create(is_dormant=shard not in used)
             if sources:
                 self._fill(shard, sources)
                 self._verify(shard, sources)
@@ -120,9 +125,10 @@ class LayoutWriter:
             draw=self.draw,
         )
 
-    def _check_space(self, live_bytes: int) -> None:
+    def _check_space(self, live_bytes: int, used_shards: int) -> None:
         """Raise `DataDirectoryError` if the disk has no space for the copy."""
-        self.wanted_bytes = live_bytes + self.target.shards * self.segment_bytes
+        dormant_bytes = (self.target.shards - used_shards) * DORMANT_SEGMENT_BYTES
+        self.wanted_bytes = live_bytes + used_shards * self.segment_bytes + dormant_bytes
         free_bytes = self.directory.files.free_bytes(self.directory.path)
         self._progress = self._progress._replace(bytes_total=live_bytes)
         if free_bytes < self.wanted_bytes:

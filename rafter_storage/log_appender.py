@@ -15,7 +15,12 @@ from rafter_storage.group_state import RecordDraft
 from rafter_storage.housekeeping import Housekeeper
 from rafter_storage.log_space import LogSpace
 from rafter_storage.record import PREFIX_BYTES, align
-from rafter_storage.segment import HEADER_BYTES, SEGMENT_BYTES_MAX, SegmentHeader
+from rafter_storage.segment import (
+    DORMANT_SEGMENT_BYTES,
+    HEADER_BYTES,
+    SEGMENT_BYTES_MAX,
+    SegmentHeader,
+)
 from rafter_storage.write_job import AppendPosition, WriteJob
 from rafter_storage.writer import SegmentWriter
 
@@ -26,7 +31,7 @@ class LogAppender:
 
     `position` is where the next record goes, after all jobs that were begun. A new segment has
     `segment_bytes`, or more if one job needs more; `draw` draws its seed, and the `keeper` has a
-    spare file for it, perhaps.
+    spare file for it, perhaps. While `is_dormant`, jobs go to a small segment instead.
     """
 
     def __init__(
@@ -38,12 +43,18 @@ class LogAppender:
         draw: Callable[[], int],
     ) -> None:
         self.position = position
+        self.is_dormant = False
         self._segment_bytes = segment_bytes
         self._space = space
         self._keeper = keeper
         self._draw = draw
         # The ends of segments that pending jobs have sealed, until the next job completes.
         self._sealed: deque[AppendPosition] = deque()
+
+    @property
+    def must_shrink(self) -> bool:
+        """Whether the next job leaves the last segment for a small one."""
+        return self.is_dormant and self.position.header.segment_bytes > DORMANT_SEGMENT_BYTES
 
     def make_job(
         self,
@@ -67,7 +78,7 @@ class LogAppender:
         for draft in drafts:
             bytes_total += PREFIX_BYTES + ((len(draft.body) + 7) & ~7)
         roll = spare = None
-        if position.offset + bytes_total > position.header.segment_bytes:
+        if position.offset + bytes_total > position.header.segment_bytes or self.must_shrink:
             roll = self.next_header(bytes_total)
             if roll.segment_bytes == self._segment_bytes:
                 spare = self._keeper.take_spare()
@@ -87,7 +98,8 @@ class LogAppender:
 
     def next_header(self, bytes_total: int) -> SegmentHeader:
         """Return the header of the next segment, with space for these bytes."""
-        segment_bytes = max(self._segment_bytes, HEADER_BYTES + align(bytes_total))
+        usual_bytes = DORMANT_SEGMENT_BYTES if self.is_dormant else self._segment_bytes
+        segment_bytes = max(usual_bytes, HEADER_BYTES + align(bytes_total))
         if segment_bytes > SEGMENT_BYTES_MAX:
             raise InvalidWrite(f"a job of {bytes_total} bytes does not fit any segment")
         header = self.position.header

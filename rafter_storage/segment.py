@@ -34,6 +34,8 @@ from rafter_storage.file_system import Buffer, FileSystem, read_exactly, write_e
 
 FORMAT_VERSION = 2
 HEADER_BYTES: Final = 4096
+DORMANT_SEGMENT_BYTES: Final = 64 << 10
+"""The size of the one segment of a log without groups."""
 SEGMENT_BYTES_MAX = (1 << 32) - HEADER_BYTES
 
 _MAGIC: Final = b"RAFTRWAL"

@@ -37,7 +37,13 @@ from rafter_storage.log_tail import open_tail, reopen_direct, write_mark
 from rafter_storage.reader import RecordReader
 from rafter_storage.record import RecordKind
 from rafter_storage.recovery import Recovery, SealedIndex, Tail
-from rafter_storage.segment import SEGMENT_BYTES_MAX, SegmentHeader, draw_seed, segment_path
+from rafter_storage.segment import (
+    DORMANT_SEGMENT_BYTES,
+    SEGMENT_BYTES_MAX,
+    SegmentHeader,
+    draw_seed,
+    segment_path,
+)
 from rafter_storage.segment_index import SegmentIndex
 from rafter_storage.statistics import JobCounters, Statistics
 from rafter_storage.write_job import WriteJob
@@ -46,6 +52,7 @@ from rafter_storage.writer import DIRECT_BLOCK_BYTES, SegmentWriter
 SEGMENT_BYTES: Final = 64 << 20
 SEGMENT_BYTES_MIN: Final = 64 << 10
 TAIL_BYTES_MAX: Final = 2 << 20
+DORMANT_AFTER_SECONDS: Final = 10
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -63,7 +70,9 @@ class SegmentManager:
     `truncation` is set if the last segment is too short: any group may have lost votes and entries.
     With `refuses_truncated` that is shard damage; otherwise the rest of the log is used.
 
-    The log takes at most twice the bytes that are needed, and three segments.
+    The log takes at most twice the bytes that are needed, and three segments. After
+    DORMANT_AFTER_SECONDS without groups it is *dormant*: it has one small segment and no spare,
+    until a group writes to it.
 
     A chore must run before the next job once `chore_bytes` were written since the last chore. Then
     all chores are done, and a spare is ready, by the time that half of a segment is full.
@@ -116,17 +125,20 @@ class SegmentManager:
         self._begun_jobs = 0
         self._counters = JobCounters()
         self._keeper = Housekeeper(files, self._directory, self._segment_bytes, spares_max)
+        self._spares_max = spares_max
+        self._empty_seconds = 0
 
     # -- opening and closing
 
-    def create(self) -> None:
+    def create(self, *, is_dormant: bool = False) -> None:
         """Create a new log: its directory and first segment. Called before `open`.
 
         Both are durable on return. Record only then that there is a log: from then on, a log
         without segments counts as lost. Raises `StorageError` if there is a segment already, or if
         the disk fails.
         """
-        header = SegmentHeader(1, self._draw(), 0, 0, self._segment_bytes, 1)
+        segment_bytes = DORMANT_SEGMENT_BYTES if is_dormant else self._segment_bytes
+        header = SegmentHeader(1, self._draw(), 0, 0, segment_bytes, 1)
         create_log(self._files, self._directory, header)
 
     def open(self) -> None:
@@ -206,6 +218,8 @@ class SegmentManager:
         self._index = tail.segment_index
         self._appender = LogAppender(position, self._segment_bytes, space, self._keeper, self._draw)
         self._writer = writer
+        if position.header.segment_bytes == DORMANT_SEGMENT_BYTES and self._may_be_dormant():
+            self._set_dormant(True)
 
     def close(self) -> None:
         """Sync, mark the log as whole to its end, and close all files. May be called again.
@@ -345,6 +359,9 @@ class SegmentManager:
                 draft = self._state(change.group).begin_change(change)
                 if draft is not None:
                     drafts.append(draft)
+            if self._appender.is_dormant:
+                must_sync = must_sync or not drafts
+                self._set_dormant(not drafts)
             first_sequence = self._oldest_needed() if is_idle else 0
             self._begun_jobs += 1
             return self._appender.make_job(
@@ -433,6 +450,8 @@ class SegmentManager:
         """Whether an idle log should begin a job without writes, to free its oldest segment."""
         if not self._is_idle or self._writer is None:
             return False
+        if self._appender.must_shrink:
+            return True
         return self._oldest_needed() > self._space.begun_first_sequence or self._must_clean()
 
     def _oldest_needed(self) -> int:
@@ -473,8 +492,24 @@ class SegmentManager:
         self._keeper.complete(chore, error)
 
     def resume(self) -> None:
-        """Try failed housekeeping again. Called about once a second."""
+        """Try failed housekeeping again, and let an empty log shrink. Call it once a second."""
         self._keeper.resume()
+        self._empty_seconds = self._empty_seconds + 1 if self._may_be_dormant() else 0
+        if self._empty_seconds >= DORMANT_AFTER_SECONDS:
+            self._set_dormant(True)
+
+    def _may_be_dormant(self) -> bool:
+        return (
+            self._writer is not None
+            and self._segment_bytes > DORMANT_SEGMENT_BYTES
+            and self._is_idle
+            and not (self.damaged or self._keeper.is_busy or self._keeper.is_disk_full)
+            and not any(state.record_sequence for state in self._groups.values())
+        )
+
+    def _set_dormant(self, is_dormant: bool) -> None:
+        self._appender.is_dormant = is_dormant
+        self._keeper.keep_spares(0 if is_dormant else self._spares_max)
 
     @property
     def is_disk_full(self) -> bool:

@@ -135,6 +135,8 @@ def _copy_groups(
                         "copy is unknown"
                     )
                 shards[shard_of(group, len(shards))].append(group_copy(manager, group))
-        writer.write(shards, sum(manager.statistics().live_bytes for manager in managers))
+        live_bytes = sum(manager.statistics().live_bytes for manager in managers)
+        initial = {shard_of(group, len(shards)) for group in range(identity.groups + 1)}
+        writer.write(shards, live_bytes, initial)
         for manager in managers:
             manager.close()

@@ -121,7 +121,7 @@ def _check_data_directory(config: Config, found: Findings) -> bool:
 
 def _check_free_space(config: Config, place: Path, what: str, found: Findings) -> None:
     """Check that the disk has space for the new logs that the next start makes."""
-    wanted = config.node.shards * config.storage.segment_bytes
+    wanted = min(config.node.shards, config.cluster.groups + 1) * config.storage.segment_bytes
     free = REAL_FILE_SYSTEM.free_bytes(place)
     if free < wanted:
         found.warnings.append(

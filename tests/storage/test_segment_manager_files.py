@@ -70,6 +70,7 @@ def test_roll_takes_the_spare_that_waits() -> None:
 
 def test_spares_of_another_size_are_removed_at_the_start() -> None:
     files, manager = on_fake_disk(spares_max=2)
+    append(manager, 1, entries(1, 1))
     do_chores(manager)
     manager.close()
     wal = files.base / "wal"

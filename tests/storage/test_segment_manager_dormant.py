@@ -1,0 +1,76 @@
+"""A log without groups gives up its disk space, and takes it back for the next group."""
+
+import random
+
+import pytest
+
+from rafter_core.entries import HardState
+from rafter_storage.group_state import GroupChange
+from rafter_storage.segment import DORMANT_SEGMENT_BYTES
+from rafter_storage.segment_manager import DORMANT_AFTER_SECONDS, SegmentManager
+from rafterd.testing.fake_disk import CrashMode
+from rafterd.testing.fake_file_system import FakeFileSystem
+from tests.storage.log_on_fake_disk import large, on_fake_disk, reopened
+from tests.storage.support import all_entries, append, change, do_chores, log_of, write
+
+FULL_BYTES = 4 * DORMANT_SEGMENT_BYTES
+
+
+def sizes(files: FakeFileSystem) -> list[int]:
+    """Return the sizes of the segments and spares."""
+    paths = (path for path in files.paths() if path.suffix in (".log", ".free"))
+    return sorted(len(files.contents(path)) for path in paths)
+
+
+def idle(manager: SegmentManager, seconds: int = DORMANT_AFTER_SECONDS + 3) -> None:
+    for _ in range(seconds):
+        do_chores(manager)
+        manager.resume()
+        if manager.needs_cleaning:
+            write(manager)
+
+
+@pytest.mark.parametrize("is_direct", [False, True])
+def test_a_log_shrinks_without_groups_and_grows_with_the_next(is_direct: bool) -> None:
+    options = {"segment_bytes": FULL_BYTES, "is_direct": is_direct}
+    files, manager = on_fake_disk(**options)
+    append(manager, 1, [], HardState(1, 1, 0))
+    idle(manager)
+    assert sizes(files) == [FULL_BYTES] * 2, "a vote is enough to keep the space"
+    change(manager, GroupChange(1, is_removed=True))
+    idle(manager)
+    manager = reopened(files, manager, **options)
+    do_chores(manager)
+    assert sizes(files) == [DORMANT_SEGMENT_BYTES]
+    added = [*map(large, range(1, 6))]
+    for entry in added:
+        append(manager, 2, [entry])
+    idle(manager)
+    assert sizes(files)[-2:] == [FULL_BYTES] * 2
+    assert all_entries(log_of(reopened(files, manager, **options), 2)) == added
+
+
+def test_probes_of_the_disk_do_not_grow_a_dormant_log() -> None:
+    files, manager = on_fake_disk(segment_bytes=FULL_BYTES, is_direct=True)
+    idle(manager)
+    for _ in range(40):
+        job = manager.begin([], is_probe=True)
+        job.run()
+        manager.complete(job)
+    idle(manager, 2)
+    assert sizes(files) == [DORMANT_SEGMENT_BYTES]
+
+
+@pytest.mark.parametrize("mode", CrashMode)
+@pytest.mark.parametrize("steps", range(3))
+def test_a_group_that_arrives_while_the_log_shrinks_survives_a_crash(
+    mode: CrashMode, steps: int
+) -> None:
+    files, manager = on_fake_disk(segment_bytes=FULL_BYTES)
+    append(manager, 1, [large(1)])
+    change(manager, GroupChange(1, is_removed=True))
+    idle(manager, DORMANT_AFTER_SECONDS + steps)
+    append(manager, 2, [large(1)])
+    do_chores(manager)
+    _, manager = on_fake_disk(files.crash(mode, random.Random(steps)), segment_bytes=FULL_BYTES)
+    assert (manager.groups(), all_entries(log_of(manager, 2))) == ([2], [large(1)])
