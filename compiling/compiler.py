@@ -16,7 +16,6 @@ import hashlib
 import importlib.metadata
 import importlib.util
 import json
-import os
 import shutil
 import sys
 import sysconfig
@@ -38,6 +37,7 @@ from compiling.toolchain import (
     Say,
     c_compiler,
     include_options,
+    parallel_jobs,
     read_project,
     run,
 )
@@ -281,7 +281,7 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
         unfinished.rename(path)
 
     done = len(texts) - len(missing)
-    with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+    with ThreadPoolExecutor(parallel_jobs()) as pool:
         futures = [pool.submit(compile_one, path) for path in missing]
         try:
             for future in as_completed(futures):

@@ -30,6 +30,7 @@ from compiling.toolchain import (
     Say,
     c_compiler,
     include_options,
+    parallel_jobs,
     read_project,
     run,
 )
@@ -125,7 +126,7 @@ def link_with_profile(
     def build(options: Sequence[str], target: Path) -> None:
         command = [*c_compiler(), *_OPTIONS, *options, *include_options(include)]
         made = [work / f"{source.stem}.o" for source in sources]
-        cores = len(os.sched_getaffinity(0))
+        cores = parallel_jobs()
         with ThreadPoolExecutor(cores) as pool:
             list(pool.map(lambda c, o: run([*command, "-c", c, "-o", o]), sources, made))
         linking = ["-shared", "-s", "-Wl,--allow-multiple-definition"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 import subprocess
@@ -24,6 +25,8 @@ C_OPTIONS = (
     "-fno-plt",  # most of the code is calls into Python: each saves a jump
 )
 LINES_OF_AN_ERROR = 30
+JOB_BYTES = 512 << 20
+"""The memory to allow for one run of the C compiler."""
 
 Say = Callable[[str], None]
 
@@ -40,6 +43,15 @@ def read_project(root: Path) -> dict[str, Any]:
 def c_compiler() -> list[str]:
     """Return the command that compiles and links."""
     return shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
+
+
+def parallel_jobs(cgroup: Path = Path("/sys/fs/cgroup")) -> int:
+    """Return how many compilers may run: one per core, within the machine or the container."""
+    sizes = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    for name in ("memory.max", "memory/memory.limit_in_bytes"):
+        with contextlib.suppress(OSError, ValueError):
+            sizes.append(int((cgroup / name).read_text()))
+    return max(1, min(len(os.sched_getaffinity(0)), min(sizes) // JOB_BYTES))
 
 
 def include_options(directories: Sequence[str]) -> list[str]:
