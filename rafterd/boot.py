@@ -51,7 +51,7 @@ class ShardBoot:
     control: socket.socket
     """The socket to the supervisor, of type SOCK_SEQPACKET."""
     links: dict[int, ShardEnd]
-    """The links to the shards that ran at the fork. Links to later shards come on `control`."""
+    """The links to the other running shards. Links to restarted shards come on `control`."""
     tls: NodeTls
     mailboxes: Mailboxes | None = None
     """Shared by all shards. Without them, connections stay at the shard that accepted them."""

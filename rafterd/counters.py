@@ -128,6 +128,11 @@ class Counter(engine.Counter):
 
     # Memory
     MEMORY_BYTES = counter("Resident memory of the process.")
+    MEMORY_SHARED_BYTES = counter(
+        "Resident memory that counts for other processes. Subtract it before adding up shards."
+    )
+    SUPERVISOR_MEMORY_BYTES = counter()
+    """The supervisor writes it, in the words of shard 0."""
     MEMORY_BYTES_MAX = counter()
     MEMORY_GROWTH_BYTES = counter(
         "Memory growth of the process since startup, excluding mapped files."

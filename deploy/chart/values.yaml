@@ -30,7 +30,7 @@ config:
   node:
     maxmemory: 50%
 
-# A pod runs one shard for each CPU of its limit.
+# A pod runs one shard for each CPU of its limit, or else of its host, but at most one per 256Mi.
 resources:
   limits:
     cpu: 2

@@ -17,6 +17,7 @@ import msgspec
 
 from rafter_kv.terminal.inputs import at_home
 from rafterd.config.check import check_config
+from rafterd.config.default_shards import default_shards
 from rafterd.config.describe import describe_type
 from rafterd.config.joining import read_token
 from rafterd.config.schema import (
@@ -30,7 +31,6 @@ from rafterd.config.schema import (
 from rafterd.config.size_limits import default_sizes
 from rafterd.config.sources import Setting, read_environment, read_file, section_hint, show_value
 from rafterd.multiraft.declarations import PATH
-from rafterd.multiraft.engine.resources import usable_cores
 
 JOINED_FILE: Final = "joined.json"
 
@@ -89,11 +89,6 @@ def load_config(
     return LoadedConfig(config, {key: setting.origin for key, setting in settings.items()})
 
 
-def shard_count(configured: int, root: Path = Path("/")) -> int:
-    """Return the number of shards for a value of `node.shards`: 0 is one for each usable core."""
-    return configured or min(usable_cores(root), 64)
-
-
 def _convert(key: str, setting: Setting) -> object:
     """Convert a value to the type of its key. Raises ValueError."""
     section, _, name = key.partition(".")
@@ -131,11 +126,13 @@ def _build(values: dict[str, Any]) -> Config:
     values |= default_sizes(values)
     if "client.script_cpu_seconds" in values:
         values.setdefault("client.script_total_cpu_seconds", values["client.script_cpu_seconds"])
-    values["node.shards"] = shard_count(values.get("node.shards", 0))
     sections: dict[str, dict[str, object]] = {name: {} for name in SECTIONS}
     for key, value in values.items():
         sections[SETTINGS[key].section][SETTINGS[key].name] = value
     config = msgspec.convert(sections, Config)
+    if not config.node.shards:
+        node = msgspec.structs.replace(config.node, shards=default_shards(config.node).shards)
+        config = msgspec.structs.replace(config, node=node)
     if config.cluster.groups:
         return config
     cluster = msgspec.convert(sections["cluster"] | {"groups": 1}, OpenCluster)

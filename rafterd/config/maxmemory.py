@@ -40,7 +40,8 @@ def with_maxmemory(config: Config) -> Config:
     if data_bytes <= 0:
         raise MaxmemoryError(
             f"node.maxmemory = {config.node.maxmemory}: there are {total_bytes >> 20} MiB of "
-            f"memory, and {config.node.shards} shards need {SHARD_BYTES >> 20} MiB each"
+            f"memory, and {config.node.shards} shards need {SHARD_BYTES >> 20} MiB each: "
+            "lower node.shards, or add memory"
         )
     node = msgspec.structs.replace(config.node, maxmemory=data_bytes * percent // 100)
     return msgspec.structs.replace(config, node=node)

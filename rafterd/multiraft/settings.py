@@ -90,9 +90,9 @@ class HostNode(Section, frozen=True):
     shards: Annotated[
         int, Meta(ge=0, le=SHARDS_MAX), Flag("--shards", "COUNT"), Redis("rafter-shards", False)
     ] = 0
-    """Number of shard processes; 0 is one per CPU core. A cgroup's CPU limit caps that. After a
-    change, the node copies its logs before it serves, which needs their size in free space plus one
-    segment per shard."""
+    """Number of shard processes; 0 is one per CPU core. Limits on CPU, memory and open files cap
+    that. After a change, the node copies its logs before it serves, which needs their size in free
+    space plus one segment per shard with a group."""
 
 
 class HostClient(Section, frozen=True, kw_only=True):

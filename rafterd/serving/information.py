@@ -22,6 +22,7 @@ from rafterd.config.schema import Config
 from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.counters import CounterId, GroupState
 from rafterd.multiraft.shared import TERM_BITS, SharedState
+from rafterd.resident_memory import node_resident_bytes
 from rafterd.serving.counts import CountReader, used_bytes
 from rafterd.serving.saves import save_information
 
@@ -87,7 +88,7 @@ def _server(config: Config, shared: SharedState) -> dict[str, object]:
 
 
 def _memory(config: Config, shared: SharedState, shard: int) -> dict[str, object]:
-    resident_bytes = shared.total(Counter.MEMORY_BYTES)
+    resident_bytes = node_resident_bytes(shared)
     total_bytes, client_bytes = used_bytes(shared), shared.total(Counter.MEMORY_CLIENTS_BYTES)
     tracking_bytes = shared.total(Counter.TRACKING_BYTES)
     peak_bytes = max(total_bytes, shared.total(Counter.MEMORY_BYTES_MAX))

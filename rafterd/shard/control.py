@@ -4,14 +4,15 @@ Each packet has one message: a msgpack array that begins with the name of the me
 
 From the supervisor to a shard:
 
-- ["link", other] replaces the link to shard `other`, which has restarted. One descriptor comes with
-  the message: a stream socket.
+- ["link", other] brings the link to shard `other`, which starts or restarts. One descriptor comes
+  with the message: a stream socket.
 - ["rings", other, side, generation] does the same with a `RingEnd`, which has four descriptors.
 - ["log", level] sets the log level, after a reload.
 - ["tls"] makes the shard read the TLS files again, after a reload.
 
 From a shard to the supervisor:
 
+- ["linked"] confirms a link, during the start of the node.
 - ["serving"] says that the shard accepts clients.
 - ["fatal", text] gives the reason why the shard is about to exit.
 
@@ -99,8 +100,8 @@ def _close_all(descriptors: list[int]) -> None:
 class ShardLinks:
     """Makes rings or socketpairs between shards. `kind` is the setting `node.shard_links`.
 
-    The supervisor makes each pair. A shard gets its ends at the fork. When another shard restarts,
-    it gets a new end in a control message.
+    The supervisor makes each pair. A shard inherits its ends of the links to running shards, and
+    gets the others in control messages.
     """
 
     def __init__(self, kind: str) -> None:
@@ -130,6 +131,23 @@ def send_end(control: socket.socket, other: int, end: ShardEnd) -> None:
         send_control(control, "rings", other, end.side, end.generation, descriptors=end.descriptors)
     else:
         send_control(control, "link", other, descriptors=(end.fileno(),))
+
+
+def receive_ends(control: socket.socket, count: int) -> dict[int, ShardEnd] | None:
+    """Wait for the links to `count` shards, and confirm each; None if the supervisor is gone.
+
+    Raises ControlError and OSError.
+    """
+    ends: dict[int, ShardEnd] = {}
+    control.setblocking(True)
+    for _ in range(count):
+        if (message := receive_control(control)) is None:
+            return None
+        other, end = end_from_message(message)
+        ends[other] = end
+        send_control(control, "linked")
+    control.setblocking(False)
+    return ends
 
 
 def end_from_message(message: ControlMessage) -> tuple[int, ShardEnd]:

@@ -8,6 +8,7 @@ from rafter_transport.exchanger import Exchanger
 from rafterd.config.maxmemory import safe_bytes, safe_shard_bytes
 from rafterd.counters import Counter, PeerCounter
 from rafterd.multiraft.shared import SharedState
+from rafterd.resident_memory import PageSharing
 from rafterd.shard.interpreter import HeapTrimmer
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
@@ -29,6 +30,8 @@ class ProcessMetrics:
         counters[Counter.MEMORY_SAFE_BYTES] = safe_bytes(shards)
         counters[Counter.MEMORY_SHARD_SAFE_BYTES] = safe_shard_bytes(mapped_bytes)
         self._heap = HeapTrimmer(self._excess_bytes)
+        self._pages = PageSharing()
+        self._pages.poll(time.monotonic())  # before the data is loaded
 
     def trim_heap(self) -> None:
         """Return freed memory to the system if that is due, and do `publish_memory`."""
@@ -48,7 +51,9 @@ class ProcessMetrics:
         """Write the resident memory, and the growth of the process's own since the start."""
         resident_bytes, own_bytes = self._memory_bytes()
         growth_bytes = max(0, own_bytes - self._own_at_start_bytes)
+        self._pages.poll(time.monotonic(), resident_bytes)
         self._counters[Counter.MEMORY_BYTES] = resident_bytes
+        self._counters[Counter.MEMORY_SHARED_BYTES] = self._pages.others_bytes
         self._counters[Counter.MEMORY_GROWTH_BYTES] = growth_bytes
 
     def publish_time(self) -> None:

@@ -14,6 +14,7 @@ from rafter_kv.server.front_end.monitoring.client_statistics import CALLS, MICRO
 from rafterd.config.schema import Config
 from rafterd.counters import Counter, ShardingCounter
 from rafterd.multiraft.shared import SharedState
+from rafterd.resident_memory import node_resident_bytes
 from rafterd.serving.counts import CountReader
 from rafterd.supervisor.health import (
     HealthCheck,
@@ -90,7 +91,7 @@ class StatusPage:
             "time": now,
             "calls": sum(row[CALLS] for row in commands),
             "microseconds": sum(row[MICROSECONDS] for row in commands),
-            "memory_bytes": shared.total(Counter.MEMORY_BYTES),
+            "memory_bytes": node_resident_bytes(shared),
             "repairs": shared.total(Counter.REPAIRS_PENDING),
             "migrations": shared.sharding_words()[ShardingCounter.COMPLETED_TOTAL],
             "cluster": self._cluster if is_recent else None,

@@ -29,9 +29,10 @@ from rafter_storage.runs import begin_run
 from rafter_storage.shard_count import apply_shard_count
 from rafter_transport.tls import TlsError
 from rafterd import __version__, logs
-from rafterd.boot import EXIT_FAILURE, ShardBoot
+from rafterd.boot import EXIT_FAILURE
 from rafterd.cluster_settings.files import change_files, read_files
 from rafterd.config.check import listening_ports
+from rafterd.config.default_shards import default_shards
 from rafterd.config.loading import LoadedConfig
 from rafterd.config.maxmemory import MaxmemoryError, with_maxmemory
 from rafterd.config.schema import SETTINGS, Config
@@ -76,11 +77,11 @@ EXTENSION_SECONDS = 60.0
 """How much more time the start asks for, at each report: far more than REPORT_SECONDS."""
 
 
-def run_shard_in_child(boot: ShardBoot) -> int:
-    """Run a shard. The import is here, so that the supervisor never loads an event loop."""
+def _import_shard() -> RunShard:
+    """Import the code of the shards before the first fork, so that they share its memory."""
     from rafterd.shard.main import run_shard
 
-    return run_shard(boot)
+    return run_shard
 
 
 _REFUSALS: Final = (
@@ -94,18 +95,21 @@ def run_node(
     *,
     reload: Callable[[], LoadedConfig],
     show_banner: bool = False,
-    run_shard: RunShard = run_shard_in_child,
+    run_shard: RunShard | None = None,
 ) -> int:
     """Run a node until a signal stops it; return its exit code.
 
-    `reload` reads the configuration again, on SIGHUP. `run_shard` is what each shard process runs;
-    it returns the exit code of the process.
+    `reload` reads the configuration again, on SIGHUP. `run_shard` replaces what a shard process
+    runs; it returns the exit code of the process.
     """
     logs.configure(config.log.level, config.log.format, {"node": config.node.id})
     for warning in (*config_warnings(config), *ignored_variables(os.environ)):
         logger.warning(LogEvent("configuration warning", warning=warning))
     os.umask(0o077)
     _raise_descriptor_limit()
+    default = default_shards(config.node)
+    if default.shards == config.node.shards and default.limit != "cores":
+        logger.info(LogEvent("default number of shards", **default._asdict()))
     try:
         directory = _lock_data_directory(Path(config.node.data_dir))
         probation = Probation(config, directory)
@@ -127,7 +131,7 @@ def _serve(
     probation: Probation,
     reload: Callable[[], LoadedConfig],
     show_banner: bool,
-    run_shard: RunShard,
+    run_shard: RunShard | None,
 ) -> int | None:
     """Run the node on its locked directory. Return its exit code, or None to start it again."""
     notifier = Notifier(os.environ)
@@ -158,7 +162,7 @@ def _serve(
     supervisor = Supervisor(
         complete_config,
         identity,
-        run_shard=run_shard,
+        run_shard=run_shard or _import_shard(),
         shared=shared,
         notifier=notifier,
         tls=tls,

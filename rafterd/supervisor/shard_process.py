@@ -6,6 +6,7 @@ decides when to start and when to kill it.
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import random
@@ -30,6 +31,7 @@ RESTART_BASE_SECONDS = 0.1
 RESTART_CAP_SECONDS = 5.0
 STEADY_SECONDS = 60.0
 """A shard that served this long starts its next backoff from the base."""
+HANDOVER_SECONDS_MAX = 10.0
 FATAL_COUNT_MAX = 5
 FATAL_WINDOW_SECONDS = 60.0
 
@@ -50,6 +52,8 @@ class ShardProcess:
         """Whether the present process has served. From then on SIGTERM makes it drain."""
         self.is_being_killed = False
         """Whether the process was killed because it hung, and has not been reaped yet."""
+        self.is_congested = False
+        """Whether the last `flush` found too many descriptors in transit on the machine."""
         self.restarts = 0
         self.last_exit_code = 0
         """Exit code of the last process; negative: the number of the signal that ended it."""
@@ -131,6 +135,27 @@ class ShardProcess:
                 os.close(descriptor)
         return message
 
+    def hand_over_link(self, other: int, link: ShardEnd) -> None:
+        """Pass a link to a shard that is in `receive_ends`, wait until it has it, and close it.
+
+        The kernel limits the descriptors in transit as it does the open ones. A shard that does
+        not take its link is killed, and gets new links at its restart.
+        """
+        assert self.control is not None
+        self.control.settimeout(HANDOVER_SECONDS_MAX)
+        try:
+            if not self.is_being_killed:
+                send_end(self.control, other, link)
+                self.receive()
+        except OSError as error:
+            reason = f"it takes no link: {error}"
+            logger.error(LogEvent("shard killed", shard=self.shard, reason=reason))
+            self.is_being_killed = True
+            self.kill(signal.SIGKILL)
+        finally:
+            self.control.setblocking(False)
+            link.close()
+
     def queue_link(self, other: int, link: ShardEnd) -> None:
         """Queue the link to another shard. It replaces an older link that is still unsent."""
         if old := self._links_unsent.pop(other, None):
@@ -146,8 +171,14 @@ class ShardProcess:
         """Whether queued messages wait until the control socket is writable."""
         return bool(self._links_unsent or self._messages_unsent)
 
+    @property
+    def unsent_links(self) -> int:
+        """The number of queued links."""
+        return len(self._links_unsent)
+
     def flush(self) -> None:
         """Send queued messages until the control socket is full. Drop them if the shard is dead."""
+        self.is_congested = False
         if self.control is None:
             self._drop_unsent()
             return
@@ -161,9 +192,11 @@ class ShardProcess:
                 del self._messages_unsent[name]
         except BlockingIOError:
             return
-        except OSError as error:  # the shard is dying; SIGCHLD follows
-            logger.debug(LogEvent("cannot reach shard", shard=self.shard, error=error))
-            self._drop_unsent()
+        except OSError as error:
+            self.is_congested = error.errno == errno.ETOOMANYREFS
+            if not self.is_congested:  # the shard is dying; SIGCHLD follows
+                logger.debug(LogEvent("cannot reach shard", shard=self.shard, error=error))
+                self._drop_unsent()
 
     def close_descriptors(self) -> None:
         """Close the control socket and the unsent links, for example in another shard."""

@@ -1,8 +1,8 @@
 """The supervisor: forks the shard processes of a node, restarts them, and stops them.
 
 The supervisor is one process with one thread. Its selectors loop waits for signals, control sockets
-and HTTP. It runs no raft and imports no asyncio loop, so that a shard process inherits little
-memory and no threads. A shard that dies is restarted with backoff, and the other shards get new
+and HTTP. It runs no raft and no asyncio loop, so that a shard process inherits code, but no
+state and no threads. A shard that dies is restarted with backoff, and the other shards get new
 links to it. A shard whose heartbeat stops is killed and restarted. When the supervisor dies, its
 control sockets close, and every shard exits.
 """
@@ -27,11 +27,12 @@ from rafterd.boot import EXIT_CONFIG, EXIT_FAILURE, EXIT_OK, ShardBoot
 from rafterd.config.expiry import expiry_times
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
+from rafterd.counters import Counter
 from rafterd.mailboxes import Mailboxes
 from rafterd.multiraft.condition import STALLED_SECONDS
-from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.control import ControlError, ShardLinks
+from rafterd.resident_memory import PageSharing
+from rafterd.shard.control import ControlError, ShardLinks, receive_ends
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.http_server import HttpHandler, HttpServer
 from rafterd.supervisor.notify import NodeState, Notifier, StateReporter
@@ -102,6 +103,7 @@ class Supervisor:
         """When shards that still drain are killed; None until the node stops."""
         self._next_term_at = 0.0
         self._checked_at = 0.0
+        self._pages = PageSharing()
 
     @property
     def is_stopping(self) -> bool:
@@ -147,14 +149,36 @@ class Supervisor:
     # Starting.
 
     def _start_all(self) -> None:
+        """Fork each shard with its links to the earlier ones, which are handed the other ends.
+
+        So the supervisor never holds the descriptors of more than one shard.
+        """
         count = len(self._processes)
-        links: list[dict[int, ShardEnd]] = [{} for _ in range(count)]
-        for shard in range(count):
-            for other in range(shard):
-                links[shard][other], links[other][shard] = self._links.make()
+        links: dict[int, ShardEnd] = {}
+        try:
+            for process in self._processes:
+                links = {}
+                for other in self._processes[: process.shard]:
+                    links[other.shard], other_end = self._links.make()
+                    other.hand_over_link(process.shard, other_end)
+                self._start(process, links, count - 1 - process.shard)
+        except OSError as error:
+            for link in links.values():
+                link.close()
+            advice = "lower node.shards, or raise the limits on open files and processes"
+            reason = f"cannot start {count} shards: {error}"
+            logger.error(LogEvent("node fails", reason=reason, advice=advice))
+            self._fail()
+
+    def _restart_due(self, now: float) -> None:
+        """Restart dead shards, unless the links of earlier restarts still hold many descriptors."""
         for process in self._processes:
-            later = [link for rest in links[process.shard + 1 :] for link in rest.values()]
-            self._start(process, links[process.shard], later)
+            if process.restart_at is None or process.restart_at > now:
+                continue
+            if sum(other.unsent_links for other in self._processes) < len(self._processes):
+                self._restart(process)
+            else:
+                process.restart_at = now + CHECK_SECONDS
 
     def _restart(self, dead: ShardProcess) -> None:
         """Fork a dead shard again, and give the other shards new links to it."""
@@ -164,17 +188,11 @@ class Supervisor:
             if other is not dead and other.is_running:
                 links[other.shard], other_end = self._links.make()
                 other.queue_link(dead.shard, other_end)
-        self._start(dead, links, [])
-        for other in self._processes:
-            self._flush(other)
+                self._flush(other)
+        self._start(dead, links, 0)
 
-    def _start(
-        self,
-        process: ShardProcess,
-        links: dict[int, ShardEnd],
-        later_links: list[ShardEnd],
-    ) -> None:
-        """Fork one shard with `links`. `later_links` belong to shards that are not forked yet."""
+    def _start(self, process: ShardProcess, links: dict[int, ShardEnd], later_links: int) -> None:
+        """Fork one shard with `links`. It runs once it has been handed `later_links` more."""
         control, child_control = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         control.setblocking(False)
         child_control.setblocking(False)
@@ -191,11 +209,16 @@ class Supervisor:
 
         def close_in_child() -> None:
             control.close()
-            for link in later_links:
-                link.close()
             self._close_in_child()
 
-        pid = fork_shard(boot, self._run_shard, close_in_child)
+        def run_when_linked(boot: ShardBoot) -> int:
+            later = receive_ends(boot.control, later_links)
+            if later is None:
+                return EXIT_FAILURE
+            boot.links.update(later)
+            return self._run_shard(boot)
+
+        pid = fork_shard(boot, run_when_linked, close_in_child)
         child_control.close()
         for link in links.values():
             link.close()
@@ -377,12 +400,15 @@ class Supervisor:
         if self.is_stopping:
             self._drain(now)
         else:
-            for process in self._processes:
-                if process.restart_at is not None and process.restart_at <= now:
-                    self._restart(process)
+            self._restart_due(now)
         if now - self._checked_at >= CHECK_SECONDS:
             self._reap()  # SIGCHLD can be lost when the signal pipe is full
             self._check_heartbeats(now)
+            for process in self._processes:
+                if process.is_congested:
+                    self._flush(process)
+            self._pages.poll(now)
+            self._shared.set_counter(0, Counter.SUPERVISOR_MEMORY_BYTES, self._pages.own_bytes)
             self._checked_at = now
             self._reporter.on_time(self._state(now), now)
 
@@ -433,7 +459,7 @@ class Supervisor:
         process.flush()
         if process.control is not None:
             events = selectors.EVENT_READ
-            if process.has_unsent:
+            if process.has_unsent and not process.is_congested:
                 events |= selectors.EVENT_WRITE
             key = self._selector.get_key(process.control)
             if key.events != events:

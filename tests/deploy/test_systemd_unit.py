@@ -100,7 +100,7 @@ def test_the_unit_has_room_for_the_largest_node() -> None:
     transfers = 2 * config.snapshot.transfers_max
     threads = 2 + snapshots.THREADS + transfers + ASYNCIO_THREADS_MAX + UV_THREADS
     assert bound("TasksMax") >= 1 + config.node.shards * threads
-    # The supervisor holds both ends of all links between shards when it starts the first.
+    # Enough even if both ends of all links between shards are in transit at once.
     ends = ShardLinks("auto").make()
     descriptors = sum(len(descriptors_of(end)) for end in ends)
     for end in ends:

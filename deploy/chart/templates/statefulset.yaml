@@ -113,7 +113,7 @@ spec:
                   - -c
                   - timeout {{ $waitSeconds }} rafter-cli node wait-safe-to-stop "$RAFTERD_PEER__ANNOUNCE_HOST"
           {{- end }}
-          # After a change of the CPU limit, a node rewrites its logs before it opens its ports.
+          # After a change of its limits, a node may rewrite its logs before it opens its ports.
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 2

@@ -6,7 +6,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from rafterd.config.loading import JOINED_FILE, ConfigError, Joined, load_config, shard_count
+from rafterd.config.default_shards import default_shards
+from rafterd.config.loading import JOINED_FILE, ConfigError, Joined, load_config
 from rafterd.config.schema import Config
 from tests.daemon.supervised_node import TOKEN
 
@@ -55,7 +56,7 @@ def problems_of(
 def test_without_any_source_the_embedded_default_runs_one_node() -> None:
     config = load_config().config
     assert (config.node.id, config.node.data_dir) == (1, "data/rafterd")
-    assert config.node.shards == shard_count(0)
+    assert config.node.shards == default_shards(config.node).shards
     assert config.client.listen == "127.0.0.1:7379"
     assert config.peer.listen == "127.0.0.1:17379"
     assert config.http.listen == "127.0.0.1:9379"
@@ -283,8 +284,8 @@ def test_zero_shards_are_one_for_each_core_within_the_cpu_limit(
     for path, text in (paths | {tmp_path / "proc/self/cgroup": "1:cpu:/a\n0::/a/b"}).items():
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text + "\n")
-    assert shard_count(0, tmp_path) == shards
-    assert shard_count(5, tmp_path) == 5
+    node = load_config(overrides={"node.shards": "5"}).config.node
+    assert (default_shards(node, tmp_path).cores, node.shards) == (shards, 5)
 
 
 @pytest.mark.parametrize(

@@ -161,6 +161,7 @@ def test_every_shard_counter_is_exported() -> None:
         Counter.CLIENT_WRITES_TOTAL,
         Counter.CPU_SYSTEM_MICROSECONDS_TOTAL,
         Counter.MEMORY_BYTES_MAX,
+        Counter.SUPERVISOR_MEMORY_BYTES,
     }
     internal |= {Counter.FORMER_PEER, Counter.HAS_JOINED}
     information |= {Counter.SAVING, Counter.SAVE_FAILED, Counter.SAVED_SECONDS}  # of BGSAVE

@@ -1,0 +1,59 @@
+"""Nodes with many cores, under limits that are ample for Redis."""
+
+import os
+import signal
+from contextlib import closing
+from pathlib import Path
+
+from tests.cluster.kit import Node
+from tests.cluster.large_machine import Machine, NodeOnMachine, running_on
+from tests.cluster.resident import MIB
+from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
+
+SMALL_SEGMENTS = "storage.segment_bytes=8mb"
+
+
+def count_at_each_shard(node: Node) -> int:
+    for shard in range(len(node.shard_pids())):
+        with closing(connect(node.client_port + 1 + shard)) as client:
+            count = client.incr("count")
+    return count
+
+
+def test_many_shards_start_and_restart_within_few_descriptors(tmp_path: Path) -> None:
+    with running_on(Machine(32, 16384, open_files=192), tmp_path, SMALL_SEGMENTS) as node:
+        assert 'shards=12 limit="open files" cores=32' in node.log()
+        assert count_at_each_shard(node) == 12
+        for pid in node.shard_pids():
+            os.kill(pid, signal.SIGKILL)
+        wait_for(lambda: node.log().count("shard serves") == 24, "all shards serve again", 60)
+        node.wait_ready()
+        assert count_at_each_shard(node) == 24
+
+
+def test_idle_shards_take_little_and_their_shared_pages_count_once(tmp_path: Path) -> None:
+    settings = SMALL_SEGMENTS, "node.maxmemory=50%"
+    with running_on(Machine(64, 2048), tmp_path, *settings) as node:
+        assert "shards=8 limit=memory cores=64" in node.log()
+        with closing(connect(node.client_port)) as client:
+
+            def ratio() -> float:
+                return client.info("memory")["used_memory_rss"] / node.footprint().memory_bytes
+
+            wait_for(lambda: 0.9 < ratio() < 1.1, "used_memory_rss is what the kernel says", 60)
+        _, disk_bytes, memory_bytes = node.footprint()
+        assert disk_bytes < (2 * 16 + 1) * MIB, "two shards have a group"
+        assert memory_bytes < (80 + 8 * 15) * MIB
+
+
+def test_too_many_shards_for_the_descriptors_end_with_advice(tmp_path: Path) -> None:
+    node = NodeOnMachine(Machine(16, 16384, open_files=80), tmp_path)
+    node.start(arguments=["--shards=16", f"--set={SMALL_SEGMENTS}"])
+    try:
+        assert node.process is not None
+        assert node.process.wait(60) == 1
+    finally:
+        node.kill()
+    assert "lower node.shards" in node.log()
+    assert "Traceback" not in node.log()
