@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from rafter_kv.replica_placement.loads import even_leading_loads, even_replica_loads
 from rafter_kv.replica_placement.room import GAP, SHORT, Room
+from rafter_kv.replica_placement.shard_leaders import even_shard_leading
 from rafter_kv.replica_placement.spread import Load, Move, Spread, Steps
 
 
@@ -22,6 +23,9 @@ def planned_moves(
     leader_zones: Sequence[str] = (),
     room: Room | None = None,
     unplaced: set[int] | None = None,
+    shards: Mapping[int, int] | None = None,
+    *,
+    keeps_replicas: bool = False,
 ) -> Steps:
     """Yield the moves that balance the cluster, most important first.
 
@@ -36,13 +40,16 @@ def planned_moves(
     groups are exchanged if nodes differ much in their `loads`. Each move makes one of these better
     and none before it worse, so moves come to an end.
 
+    Last, leaders are spread over the `shards` of each node. A replica that moves prefers an empty
+    shard, but none moves for that alone. With `keeps_replicas`, only leaders change.
+
     All moves together fit into `room`, in which they are recorded. A group whose missing replicas
     fit on no node of the right zones keeps its nodes, and is added to `unplaced`.
 
     A group that gets a missing replica then survives the loss of any one zone if any choice of
     nodes would, unless its other replicas have no room to separate. No later move undoes that.
     """
-    spread = Spread(zones, leader_zones, room)
+    spread = Spread(zones, leader_zones, room, shards)
     unplaced = set() if unplaced is None else unplaced
     for group, nodes in members:
         spread.put(group, nodes)
@@ -50,10 +57,14 @@ def planned_moves(
     if not zones:
         return
     movable = [group for group in spread.members if group not in fixed]
-    yield from _repair(spread, movable, replication, unplaced)
-    placed = [group for group in movable if group not in unplaced]
+    placed = [] if keeps_replicas else movable
+    yield from _repair(spread, placed, replication, unplaced)
+    placed = [group for group in placed if group not in unplaced]
     yield from _separate(spread, placed)
     yield from _relieve(spread, placed)
+    if max(spread.shards.values(), default=0) > 1:
+        yield from _even(spread, placed, shard_gap=1)
+        yield from _even(spread, placed, shard_gap=0)
     yield from _even(spread, placed)
     if loads:
         yield from even_replica_loads(spread, placed, loads)
@@ -62,6 +73,7 @@ def planned_moves(
         yield from even_leading_loads(spread, movable, loads)
         # Where numbers still differed by two, an exchange may have opened a way to even them.
         yield from _even_leading(spread, movable)
+    yield from even_shard_leading(spread, movable, loads or {})
 
 
 def next_move(
@@ -82,10 +94,11 @@ def all_moves(
     loads: Mapping[int, Load] | None = None,
     leader_zones: Sequence[str] = (),
     room: Room | None = None,
+    shards: Mapping[int, int] | None = None,
 ) -> Iterator[Move]:
     """Yield the moves alone."""
     for item in planned_moves(
-        members.items(), zones, replication, fixed, loads, leader_zones, room
+        members.items(), zones, replication, fixed, loads, leader_zones, room, shards=shards
     ):
         if isinstance(item, Move):
             yield item
@@ -152,9 +165,9 @@ def _addition(spread: Spread, group: int, nodes: Sequence[int]) -> int | None:
     others = {node: crowding(node) for node in spread.zones if node not in nodes}
     least = min(others.values())[0]
 
-    def cost(node: int) -> tuple[tuple[int, bool], float, int, int]:
+    def cost(node: int) -> tuple[tuple[int, bool], float, int, int, int]:
         fill = 0 if room.is_ample(node, size_bytes) else room.fill(node, size_bytes)
-        return others[node], fill, spread.counts[node], node
+        return others[node], fill, spread.counts[node], spread.shard_excess(group, node), node
 
     fitting = (node for node in others if others[node][0] == least and room.fits(group, node))
     return min(fitting, key=cost, default=None)
@@ -207,8 +220,11 @@ def _relieve(spread: Spread, movable: Sequence[int]) -> Steps:
                     break
 
 
-def _even(spread: Spread, movable: Sequence[int]) -> Steps:
-    """Move replicas from busy nodes to idle ones, until they differ by one at most."""
+def _even(spread: Spread, movable: Sequence[int], shard_gap: int | None = None) -> Steps:
+    """Move replicas from busy nodes to idle ones, until they differ by one at most.
+
+    With `shard_gap`, a replica must go to a shard whose `shard_excess` is that much lower.
+    """
     counts = spread.counts
     idlest = sorted(spread.zones, key=lambda node: (counts[node], node))
     is_even = False
@@ -222,7 +238,7 @@ def _even(spread: Spread, movable: Sequence[int]) -> Steps:
                 continue
             yield len(idlest)
             busy.sort(key=lambda node: -counts[node])
-            moved = _evened(spread, group, busy, idlest)
+            moved = _evened(spread, group, busy, idlest, shard_gap)
             if moved is not None:
                 is_even = False
                 yield spread.move(group, moved)
@@ -230,7 +246,7 @@ def _even(spread: Spread, movable: Sequence[int]) -> Steps:
 
 
 def _evened(
-    spread: Spread, group: int, busy: Sequence[int], idlest: Sequence[int]
+    spread: Spread, group: int, busy: Sequence[int], idlest: Sequence[int], shard_gap: int | None
 ) -> list[int] | None:
     for source in busy:
         for target in idlest:
@@ -238,7 +254,15 @@ def _evened(
                 break
             moved = spread.replaced(group, source, target)
             if moved is not None and spread.room.may_balance(group, source, target):
-                return moved
+                if shard_gap is None:
+                    return moved
+                excess = spread.shard_excess(group, target)
+                # Other nodes than the idlest might have to pass the replica on.
+                return (
+                    moved
+                    if excess <= min(0, spread.shard_excess(group, source) - shard_gap)
+                    else None
+                )
     return None
 
 

@@ -34,6 +34,14 @@ class ShardCounts:
         return self._counts.get((node, group % shards), 0) - per_node // shards
 
 
+def has_crowded_shard(leaders: Mapping[int, int], shards: Mapping[int, int]) -> bool:
+    """Return whether a shard leads two groups more than another shard of the same node."""
+    led = {node: [0] * (count or 1) for node, count in shards.items()}
+    for group, node in leaders.items():
+        led[node][group % len(led[node])] += 1
+    return any(max(counts) - min(counts) > 1 for counts in led.values())
+
+
 class NewGroups:
     """Chooses the nodes of the groups that do not exist yet, each after those before it.
 

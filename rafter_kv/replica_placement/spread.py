@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
 from rafter_kv.replica_placement.room import Room
+from rafter_kv.replica_placement.shards import ShardCounts
 from rafter_kv.replica_placement.zones import leading_nodes, shares
 
 
@@ -40,11 +41,18 @@ class Spread:
     `counts` are the replicas of these nodes, `leading` those that are preferred leaders.
     `leaders` are the nodes that should lead: those in the first of `leader_zones` that has any.
     Moves are recorded in `room`; without one, everything fits.
+    `shards` has the number of shards of each node, and `on_shards` their replicas.
     """
 
     def __init__(
-        self, zones: Mapping[int, str], leader_zones: Sequence[str] = (), room: Room | None = None
+        self,
+        zones: Mapping[int, str],
+        leader_zones: Sequence[str] = (),
+        room: Room | None = None,
+        shards: Mapping[int, int] | None = None,
     ) -> None:
+        self.shards = shards or {}
+        self.on_shards = ShardCounts(self.shards)
         self.room = room or Room.unlimited(zones)
         self.zones = zones
         self.leaders = leading_nodes(zones, leader_zones)
@@ -63,6 +71,8 @@ class Spread:
         self.leading[nodes[0]] += 1
         for node in nodes:
             counts[node] += 1
+        self.on_shards.add(group, before or (), -1)
+        self.on_shards.add(group, nodes)
         self.members[group] = nodes
 
     def move(self, group: int, nodes: list[int]) -> Move:
@@ -71,6 +81,10 @@ class Spread:
         self.put(group, nodes)
         self.room.place(group, nodes)
         return Move(group, before, nodes)
+
+    def shard_excess(self, group: int, node: int) -> int:
+        """Return the replicas that a group's shard on a node has beyond the node's average."""
+        return self.on_shards.excess(group, node, self.counts[node])
 
     def crowding(self, nodes: Sequence[int]) -> tuple[int, bool]:
         """Rate the zones of a group's nodes; lower is better.

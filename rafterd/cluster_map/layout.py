@@ -13,7 +13,7 @@ from typing import Annotated, NamedTuple
 import msgspec
 from msgspec import Meta
 
-from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
+from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, node_of
 from rafterd.multiraft.settings import GROUPS_MAX, NODES_MAX
 
 NodeId = Annotated[int, Meta(ge=1, le=65535)]
@@ -106,6 +106,12 @@ class Layout(NamedTuple):
 
     def plan(self, node: int) -> NodePlan:
         return self.plans.get(node) or NodePlan(node)
+
+    @property
+    def has_changed_replicas(self) -> bool:
+        """Whether anything has changed besides the preferred leaders."""
+        replicas = (replica for item in self.placements.values() for replica in item.replicas)
+        return self._replace(placements={}) != AS_FOUNDED or any(map(generation_of, replicas))
 
     def record(self) -> LayoutRecord:
         placements, plans = list(self.placements.values()), list(self.plans.values())

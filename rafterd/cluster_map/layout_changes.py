@@ -66,11 +66,16 @@ def placement_of(state: MapState, group: int) -> Placement:
 
 
 def is_as_founded(state: MapState) -> bool:
-    """Whether the layout has not changed, except that replicas were rebuilt on their nodes."""
+    """Whether the layout has not changed, except for preferred leaders and rebuilt replicas."""
     return state.layout._replace(placements={}) == AS_FOUNDED and all(
-        group == SYSTEM_GROUP or [*map(node_of, item.replicas)] == state.groups[group].members
+        group == SYSTEM_GROUP or {*map(node_of, item.replicas)} == {*state.groups[group].members}
         for group, item in state.layout.placements.items()
     )
+
+
+def shards_of_nodes(state: MapState) -> dict[int, int]:
+    """Return the number of shards of each node; 0 for one that has never connected."""
+    return {node: record.shards for node, record in state.nodes.items()}
 
 
 def groups_on(state: MapState, node: int) -> list[int]:

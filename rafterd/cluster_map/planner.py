@@ -6,12 +6,13 @@ import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from rafter_core.features import LAYOUT_LEVEL
+from rafter_core.features import LAYOUT_LEVEL, SHARD_LEADERS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.replica_placement.plan import planned_moves
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.replica_placement.room import Room
+from rafter_kv.replica_placement.shards import has_crowded_shard
 from rafter_kv.replica_placement.spread import Load, Move, Steps
 from rafterd.cluster_map.layout import PlaceGroup, Placement
 from rafterd.cluster_map.layout_changes import (
@@ -19,6 +20,7 @@ from rafterd.cluster_map.layout_changes import (
     placement_of,
     replication_of,
     serving_nodes,
+    shards_of_nodes,
 )
 from rafterd.cluster_map.records import MapState
 from rafterd.cluster_map.sharding_changes import unused_groups
@@ -96,7 +98,7 @@ class Planner:
             return None
         if state.feature_level < LAYOUT_LEVEL or self._is_settled(state, lost):
             return None
-        if not lost and (state is self._as_founded or is_as_founded(state)):
+        if not lost and (state is self._as_founded or _needs_no_plan(state)):
             self._as_founded = state
             return None
         basis = _basis_of(state, lost, self._leader_zones())
@@ -150,10 +152,13 @@ class Planner:
         is_limited = any(map(room.limit_bytes, basis.zones))
         unmeasured = {*used} - room.sizes.keys() if is_limited else set()
         fixed |= unmeasured
-        for groups, loads in ((used, self._loads(basis.zones)), (sorted(unused), {})):
+        keeps_replicas = not basis.lost and is_as_founded(state)
+        parts = (used, self._loads(basis.zones), shards_of_nodes(state)), (sorted(unused), {}, {})
+        for groups, loads, shards in parts:
             yield from planned_moves(
                 _members(state, groups, basis.lost, fixed),
                 basis.zones, basis.replication, fixed, loads, basis.leader_zones, room, unplaced,
+                shards, keeps_replicas=keeps_replicas,
             )  # fmt: skip
         self._awaits_room = room.has_refused or bool(unmeasured)
         if unplaced - self._unplaced:
@@ -177,6 +182,19 @@ class Planner:
             else:
                 steps_left -= item
         return self._next
+
+
+def _needs_no_plan(state: MapState) -> bool:
+    """Whether the cluster has its initial replicas and leaders, and no shard leads too much."""
+    if not is_as_founded(state):
+        return False
+    used = state.groups.keys() - unused_groups(state)
+    leaders = {group: node_of(placement_of(state, group).replicas[0]) for group in used}
+    if any(node != state.groups[group].members[0] for group, node in leaders.items()):
+        return False
+    shards = shards_of_nodes(state)
+    may_spread = state.feature_level >= SHARD_LEADERS_LEVEL and all(shards.values())
+    return not (may_spread and has_crowded_shard(leaders, shards))
 
 
 def _count_copying(state: MapState, moving: frozenset[int]) -> int:

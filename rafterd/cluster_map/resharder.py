@@ -17,7 +17,7 @@ from rafter_kv.replica_placement.room import Room
 from rafter_kv.replica_placement.shards import NewGroups
 from rafter_kv.slot_table import SlotTable
 from rafterd.cluster_map.layout import PlaceGroup
-from rafterd.cluster_map.layout_changes import placement_of, replication_of
+from rafterd.cluster_map.layout_changes import placement_of, replication_of, shards_of_nodes
 from rafterd.cluster_map.machine import apply_command
 from rafterd.cluster_map.messages import Row
 from rafterd.cluster_map.records import Command, MapState
@@ -232,7 +232,7 @@ class Resharder:
         basis = state.groups, state.layout, state.nodes, zones, leader_zones
         if self._new_groups is None or self._new_groups[0] != basis:
             members = (self._members(state, each) for each in state.groups)
-            shards = {node: record.shards for node, record in state.nodes.items()}
+            shards = shards_of_nodes(state)
             new = NewGroups(members, zones, shards, replication_of(state), leader_zones)
             self._new_groups = basis, new
         return self._new_groups[1].members(group)

@@ -18,7 +18,7 @@ from rafter_kv.replica_placement.room import Space
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.registry import NodeInfo, Registry
 from rafterd import __version__
-from rafterd.cluster_map.layout import AS_FOUNDED, LayoutRecord, Placement, Stage
+from rafterd.cluster_map.layout import LayoutRecord, Placement, Stage
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.room_watch import Usage
@@ -250,7 +250,7 @@ def status_reply(
         b"critical_nodes": fatal_nodes,
         b"critical_zones": [*map(str.encode, fatal_zones)],
         b"leader_zones": ",".join(places.leader_zones).encode(),
-        b"balanced": int(layout != AS_FOUNDED),
+        b"balanced": int(layout.has_changed_replicas),
         b"last_backup_ms": shared.get(0, Counter.LAST_BACKUP_MS),
         b"last_drill_ms": shared.get(0, Counter.LAST_DRILL_MS),
         b"drill_failed": shared.get(0, Counter.DRILL_FAILED),

@@ -57,7 +57,8 @@ def balance(settings: Settings, nodes: bool) -> None:
     # As the cluster does, plan the groups without slots separately.
     unused = {group: places[group] for group, each in groups.items() if each.get("slot_count") == 0}
     used = {group: nodes for group, nodes in places.items() if group not in unused}
-    moves = [*all_moves(used, zones, copies, moving, loads, leader_zones, room)]
+    shards = {number_of(each.get("id")): number_of(each.get("shards")) for each in status.nodes}
+    moves = [*all_moves(used, zones, copies, moving, loads, leader_zones, room, shards)]
     if unused:
         moves += all_moves(unused, zones, copies, moving, {}, leader_zones)
     after = places | {move.group: move.nodes for move in moves}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from rafter_core.features import SHARD_LEADERS_LEVEL
 from rafter_kv.replica_placement.spread import Load
 from rafterd.cluster_map.layout import (
     AddNode,
@@ -14,8 +15,10 @@ from rafterd.cluster_map.layout import (
     Stage,
     StageNode,
 )
+from rafterd.cluster_map.layout_changes import placement_of
 from rafterd.cluster_map.planner import LOADS_SECONDS, MOVES_MAX, ZONE_SECONDS, Planner
 from rafterd.cluster_map.records import GroupRecord, MapState, NodeRecord
+from rafterd.multiraft.placement import group_members
 from tests.daemon.cluster_map.kit import do
 
 SLOTS = 16384 // 4
@@ -41,6 +44,20 @@ def joined(state: MapState, node: int) -> MapState:
 
 def test_an_unchanged_cluster_keeps_its_initial_placement_even_if_uneven() -> None:
     assert Planner(600, Clock()).next_change(FOUNDED, {1, 2}) is None
+
+
+def test_an_unchanged_cluster_spreads_its_leaders_over_shards_and_moves_no_replica() -> None:
+    nodes = {node: NodeRecord(node, node, "host", 5, shards=2) for node in range(1, 7)}
+    groups = {g: GroupRecord(g, g, g, [*group_members(g, nodes, 3)]) for g in range(1, 9)}
+    state = MapState(version=1, nodes=nodes, groups=groups, feature_level=SHARD_LEADERS_LEVEL - 1)
+    planner = Planner(600, Clock())
+    assert not any(planner.next_change(state, nodes) for _ in range(10))
+    state = state._replace(feature_level=SHARD_LEADERS_LEVEL)
+    for _ in range(50):
+        if command := planner.next_change(state, nodes):
+            assert {*command.nodes} == {*groups[command.group].members}
+            state = do(state, command)
+    assert len({(placement_of(state, group).replicas[0], group % 2) for group in groups}) == 8
 
 
 def test_groups_move_to_a_new_node_once_it_has_joined_a_few_at_a_time() -> None:
