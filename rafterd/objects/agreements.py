@@ -4,7 +4,8 @@ The log decides which version of a class is in force, with which layout, command
 leader proposes an *agreement* on what the programs of all members have. A replica whose program
 differs in something that the log has used raises VersionError, which stops that replica alone.
 
-An agreement without `Rules` keeps the behavior of rafter 0.4.0, which is part of old logs.
+An agreement without `Rules` keeps the behavior of rafter 0.4.0, which is part of old logs. One
+whose rules are not *verified* keeps that of 0.5.0.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from rafterd.library.api.errors import ProgramRefused
 from rafterd.objects.classes import Version, version_of
@@ -24,20 +26,24 @@ from rafterd.objects.syntax import hashed
 _MARK: Final = {"!rafter": "a release after 0.4.0"}
 _RULES: Final = "!rules"
 """Both are entries of the stored layout, since 0.4.0 stops there and would skip a new field."""
+_VERIFIED_MARK: Final = {"?rafter": "a release after 0.5.0"}
+"""0.5.0 takes this for an attribute that it lacks, and stops."""
 
 
 class VersionError(ProgramRefused):
     """A program cannot apply what its group has agreed on."""
 
 
-class Rules(msgspec.Struct, frozen=True):
+class Rules(msgspec.Struct, frozen=True, omit_defaults=True):
     """The code of an agreement."""
 
     code: Fingerprint
     program: str
     """The hash of the last code that all members had."""
-    used: int = 0
+    used: int
     """The number of used commands when it was planned. After another, it is ignored."""
+    is_verified: bool = False
+    """Whether results are hashed and compared, which is feature level 6."""
 
 
 class Agreement(NamedTuple):
@@ -52,7 +58,7 @@ class Agreement(NamedTuple):
     @property
     def layout(self) -> dict[str, str]:
         """The types of the attributes."""
-        return {name: each for name, each in self.stored_layout.items() if name[:1] != "!"}
+        return {name: each for name, each in self.stored_layout.items() if name[:1] not in "!?"}
 
     @property
     def rules(self) -> Rules | None:
@@ -69,14 +75,15 @@ class Terms:
         each: Version | None = version_of(cls)
         while each is not None:
             self.versions[each.number], each = each, each.previous
-        self._harmless = frozenset(one for each in self.versions.values() for one in each.harmless)
-        self.program = pack_offers(self.versions, self._harmless)
+        self.harmless = frozenset(one for each in self.versions.values() for one in each.harmless)
+        self.program = pack_offers(self.versions, self.harmless)
         self.active: Version | None = None
         self.count = 0
         self.layout: dict[str, str] = {}
         self.added: Added = frozenset()
         """The fields of records that this program has beyond the layout."""
         self.rules: Rules | None = None
+        self.is_verified = False
         self.enabled: set[str] = set()
         self.used: set[str] = set()
         """The commands of this version that were called. They stay enabled."""
@@ -115,9 +122,10 @@ class Terms:
     def adopt(self, agreement: Agreement, used: Collection[str], count: int) -> None:
         """Put an agreement in force. Raises VersionError."""
         active = self.version_for(agreement)
-        self._require(active, agreement.rules, used)
+        self._require(active, agreement.rules, used, agreement.commands)
         self.active, self.count, self.used = active, count, {*used}
         self.layout, self.rules = agreement.layout, agreement.rules
+        self.is_verified = bool(self.rules and self.rules.is_verified)
         self.enabled = {*agreement.commands, *used}
         shapes = ((active.fields[name].shape, text) for name, text in self.layout.items())
         self.added = frozenset(one for each, text in shapes for one in each.added_since(text) or ())
@@ -125,18 +133,27 @@ class Terms:
     def use(self, key: str) -> None:
         """Record the first call of a command. Raises VersionError."""
         assert self.active is not None, "it is enabled"
-        self._require(self.active, self.rules, [key])
+        self._require(self.active, self.rules, [key], self.enabled)
         self.used.add(key)
+
+    def release(self) -> None:
+        """Forget the code that the group has used, so that the next program may have any."""
+        assert self.rules is not None, "they are verified"
+        self.rules, self.used = replace(self.rules, code={}, program=""), set()
+        self.count += 1
 
     def has_same_start(self, version: Version, rules: Rules) -> bool:
         """Tell whether the initial state and `upgrade` of a version are the agreed ones."""
-        return not conflicts(version.start_parts, rules.code, version.code, self._harmless)
+        return not conflicts(version.start_parts, rules.code, version.code, self.harmless)
 
     def runs_agreed_program(self) -> bool:
         """Tell whether this program has the last code that all members had."""
         return bool(self.active and self.rules and self.rules.program == self.active.code_hash)
 
-    def _require(self, version: Version, rules: Rules | None, keys: Collection[str]) -> None:
+    def _require(
+        self, version: Version, rules: Rules | None, keys: Collection[str], enabled: Iterable[str]
+    ) -> None:
+        """Check the code of `keys`. The error also names the edits that the log may meet later."""
         advice = f"keep the old class and add @version({version.number + 1}, previous=...)"
         if missing := sorted(key for key in keys if version.command(key) is None):
             raise VersionError(
@@ -145,7 +162,8 @@ class Terms:
                 f"change a command, {advice}"
             )
         code = {TIMER: hashed()} | version.code
-        if rules and (edits := conflicts(version.parts(keys), rules.code, code, self._harmless)):
+        if rules and conflicts(version.parts(keys), rules.code, code, self.harmless):
+            edits = conflicts(version.parts([*keys, *enabled]), rules.code, code, self.harmless)
             names = ", ".join(f"`{each.rpartition(':')[0]}`" for each in edits)
             tokens = ", ".join(f'"{each}"' for each in edits)
             raise VersionError(
@@ -163,6 +181,8 @@ class Terms:
         if active is None or offer is None or (rules and not offer.details):
             return False
         is_own = offer.details and offer.details.layout_hash == layout_hash(active.layout)
+        if self.is_verified and not (offer.details and offer.details.is_verified):
+            return False
         if not (is_own or self._has_agreed_layout(offer)):
             return False
         known = {key for key in self.enabled if active.command(key)} if is_own else set()
@@ -234,6 +254,9 @@ class Terms:
         details = [each.details for each in offers if each.details]
         if [each.layout_hash for each in details] != [layout_hash(own.layout)] * len(offers):
             return None
+        is_verified = all(each.is_verified for each in details)
+        if self.is_verified and not is_verified:
+            return None
         fixed = own.parts(used)
         if any(self._differs(fixed, own.code, each) for each in offers):
             return None
@@ -251,7 +274,9 @@ class Terms:
         code |= {name: agreed[name] for name in fixed if name in agreed}
         is_uniform = all(each.code == own.code for each in details)
         program = own.code_hash if is_uniform else self.rules.program if self.rules else ""
-        return self._agreement(own.number, own.layout, commands, Rules(code, program))
+        return self._agreement(
+            own.number, own.layout, commands, Rules(code, program, 0, is_verified)
+        )
 
     def _has_agreed_layout(self, offer: Offer) -> bool:
         found = offer.details.layout_hash if self.rules and offer.details else offer.basic_hash
@@ -261,13 +286,14 @@ class Terms:
         details = offer.details
         if details is None:
             return False
-        return bool(conflicts(names, code, details.code, {*self._harmless, *details.harmless}))
+        return bool(conflicts(names, code, details.code, {*self.harmless, *details.harmless}))
 
     def _agreement(
         self, number: int, layout: Mapping[str, str], commands: set[str], rules: Rules | None
     ) -> Agreement:
         stored = {**layout}
         if rules is not None:
-            rules = Rules(rules.code, rules.program, len(self.used))
+            rules = replace(rules, used=len(self.used))
+            stored |= _VERIFIED_MARK if rules.is_verified else {}
             stored |= _MARK | {_RULES: msgspec.json.encode(rules, order="sorted").decode()}
         return Agreement(self.count, number, stored, sorted(commands))

@@ -7,6 +7,8 @@ import inspect
 from collections.abc import Callable, Iterable, Sized
 from typing import Any, ClassVar, Final, NamedTuple, TypeVar, get_origin
 
+from rafterd.objects.copies import Copier, complete
+from rafterd.objects.corrections import COUNTER, DEFAULT, ZONE, Comparer, corrected
 from rafterd.objects.defaults import is_mutable
 from rafterd.objects.fields import Field
 from rafterd.objects.fingerprints import TIMER, Fingerprint, Search
@@ -53,7 +55,8 @@ def same_as(*edits: str) -> Callable[[C], C]:
     """Declare that some edits of a class, or of code that it uses, change no result.
 
     The error that refuses an edited class has the arguments. Each stands for one old and one new
-    body, so a later edit is noticed again.
+    body, so a later edit is noticed again. One that begins with `results:` lets one start continue
+    although calls that ran again had other results.
     """
     if not all(isinstance(each, str) for each in edits):
         raise TypeError(
@@ -185,8 +188,39 @@ class Version:
             raise TypeError(f"{self.name}() must work without arguments: {error}") from error
         return self._converted(state, keeps_kinds)
 
+    def successor(self, old: object) -> Any:
+        """Return the state that follows one of the previous version. Shared objects stay shared."""
+        previous, state = self.previous, self.new(True)
+        assert previous is not None, "the machine has checked that"
+        kept = [name for name, _ in sorted(previous.layout.items() & self.layout.items())]
+        has_same_classes = all(
+            [*self.fields[name].shape.classes] == [*previous.fields[name].shape.classes]
+            for name in kept
+        )
+        self._copy(old, state, kept, converts=not has_same_classes)
+        if self._upgrade is not None:
+            self._upgrade(state, old)
+            self._check_declared(state)
+            self._copy(state, state, self.fields, converts=True)
+        return state
+
+    def _copy(
+        self, source: object, target: object, names: Iterable[str], *, converts: bool
+    ) -> None:
+        """Copy some attributes together. With `converts`, they get their declared types."""
+        copier = Copier()
+        values = complete(copier.copy({name: getattr(source, name) for name in names}))
+        comparer = Comparer(ZONE, COUNTER, DEFAULT, shared=copier.shared)
+        shared: dict[int, Any] = {}
+        for name, value in values.items():
+            made = value
+            if converts:
+                made = self.fields[name].converted(value, keeps_kinds=False)
+                made = corrected(made, comparer.find(value, made), shared)
+            setattr(target, name, made)
+
     def upgraded(self, old: object, keeps_kinds: bool) -> Any:
-        """Return the state that follows one of the previous version."""
+        """Do as `successor` under the rules up to 0.5.0, which separate shared objects."""
         assert self.previous is not None, "the machine has checked that"
         state = self.new(keeps_kinds)
         for name, _ in sorted(self.previous.layout.items() & self.layout.items()):

@@ -7,15 +7,22 @@ import copy
 import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Container, Generator, Iterable
 from datetime import date, datetime, timedelta
 from datetime import time as time_of_day
 from decimal import Decimal
 from enum import Enum
+from operator import is_
 from typing import Any, Final, TypeAlias, TypeVar, cast
 from uuid import UUID
 
-from rafterd.objects.records import attributes_of, is_record, set_attribute, shallow_copy
+from rafterd.objects.records import (
+    attributes_of,
+    is_constant,
+    is_record,
+    set_attribute,
+    shallow_copy,
+)
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[None, None, T]
@@ -39,6 +46,7 @@ ATOMS: Final = frozenset(
 )
 DICTS: Final = frozenset({dict, defaultdict, Counter})
 STEP_ITEMS: Final = 256
+_FILLED_ITEMS: Final = 4096
 
 _are_atoms: Final = ATOMS.issuperset
 
@@ -57,11 +65,16 @@ class Copier:
 
     Each mutable object is first copied shallowly, and its items are replaced later, so neither the
     size nor the depth of the state makes a step long. With `order`, sets become tuples
-    that are sorted by that key.
+    that are sorted by that key. `flat` is that of the copier that has made the original.
     """
 
-    def __init__(self, order: Callable[[Any], bytes] | None = None) -> None:
+    def __init__(
+        self, order: Callable[[Any], bytes] | None = None, flat: Container[int] = ()
+    ) -> None:
         self._order = order
+        self._known_flat = flat
+        self.flat: set[int] = set()
+        """The `id`s of the large containers in the copy that have only immutable items."""
         self.made: dict[int, Any] = {}
         """The copies so far, by the `id` of the original."""
         self.shared: set[int] = set()
@@ -76,18 +89,8 @@ class Copier:
             made = shallow.pop()
             cls = type(made)
             if cls is list or cls is set or cls in DICTS:
-                items, values = [*made], [*made.values()] if cls in DICTS else []
-                made.clear()
-                for at in range(0, len(items), STEP_ITEMS):
-                    if at:
-                        yield
-                    part = map(begin, items[at : at + STEP_ITEMS])
-                    if values:
-                        pairs = zip(part, map(begin, values[at : at + STEP_ITEMS]), strict=True)
-                        dict.update(made, pairs)
-                    else:
-                        (made.extend if cls is list else made.update)(part)
-                count += len(items)
+                yield from self._fill(made)
+                count += len(made)
             else:
                 for name, each in attributes_of(made).items():
                     if type(each) not in ATOMS:
@@ -97,6 +100,35 @@ class Copier:
                 count = 0
                 yield
         return result
+
+    def _fill(self, made: Any) -> Steps[None]:
+        """Replace the mutable items in the shallow copy of a container."""
+        is_dict = type(made) in DICTS
+        items = [*made, *made.values()] if is_dict else [*made]
+        size, is_flat, count = len(made), True, 0
+        for at in range(0, len(items), STEP_ITEMS):
+            if count >= STEP_ITEMS:
+                count = 0
+                yield
+            part = items[at : at + STEP_ITEMS]
+            count += STEP_ITEMS // 32
+            if not _are_atoms(map(type, part)):
+                count = STEP_ITEMS
+                items[at : at + STEP_ITEMS] = copies = [*map(self._begin, part)]
+                is_flat = is_flat and all(map(is_, part, copies))
+        if is_flat:
+            if size > STEP_ITEMS:
+                self.flat.add(id(made))
+            return
+        made.clear()
+        for at in range(0, size, _FILLED_ITEMS):
+            if at:
+                yield
+            end = min(at + _FILLED_ITEMS, size)
+            if is_dict:
+                dict.update(made, zip(items[at:end], items[size + at : size + end], strict=True))
+            else:
+                (made.extend if type(made) is list else made.update)(items[at:end])
 
     def _begin(self, value: Any) -> Any:
         cls = type(value)
@@ -111,15 +143,17 @@ class Copier:
         elif cls is list or cls is set or cls in DICTS:
             made = value.copy()
             is_flat = len(made) <= STEP_ITEMS and _are_atoms(map(type, made))
-            if not is_flat or (cls in DICTS and not _are_atoms(map(type, made.values()))):
+            is_flat = is_flat and (cls not in DICTS or _are_atoms(map(type, made.values())))
+            if not is_flat and id(value) not in self._known_flat:
                 self._shallow.append(made)
         elif cls is tuple or cls is frozenset or _is_named_tuple(value):
             if _are_atoms(map(type, value)):
                 return value
             made = getattr(cls, "_make", cls)([*map(self._begin, value)])
         elif is_record(cls):
-            made = shallow_copy(value)
-            if not _are_atoms(map(type, attributes_of(made).values())):
+            is_flat = _are_atoms(map(type, attributes_of(value).values()))
+            made = value if is_flat and is_constant(cls) else shallow_copy(value)
+            if not is_flat:
                 self._shallow.append(made)
         elif isinstance(value, Enum):
             return value
@@ -146,6 +180,7 @@ class Checkpoint:
         copier, attributes = Copier(), {**attributes_of(state)}
         copier.made.update({id(attributes[name]): attributes[name].copy() for name in flat})
         self.shared = copier.shared
+        self.flat = copier.flat
         self.seconds = 0.0
         """How long the copying has taken."""
         self.is_complete = False

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Container
-from datetime import UTC, datetime, time, timedelta, timezone
+from datetime import UTC, datetime, time
 from decimal import Decimal
 from typing import Any, Final, TypeAlias
 from zoneinfo import ZoneInfo
@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfo
 from rafterd.objects.copies import ATOMS, DICTS
 from rafterd.objects.records import attributes_of, is_record, set_attribute
 from rafterd.objects.shapes import canonical
+from rafterd.objects.zones import has_known_zone, pack_time, unpack_time
 
 Correction: TypeAlias = list[Any]
 
@@ -38,11 +39,13 @@ class Comparer:
     """Compares values with their decoded copies.
 
     With `kinds`, it finds only these corrections and ignores other differences. Otherwise it raises
-    ValueError for a difference that it cannot correct. `shared` are the `id`s of the objects that
-    are in several places.
+    ValueError for a difference that it cannot correct, unless the values are equal: then it
+    describes the first such difference in `change`. `shared` are the `id`s of the objects that are
+    in several places.
     """
 
     def __init__(self, *kinds: str, shared: Container[int] = ()) -> None:
+        self.change = ""
         self._kinds = kinds
         self._shared = shared
         self._numbers: dict[int, int] = {}
@@ -93,10 +96,30 @@ class Comparer:
         if cls in DICTS and type(decoded) is dict:
             return self._find_in_dict(value, decoded)
         if cls is not type(decoded) and not (self._kinds and _are_alike(value, decoded)):
-            return self._differ(f"a {cls.__name__} would become a {type(decoded).__name__}")
+            return self._find_in_other_type(value, decoded)
         if cls in ATOMS:
             is_same = repr(value) == repr(decoded)
             return None if is_same else self._differ(f"{value!r} would become {decoded!r}")
+        return self._find_items(value, decoded)
+
+    def _find_in_other_type(self, value: Any, decoded: Any) -> Correction | None:
+        names = type(value).__name__, type(decoded).__name__
+        is_dict = isinstance(value, dict) and type(decoded) is dict
+        is_tuple = isinstance(value, tuple) and isinstance(decoded, tuple)
+        if self._kinds or not (is_dict or is_tuple or value == decoded):
+            return self._differ("a {} would become a {}".format(*names))
+        self._note("a {} becomes a {}".format(*names))
+        if is_dict:
+            return self._find_in_dict(value, decoded)
+        if isinstance(value, datetime | time):
+            return self._own(ZONE, pack_time(value))
+        return self._find_items(value, decoded)
+
+    def _note(self, change: str) -> None:
+        self.change = self.change or change
+
+    def _find_items(self, value: Any, decoded: Any) -> Correction | None:
+        cls = type(value)
         if isinstance(value, list | tuple):
             items = self._find_each(value, decoded)
         elif isinstance(value, set | frozenset):
@@ -130,7 +153,7 @@ class Comparer:
             if value.default_factory in _FACTORY_NAMES:
                 own = self._own(DEFAULT, _FACTORY_NAMES[value.default_factory])
             else:
-                self._differ("the factory of a defaultdict must be a built-in type")
+                self._note("a defaultdict whose factory is not a built-in type becomes a dict")
         items = self._find_each([*value, *value.values()], [*decoded, *decoded.values()])
         return [*(own or [ITEMS, None])[:2], items] if own or items else None
 
@@ -175,20 +198,11 @@ class Comparer:
             return None
         if zone is decoded.tzinfo and value.fold == decoded.fold and value == decoded:
             return None
-        if self._kinds and type(zone) not in (ZoneInfo, timezone, type(None)):
-            zone = timezone(value.utcoffset() or timedelta())  # another library's keeps its offset
-        if type(zone) is ZoneInfo and zone.key:
-            name: object = zone.key
-        elif type(zone) is timezone:
-            offset, label = zone.utcoffset(None), zone.tzname(None)
-            is_named = label != timezone(offset).tzname(None)
-            name = [offset // timedelta(microseconds=1), *[label] * is_named]
-        elif zone is None:
-            name = None
-        else:
-            self._differ(f"a {type(zone).__name__} would be lost; use ZoneInfo or timezone")
-            return None
-        return self._own(ZONE, [name, value.replace(tzinfo=None).isoformat(), value.fold])
+        if not has_known_zone(value):
+            if self._kinds and type(zone) is ZoneInfo:
+                return None
+            self._note(f"a time zone of {type(zone).__module__} becomes a fixed offset")
+        return self._own(ZONE, pack_time(value))
 
 
 def _are_alike(value: object, decoded: object) -> bool:
@@ -200,7 +214,7 @@ def _are_alike(value: object, decoded: object) -> bool:
 
 
 def corrected(
-    value: Any, correction: Correction | None, shared: dict[int, Any] | None = None
+    value: Any, correction: Correction | None, shared: dict[Any, Any] | None = None
 ) -> Any:
     """Return a freshly decoded value with its correction. The value may be changed.
 
@@ -212,17 +226,14 @@ def corrected(
     cls: Any = type(value)
     if kind == SHARED and shared is not None:
         number, own = detail
-        if number not in shared:
-            shared[number] = corrected(value, own, shared)
-        return shared[number]
+        key = number, cls if is_record(cls) else None  # a new version may have two classes for it
+        if key not in shared:
+            shared[key] = corrected(value, own, shared)
+        return shared[key]
     if kind == NUMBER:
         return detail
     if kind == ZONE:
-        name, text, fold = detail
-        zone: Any = ZoneInfo(name) if isinstance(name, str) else None
-        if isinstance(name, list):
-            zone = timezone(timedelta(microseconds=name[0]), *name[1:])
-        return cls.fromisoformat(text).replace(tzinfo=zone, fold=fold)
+        return unpack_time(cls, detail)
     if is_record(cls):
         for name in items.keys() & attributes_of(value).keys():
             set_attribute(value, name, corrected(getattr(value, name), items[name], shared))

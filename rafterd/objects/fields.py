@@ -25,7 +25,7 @@ class Field:
                 f"{where} has a pydantic model, which a snapshot cannot restore exactly: keep its "
                 "data in a dataclass. Arguments and results may be models"
             )
-        self._where = where
+        self.where = where
         origin, items = get_origin(annotation), get_args(annotation)
         self._container = origin if origin in (dict, list, set) else None
         self.is_flat = bool(self._container and items) and all(
@@ -59,20 +59,30 @@ class Field:
         if self._container not in (None, cls) and not is_dict:
             raise self._mismatch(f"it is a {cls.__name__}")
         try:
-            if self._container is None or not value or (comparer and comparer.has_placed(value)):
-                yield self._checked(value, comparer)
+            if comparer and comparer.has_placed(value):
+                yield self._checked(value, encode(value), comparer)
                 return
-            items, count, is_first = iter(value.items() if cls in DICTS else value), 16, True
-            while part := self._container(islice(items, count)):
-                if cls is not self._container:
-                    part = cls(value.default_factory, part) if cls is defaultdict else cls(part)
-                packed, correction = self._checked(part, comparer)
-                if is_first and comparer is not None:
-                    correction, is_first = comparer.placed(value, correction), False
-                count = max(1, min(2 * count, count * PART_BYTES // len(packed), PART_ITEMS_MAX))
+            for at, (part, packed) in enumerate(self.encoded(value)):
+                _, correction = self._checked(part, packed, comparer)
+                if not at and comparer is not None and part is not value:
+                    correction = comparer.placed(value, correction)
                 yield packed, correction
         except CODING_ERRORS as error:
             raise self._mismatch(error) from None
+
+    def encoded(self, value: Any) -> Iterator[tuple[Any, bytes]]:
+        """Divide a value, and yield each part with its encoding. Raises CODING_ERRORS."""
+        cls = type(value)
+        if self._container is not (dict if cls in DICTS else cls) or not value:
+            yield value, encode(value)
+            return
+        items, count = iter(value.items() if cls in DICTS else value), 16
+        while part := (dict if cls in DICTS else cls)(islice(items, count)):
+            if cls is not self._container:
+                part = cls(value.default_factory, part) if cls is defaultdict else cls(part)
+            packed = encode(part)
+            count = max(1, min(2 * count, count * PART_BYTES // len(packed), PART_ITEMS_MAX))
+            yield part, packed
 
     def add_part(
         self, value: Any, packed: bytes, correction: Correction | None, shared: dict[int, Any]
@@ -87,8 +97,9 @@ class Field:
             (dict if isinstance(value, dict) else set).update(value, part)
         return value
 
-    def _checked(self, value: Any, comparer: Comparer | None) -> tuple[bytes, Correction | None]:
-        packed = encode(value)
+    def _checked(
+        self, value: Any, packed: bytes, comparer: Comparer | None
+    ) -> tuple[bytes, Correction | None]:
         decoded = self.shape.decode(packed)
         if comparer is not None:
             return packed, comparer.find(value, decoded)
@@ -98,7 +109,7 @@ class Field:
         return packed, None
 
     def _mismatch(self, reason: object) -> TypeError:
-        return TypeError(f"{self._where} cannot be stored as it is annotated: {reason}")
+        return TypeError(f"{self.where} cannot be stored as it is annotated: {reason}")
 
     # The rules of 0.4.0 -----------------------------------------------------------------------
 

@@ -7,17 +7,18 @@ import inspect
 import math
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from time import perf_counter
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 from xxhash import xxh3_64, xxh3_64_intdigest
 
-from rafterd.library.api.machine import Capture, Observer, Result
+from rafterd.library.api.machine import RELEASE, Capture, Observer, Result
 from rafterd.objects.agreements import Agreement, Terms, VersionError
 from rafterd.objects.classes import Version, version_of
 from rafterd.objects.copies import Checkpoint, Steps, complete
 from rafterd.objects.corrections import Comparer
 from rafterd.objects.fields import Field
+from rafterd.objects.hashes import freeze, hash_of
 from rafterd.objects.log_time import CLOCK, Clock
 from rafterd.objects.methods import Method
 from rafterd.objects.offers import read_offers
@@ -32,13 +33,16 @@ from rafterd.objects.replies import (
     raised,
 )
 from rafterd.objects.samples import Sample
-from rafterd.objects.shapes import CODING_ERRORS, canonical, encode
+from rafterd.objects.shapes import CODING_ERRORS, Added, canonical, encode
 from rafterd.objects.snapshots import FIRST_FORMAT, FORMAT, Header, Progress, Reader, StateCapture
-from rafterd.objects.undo import Journal
+from rafterd.objects.undo import Journal, ResultChanged
 
 TICK: Final = encode(("tick", ()))
 """A command that only advances the time."""
 RETRY_SECONDS_MAX: Final = 60.0
+REPLAY_SECONDS: Final = 2.0
+REPLAY_COPIES: Final = 30
+"""A snapshot is due once calls have taken those seconds, plus the time for this many copies."""
 
 _AGREE: Final = "agree"
 _DONE: Final = RETURNED, encode(None)
@@ -67,6 +71,27 @@ def _pause_seconds(failures: int) -> float:
     return min(2.0 ** min(failures - 1, 16), RETRY_SECONDS_MAX)
 
 
+def _combined(digest: int, work: Steps[int] | None) -> Steps[int]:
+    return digest if work is None else digest ^ (yield from work)
+
+
+def _execute(
+    state: object, method: Method[..., Any], packed: msgspec.Raw, zones: bytes, added: Added | None
+) -> tuple[Reply, int]:
+    """Return a command's reply and a hash of it. `added` is None under the rules of 0.5.0."""
+    reply, result = method._execute(state, packed, zones, added is not None)
+    return reply, reply[0] if added is None or reply[0] != RETURNED else hash_of(result, added)
+
+
+def _repeat(state: object, outcome: int, method: Method[..., Any], *call: Any) -> None:
+    """Run a command again for an undo. Raises ResultChanged."""
+    if _execute(state, method, *call)[1] != outcome:
+        raise ResultChanged(
+            f"{method.name} ran again to undo a later call, and had another result than its caller "
+            "got: make it deterministic, then restart or rebuild this replica"
+        )
+
+
 class ObjectMachine:
     """The `Machine` of a class. `state` is its instance, or None before the group has started."""
 
@@ -81,6 +106,8 @@ class ObjectMachine:
         self._journal: Journal | None = None
         """None under the rules of 0.4.0, and for the ready types, which fail before any change."""
         self._captured: Checkpoint | None = None
+        self._replay_seconds = 0.0
+        """How long the calls since the last snapshot have taken."""
 
     # Commands ---------------------------------------------------------------------------------
 
@@ -111,6 +138,9 @@ class ObjectMachine:
                 replies.append(NOT_A_CALL)
             elif key in terms.enabled:
                 replies.append((yield from self._call(key, arguments, zones)))
+            elif request == RELEASE and terms.is_verified:
+                terms.release()
+                replies.append(_DONE)
             else:
                 if agreement and not is_late:
                     yield from self._agree(agreement)
@@ -142,20 +172,36 @@ class ObjectMachine:
             yield from journal.prepare()
         self._progress.calls += 1
         alarm, began = self._clock.alarm, perf_counter()
+        call = method, arguments, zones, terms.added if terms.is_verified else None
         try:
-            reply: Reply = self._run(method.run, self.state, arguments, zones)
-        except Exception as error:
-            if not is_ordinary(error):
+            reply, outcome = cast("tuple[Reply, int]", self._run(_execute, self.state, *call))
+        except BaseException as error:
+            if not self._is_result(method.name, error):
                 raise
-            self.observer.error(method.name, error)
             reply = raised(error, ())
         else:
             if reply[0] != RAISED or method.keeps_changes:
-                call, seconds = (arguments, zones), perf_counter() - began
-                journal.add(self._clock.now, method.run, call, seconds, len(arguments))
+                self._record(outcome)
+                repeat, seconds = (outcome, *call), perf_counter() - began
+                journal.add(self._clock.now, _repeat, repeat, seconds, len(arguments))
+                self._replay_seconds += seconds
                 return reply
         yield from self._undo(journal, alarm)
+        self._replay_seconds += perf_counter() - began
         return reply
+
+    def _is_result(self, where: str, error: BaseException) -> bool:
+        """Tell whether an undeclared exception is the outcome of its call, and report it if so."""
+        is_result = self._terms.is_verified or is_ordinary(error)
+        if not is_result or isinstance(error, KeyboardInterrupt):
+            return False
+        self.observer.error(where, error)
+        return True
+
+    def _record(self, outcome: int) -> None:
+        if self._terms.is_verified:
+            progress = self._progress
+            progress.outcomes = xxh3_64_intdigest(b"=%d" % outcome, progress.outcomes)
 
     def _call_without_journal(
         self, active: Version, method: Method[..., Any], arguments: msgspec.Raw, zones: bytes
@@ -163,7 +209,7 @@ class ObjectMachine:
         state, alarm = self.state, self._clock.alarm
         fields = active.fields if method.rolls_back else {}
         saved = {name: field.save(getattr(state, name)) for name, field in fields.items()}
-        reply: Reply = self._run(method.run, state, arguments, zones)
+        reply: Reply = self._run(method._execute, state, arguments, zones, False)[0]
         if reply[0] == RAISED and method.rolls_back:
             self._clock.alarm = alarm
             for name, field in fields.items():
@@ -191,11 +237,12 @@ class ObjectMachine:
         began = perf_counter()
         try:
             self._run(active.timer, self.state)
-        except Exception as error:
-            if not is_ordinary(error):
+        except BaseException as error:
+            if not self._is_result(active.timer.__qualname__, error):
                 raise
-            self.observer.error(active.timer.__qualname__, error)
         else:
+            self._record(RETURNED)
+            self._replay_seconds += perf_counter() - began
             progress.timer_failures = 0
             journal.add(clock.now, active.timer, (), perf_counter() - began, 0)
             return
@@ -266,7 +313,8 @@ class ObjectMachine:
         else:
             upgrade = self._progress.upgrade_seconds, terms.plan_upgrade(offers)
             planned = [upgrade, (0.0, terms.plan_amendment(offers))]
-            if terms.rules is None and planned[1][1] and planned[1][1].rules:
+            rules = planned[1][1].rules if planned[1][1] else None
+            if rules and (terms.rules is None or rules.is_verified != terms.is_verified):
                 del planned[0]  # an upgrade that raises is safe only under the new rules
         plans = [(seconds, encode((_AGREE, each))) for seconds, each in planned if each]
         plans += [(self._clock.alarm, TICK)] * (self._clock.alarm != math.inf)
@@ -290,7 +338,8 @@ class ObjectMachine:
                 "deterministic, and restart or rebuild this replica"
             )
         progress.is_unsettled = False
-        if (rules := agreement.rules) and terms.rules and rules.program != terms.rules.program:
+        rules = None if terms.is_verified else agreement.rules
+        if rules and terms.rules and (rules.is_verified or rules.program != terms.rules.program):
             progress.outcomes = 0  # a harmless edit may replay a failed call without failing
         if agreed is terms.active:
             yield from self._amend(agreed, agreement)
@@ -340,11 +389,12 @@ class ObjectMachine:
             yield from journal.prepare()
         alarm = self._clock.alarm
         try:
+            if agreement.rules.is_verified:
+                return self._run(agreed.successor, self.state)
             return self._run(agreed.upgraded, self.state, True)
-        except Exception as error:
-            if not is_ordinary(error):
+        except BaseException as error:
+            if not self._is_result(f"{agreed.name}.upgrade", error):
                 raise
-            self.observer.error(f"{agreed.name}.upgrade", error)
         self._clock.alarm = alarm
         yield from journal.undo()
         return None
@@ -372,12 +422,14 @@ class ObjectMachine:
     def snapshot(self) -> Capture:
         """Capture the state. It raises TypeError, now or later, if it cannot be restored."""
         active, fields, journal = self._terms.active, self._fields(), self._journal
+        self._replay_seconds = 0.0
         if active is None:
             return StateCapture(self._header(), fields, None, None)
         active.check_attributes(self.state)
         if journal is not None:
             frozen = journal.freeze()
-            return StateCapture(self._header(), fields, frozen, Comparer(shared=frozen.shared))
+            comparer = Comparer(shared=frozen.shared)
+            return StateCapture(self._header(), fields, frozen, comparer, self.observer.converted)
         flat = [name for name, field in fields.items() if field.is_flat and active.is_ready_type]
         self._captured = self._captured or Checkpoint(self.state, flat)
         return StateCapture(self._header(), fields, self._captured, None)
@@ -398,10 +450,21 @@ class ObjectMachine:
         self._begin(state)
 
     def digest(self) -> int:
-        """Hash a sample of the state, or what the class's own plain `digest` method returns."""
-        header, calls = self._header(), self._progress.calls
-        found = xxh3_64(header._replace(progress=Progress(calls)).packed())
-        if inspect.isfunction(getattr(type(self.state), "digest", None)):
+        """Hash the state, or what the class's own plain `digest` method returns."""
+        return complete(complete(self.freeze_for_digest()))
+
+    def freeze_for_digest(self) -> Steps[Steps[int]]:
+        """Return work that does as `digest`, and during which commands may be applied."""
+        header = self._header()._replace(progress=Progress(self._progress.calls)).packed()
+        has_own = inspect.isfunction(getattr(type(self.state), "digest", None))
+        if has_own or not self._terms.is_verified:
+            return _combined(self._brief_digest(header, has_own), None)
+        work = yield from freeze(self.state, self._fields(), self._terms.added)
+        return _combined(xxh3_64_intdigest(header), work)
+
+    def _brief_digest(self, header: bytes, has_own: bool) -> int:
+        found = xxh3_64(header)
+        if has_own:
             found.update(encode(self.state.digest()))
             return int(found.intdigest())
         seed = found.intdigest()
@@ -414,8 +477,38 @@ class ObjectMachine:
         return int(found.intdigest())
 
     def outcomes(self) -> int | None:
-        """Return a hash of which calls were undone. None while members may have other code."""
-        return self._progress.outcomes if self._terms.runs_agreed_program() else None
+        """Return `Progress.outcomes`, or None if it cannot be compared with other replicas."""
+        is_comparable = self._terms.is_verified or self._terms.runs_agreed_program()
+        return self._progress.outcomes if is_comparable else None
+
+    def results(self) -> int | None:
+        """Return the running hash of all results, or None if the group has none."""
+        return self._progress.outcomes if self._terms.is_verified else None
+
+    def require_results(self, expected: int) -> None:
+        """Compare `results` with what this replica had here before. Raises ResultChanged."""
+        if self.results() in (None, expected):
+            return
+        token = f"results:{expected >> 32:08x}"
+        if token not in self._terms.harmless:
+            raise ResultChanged(
+                f"calls of {self._cls.__name__} since the last snapshot ran again, and had other "
+                "results than their callers got: code, a library or Python has changed, or a "
+                "command is not deterministic. Start the previous program and close it in order, "
+                "which saves the state, or call rebuild_group. To continue with the changed "
+                f'results, put @same_as("{token}") on the class'
+            )
+        self._progress.outcomes, self._replay_seconds = expected, math.inf
+
+    def wants_snapshot(self, *, is_urgent: bool) -> bool:
+        """Tell whether to take a snapshot, so that few of the application's calls run again.
+
+        Without `is_urgent`, only if the calls since the last one have taken long.
+        """
+        if self._journal is None:
+            return False
+        seconds = REPLAY_SECONDS + REPLAY_COPIES * self._journal.copy_seconds
+        return is_urgent or self._replay_seconds >= seconds
 
     def comparable(self) -> object:
         """Return the state for `simulate`. Raises if a snapshot would lose or change something."""

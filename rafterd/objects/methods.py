@@ -144,8 +144,7 @@ class Method(Generic[P, R]):
                 bound = self._signature.bind(*args, **kwargs)
                 bound.apply_defaults()
                 values = [*bound.arguments.values()]
-            packed = shape.encode(values)
-            decoded = shape.decode(packed)
+            packed, decoded = shape.send(values)
             zones = _zones(values, decoded) if shape.has_times and _TIMESTAMP.search(packed) else ()
         except CODING_ERRORS as error:
             text = re.sub(r"`\$\[(\d+)\]", lambda at: f"`{self._names[int(at[1])]}", str(error))
@@ -191,11 +190,20 @@ class Method(Generic[P, R]):
 
     def run(self, state: object, packed: msgspec.Raw, zones: bytes = b"") -> Reply:
         """Call the method, and encode its outcome before the state can change again."""
-        _, arguments, shape = self._shapes
+        return self._execute(state, packed, zones, True)[0]
+
+    @cached_property
+    def _decoders(self) -> list[Callable[[Any], Any]]:
+        return [self._shapes[1].decoder(is_call=True, is_exact=each) for each in (False, True)]
+
+    def _execute(
+        self, state: object, packed: msgspec.Raw, zones: bytes, is_exact: bool
+    ) -> tuple[Reply, object]:
+        """Do as `run`, and also return the result. See `decode_model` for `is_exact`."""
         try:
-            values = arguments.decode(packed)
+            values = self._decoders[is_exact](packed)
         except CODING_ERRORS:
-            return failure(INVALID, "the arguments do not match the annotations")
+            return failure(INVALID, "the arguments do not match the annotations"), None
         if zones:
             values = corrected(values, msgspec.msgpack.decode(zones))
         try:
@@ -205,7 +213,11 @@ class Method(Generic[P, R]):
             else:
                 result = self.function(state, *values)
         except self.raises as error:
-            return raised(error, self.raises)
+            return raised(error, self.raises), None
+        return self._reply(result), result
+
+    def _reply(self, result: object) -> Reply:
+        shape = self._shapes[2]
         try:
             # Sorted sets make the reply equal on all replicas.
             payload = shape.encode(
@@ -239,7 +251,7 @@ def command(function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
 @overload
 def command(*, raises: Raises = (), rollback: bool = True) -> _Decorator: ...
 def command(function: Any = None, /, *, raises: Raises = (), rollback: bool = True) -> Any:
-    """Mark a method that changes the state. Every replica executes each call exactly once.
+    """Mark a method that changes the state. Each call takes effect once on every replica.
 
     An exception undoes the command's changes, at the cost of one copy of the state, and reaches
     the caller. One in `raises` is expected: it keeps its class, and is not reported as a bug. With

@@ -22,6 +22,8 @@ class Details(msgspec.Struct):
     layout_hash: int
     code: Fingerprint
     harmless: list[str]
+    is_verified: bool = False
+    """Whether it has the rules of feature level 6. The ready types do not need them."""
 
 
 class Offer(NamedTuple):
@@ -42,7 +44,9 @@ def pack_offers(versions: Mapping[int, Version], harmless: frozenset[str]) -> by
     offers, details = {}, {}
     for number, each in versions.items():
         offers[number] = layout_hash(each.basic_layout), sorted(each.commands)
-        details[number] = Details(layout_hash(each.layout), each.code, sorted(harmless))
+        details[number] = Details(
+            layout_hash(each.layout), each.code, sorted(harmless), not each.is_ready_type
+        )
     return encode(offers | {_DETAILS: (0, [msgspec.json.encode(details).decode()])})
 
 

@@ -7,32 +7,47 @@ import dataclasses
 import functools
 import inspect
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import msgspec
 
 T = TypeVar("T")
 
 
-def _cached(function: Callable[[type], T]) -> Callable[[type], T]:
+def per_class(function: Callable[[type], T]) -> Callable[[type], T]:
+    """Cache a function of a class."""
     return functools.cache(function)
 
 
-@_cached
+@per_class
 def is_record(cls: type) -> bool:
     """Tell whether a class is a dataclass, an attrs class or a struct."""
     is_declared = dataclasses.is_dataclass(cls) or hasattr(cls, "__attrs_attrs__")
     return is_declared or issubclass(cls, msgspec.Struct)
 
 
-@_cached
+@per_class
 def is_frozen(cls: type) -> bool:
     """Tell whether a record class refuses changes."""
     options = getattr(cls, "__struct_config__", None) or getattr(cls, "__dataclass_params__", None)
     return options is not None and bool(options.frozen)
 
 
-@_cached
+@per_class
+def is_constant(cls: type) -> bool:
+    """Tell whether the attributes of a record never change, not even by a cached property."""
+    members = (each for base in cls.__mro__ for each in vars(base).values())
+    return is_frozen(cls) and not any(type(each) is functools.cached_property for each in members)
+
+
+@per_class
+def has_only_dict(cls: type) -> bool:
+    """Tell whether a class is a record whose instances consist of their `__dict__`."""
+    is_plain = cast("Any", cls).__new__ is object.__new__ and cls.__dictoffset__ != 0
+    return is_record(cls) and is_plain and not (slot_names(cls) or issubclass(cls, msgspec.Struct))
+
+
+@per_class
 def field_names(cls: type) -> tuple[str, ...]:
     """Return the declared fields of a record class."""
     if issubclass(cls, msgspec.Struct):
@@ -41,7 +56,7 @@ def field_names(cls: type) -> tuple[str, ...]:
     return tuple(each.name for each in getattr(cls, "__attrs_attrs__", fields))
 
 
-@_cached
+@per_class
 def slot_names(cls: type) -> tuple[str, ...]:
     """Return the attributes that instances keep outside their `__dict__`."""
     members = {name: each for base in cls.__mro__[-2::-1] for name, each in vars(base).items()}
@@ -73,6 +88,10 @@ def set_attribute(instance: object, name: str, value: object) -> None:
 def shallow_copy(record: Any) -> Any:
     """Copy a record without running its constructor."""
     cls: Any = type(record)
+    if has_only_dict(cls):
+        made = object.__new__(cls)
+        made.__dict__.update(record.__dict__)
+        return made
     is_plain = cls.__new__ is object.__new__ and not isinstance(record, msgspec.Struct)
     made = object.__new__(cls) if is_plain else copy.copy(record)
     for name, value in attributes_of(record).items():

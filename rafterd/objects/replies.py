@@ -36,14 +36,16 @@ def failure(status: int, text: str) -> tuple[int, bytes]:
 NOT_A_CALL: Final = failure(INVALID, "the request is not a call: use a proxy, or Method.encode")
 
 
-def is_ordinary(error: Exception) -> bool:
-    """Tell whether all replicas raise an exception, as opposed to a failure of this machine."""
+def is_ordinary(error: BaseException) -> bool:
+    """Tell whether an exception is a call's result under the rules of 0.5.0."""
+    if not isinstance(error, Exception):
+        return False
     if isinstance(error, OSError):
         return error.errno is None
     return not isinstance(error, MemoryError | ImportError | SystemError | Warning)
 
 
-def raised(error: Exception, declared: tuple[type[Exception], ...]) -> Reply:
+def raised(error: BaseException, declared: tuple[type[Exception], ...]) -> Reply:
     """Return the reply for an exception. An undeclared one of the application has only its text."""
     cls = next((each for each in type(error).__mro__ if each in declared), type(error))
     if cls in declared:

@@ -1,4 +1,4 @@
-"""Hashes a bounded sample of a state, to compare replicas at a cost that does not grow with it."""
+"""The digest of 0.5.0, a bounded sample of a state. It applies while a member runs that release."""
 
 from __future__ import annotations
 

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import copy
 import functools
-from collections.abc import Iterator
-from datetime import datetime, time, timezone
+from collections.abc import Callable, Iterator
 from itertools import islice, takewhile
 from typing import Annotated, Any, Final, Generic, TypeAlias, TypeVar, cast, get_type_hints
-from zoneinfo import ZoneInfo
 
 import msgspec
 import msgspec.inspect as kinds
 from msgspec import Meta
 
 from rafterd.objects.errors import InvalidArgument, UndecodableValue
-from rafterd.objects.records import field_names, is_frozen, is_record, set_attribute
+from rafterd.objects.models import check_models, decode_model, encode_model
+from rafterd.objects.records import field_names, is_frozen, is_record
 
 CODING_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 """What msgspec raises for a value that it cannot encode or decode."""
@@ -41,33 +40,13 @@ OBJECT_VALUE_BYTES_MAX: Final = 1 << 20
 Value: TypeAlias = Annotated[bytes, Meta(max_length=OBJECT_VALUE_BYTES_MAX)]
 
 
-def _encode_model(value: Any) -> Any:
-    if not hasattr(value, "model_dump_json"):
-        raise TypeError(f"a {type(value).__name__} cannot be encoded")
-    return value.model_dump_json(by_alias=True, round_trip=True)
+CALL_BYTES_MAX: Final = 15 << 20
+"""Above this size, the models in a call or result have their compact form."""
 
-
-def _decode_model(cls: Any, value: Any) -> Any:
-    return value if cls is object else _with_plain_zones(cls.model_validate_json(value))
-
-
-def _with_plain_zones(value: Any) -> Any:
-    """Replace pydantic's time zones in a new model, since a snapshot could not restore them."""
-    cls = type(value)
-    if isinstance(value, datetime | time):
-        offset = None if isinstance(value.tzinfo, ZoneInfo | timezone) else value.utcoffset()
-        return value if offset is None else value.replace(tzinfo=timezone(offset))
-    if cls is dict:
-        return dict(map(_with_plain_zones, value.items()))
-    if cls in (list, tuple, set, frozenset):
-        return cls(map(_with_plain_zones, value))
-    if is_record(cls) or hasattr(cls, "model_validate_json"):
-        for name in field_names(cls) if is_record(cls) else [*vars(value)]:
-            set_attribute(value, name, _with_plain_zones(getattr(value, name)))
-    return value
-
-
-_encode_with_models: Final = msgspec.msgpack.Encoder(enc_hook=_encode_model).encode
+_encode_with_models: Final = msgspec.msgpack.Encoder(enc_hook=encode_model).encode
+_encode_compactly: Final = msgspec.msgpack.Encoder(
+    enc_hook=functools.partial(encode_model, is_compact=True)
+).encode
 
 
 def type_hints(owner: Any) -> dict[str, Any]:
@@ -88,7 +67,9 @@ class Shape:
     which do not affect the encoding.
     """
 
-    def __init__(self, annotation: Any, where: str) -> None:
+    def __init__(self, annotation: Any, where: str, bytes_max: int = CALL_BYTES_MAX) -> None:
+        self._annotation = annotation
+        self._bytes_max = bytes_max
         self.is_immutable = True
         self.has_sets = False
         self.has_times = False
@@ -99,11 +80,34 @@ class Shape:
         try:
             self._kind = kinds.type_info(annotation)
             self.text = self._describe(self._kind, ())
-            hook = _decode_model if self.has_models else None
-            self.decode = msgspec.msgpack.Decoder(annotation, dec_hook=hook).decode
-            self.encode = _encode_with_models if self.has_models else encode
+            self.decode = self.decoder()
+            self.encode: Callable[[Any], bytes] = self._encode if self.has_models else encode
         except (TypeError, NameError) as error:
             raise TypeError(f"{where} cannot be encoded: {error}") from None
+        hooks = "__post_init__", "__attrs_post_init__"
+        self._has_hooks = any(hasattr(cls, each) for cls in self.classes for each in hooks)
+
+    def decoder(self, **options: bool) -> Callable[[Any], Any]:
+        """Return a function like `decode`, with some options of `decode_model`."""
+        hook = functools.partial(decode_model, **options) if self.has_models else None
+        return msgspec.msgpack.Decoder(self._annotation, dec_hook=hook).decode
+
+    def _encode(self, value: Any) -> bytes:
+        packed = _encode_with_models(value)
+        return packed if len(packed) <= self._bytes_max else _encode_compactly(value)
+
+    def send(self, value: Any) -> tuple[bytes, Any]:
+        """Return a value encoded, and as it arrives. Raises CODING_ERRORS if it would change."""
+        packed = self.encode(value)
+        decoded = self.decode(packed)
+        if self.has_models:
+            check_models(value, decoded)
+        if self._has_hooks and canonical(self.decode(self.encode(decoded))) != canonical(decoded):
+            raise ValueError(
+                "a `__post_init__` changes its record again whenever that is decoded: move the "
+                "change to the code that makes the record"
+            )
+        return packed, decoded
 
     @functools.cached_property
     def earlier(self) -> dict[str, Added]:
@@ -235,13 +239,12 @@ class Values(Generic[V]):
     """Encodes the values of a dict or queue in clients, so replicas need not know their type."""
 
     def __init__(self, annotation: type[V]) -> None:
-        self._shape = Shape(annotation, "the type of the values")
+        self._shape = Shape(annotation, "the type of the values", OBJECT_VALUE_BYTES_MAX)
 
     def pack(self, value: V) -> bytes:
         """Encode a value. Raises InvalidArgument."""
         try:
-            packed = self._shape.encode(value)
-            self._shape.decode(packed)
+            packed, _ = self._shape.send(value)
         except CODING_ERRORS as error:
             raise InvalidArgument(f"the value does not have the declared type: {error}") from None
         if len(packed) > OBJECT_VALUE_BYTES_MAX:

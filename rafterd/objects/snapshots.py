@@ -7,7 +7,7 @@ first format, which groups write under the rules of 0.4.0, has no `Progress` and
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -29,7 +29,7 @@ class Progress(msgspec.Struct):
     calls: int = 0
     """How many commands and timers have run."""
     outcomes: int = 0
-    """A hash of the numbers of those that were undone since the members' code last changed."""
+    """A running hash of their results. Under the rules of 0.5.0, only of which were undone."""
     timer_failures: int = 0
     upgrade_failures: int = 0
     upgrade_seconds: float = 0.0
@@ -63,7 +63,11 @@ _read_part: Final = msgspec.msgpack.Decoder(_Part).decode
 
 
 class StateCapture:
-    """Writes the `fields` of a checkpoint. `chunks` raises TypeError if it would change a value."""
+    """Writes the `fields` of a checkpoint. `chunks` raises TypeError if it would change a value.
+
+    `on_change` hears of the first value that is stored as an equal one of another type, or gets an
+    empty text at the end.
+    """
 
     def __init__(
         self,
@@ -71,7 +75,9 @@ class StateCapture:
         fields: Mapping[str, Field],
         checkpoint: Checkpoint | None,
         comparer: Comparer | None,
+        on_change: Callable[[str], None] = lambda _: None,
     ) -> None:
+        self._on_change = on_change
         self._header = header.packed()
         self._fields = fields
         self._checkpoint = checkpoint
@@ -83,10 +89,15 @@ class StateCapture:
             return
         for _ in self._checkpoint.finish():
             yield b""  # the writer may pause
+        change = ""
         for name, field in self._fields.items():
             for packed, correction in field.parts(self._checkpoint.values[name], self._comparer):
                 frame = encode((name, packed, correction) if correction else (name, packed))
+                if not change and self._comparer and (change := self._comparer.change):
+                    self._on_change(f"in {field.where}, {change}")
                 yield _LENGTH.pack(len(frame)) + frame
+        if not change:
+            self._on_change("")
 
     def close(self) -> None:
         self._checkpoint = self._comparer = None

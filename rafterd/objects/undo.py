@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
+from rafterd.library.api.errors import ProgramRefused
 from rafterd.objects.copies import Checkpoint, Copier, Steps
 from rafterd.objects.log_time import CLOCK, Clock
 from rafterd.objects.records import attributes_of, set_attribute
@@ -18,6 +19,10 @@ JOURNAL_BYTES_PER_SECOND: Final = 64 << 20
 """Per second of copying, so that the journal needs no more memory than the checkpoint."""
 CALL_BYTES: Final = 200
 FREED_ITEMS: Final = 1024
+
+
+class ResultChanged(ProgramRefused):
+    """A call that ran again had another outcome than the first time."""
 
 
 class Journal:
@@ -35,6 +40,11 @@ class Journal:
         self._bytes = 0
         self.is_ready = False
         """Whether the state may be changed. Otherwise `prepare` must run first."""
+
+    @property
+    def copy_seconds(self) -> float:
+        """How long the last checkpoint has taken."""
+        return self._checkpoint.seconds if self._checkpoint else 0.0
 
     def freeze(self) -> Checkpoint:
         """Return a checkpoint of the present state. It may still have to be finished."""
@@ -65,15 +75,21 @@ class Journal:
     def undo(self) -> Steps[None]:
         """Revert the changes that were not recorded. Raises if a recorded call now fails."""
         assert self._checkpoint is not None, "it was ready"
-        state = self._state
+        state, flat, saved = self._state, self._checkpoint.flat, self._checkpoint.values
         # Free the changed state first, so that there are never three copies, and in steps.
-        garbage = gc.get_referents(*attributes_of(state).values())
+        garbage = gc.get_referents(
+            *(
+                each
+                for name, each in attributes_of(state).items()
+                if id(saved.get(name)) not in flat
+            )
+        )
         for name in [*attributes_of(state)]:
             set_attribute(state, name, None)
         while len(garbage) > FREED_ITEMS:
             yield
             del garbage[-FREED_ITEMS:]
-        attributes = yield from Copier().copy((yield from self._checkpoint.finish()))
+        attributes = yield from Copier(flat=flat).copy((yield from self._checkpoint.finish()))
         for name in attributes_of(state).keys() - attributes.keys():
             object.__delattr__(state, name)
         for name, value in attributes.items():

@@ -6,14 +6,24 @@ works until its input ends, and then prints what the groups have acknowledged.
 
 import contextlib
 import json
+import os
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+from pydantic import BaseModel
+
 from rafterd import GroupFailed, NodeClient, NodeConfig, NotExecuted, OutcomeUnknown, SyncNode
 from rafterd.objects import SyncDict, SyncLocks, SyncQueue, command, proxy, query, replicated
+
+HAS_MODELS = os.environ.get("FIRST_LEVEL") != "4"
+
+
+class Note(BaseModel, extra="forbid"):
+    sender: str
+    text: str = ""
 
 
 @dataclass
@@ -34,6 +44,13 @@ class Ledger:
     @command
     def remove(self, name: str) -> None:
         del self.entries[name]
+
+    if HAS_MODELS:
+
+        @command
+        def sign(self, note: Note) -> Note:
+            self.entries[note.sender] = Entry(note.model_fields_set)
+            return note
 
     @query
     def names(self) -> list[str]:
@@ -59,6 +76,7 @@ def work(client, prefix, is_over):
     ledger, values = proxy(Ledger, client.group(1)), SyncDict(client.group(2), int)
     locks, jobs = SyncLocks(client.group(3)), SyncQueue(client.group(4), str)
     done = {"added": [], "set": [], "put": [], "got": [], "tokens": []}
+    notes = SyncDict(client.group(2), Note) if HAS_MODELS else None
     for count in range(sys.maxsize):
         if is_over.wait(0.02):
             break
@@ -70,6 +88,9 @@ def work(client, prefix, is_over):
             done["added"].append(name)
             values.set(name, count)
             done["set"].append(name)
+            if notes is not None:
+                notes.set(f"note/{prefix}", ledger.sign(Note(sender=prefix)))
+                done["senders"] = [each.sender for each in notes.items("note/").values()]
             lease = locks.acquire("lock", ttl=1, timeout=3)
             done["tokens"].append(lease.token)
             locks.release(lease)

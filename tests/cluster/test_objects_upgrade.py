@@ -1,4 +1,4 @@
-"""Replicated objects of release 0.4.0 are upgraded node by node."""
+"""Replicated objects of earlier releases are upgraded node by node."""
 
 import contextlib
 import json
@@ -30,8 +30,9 @@ def eventually(condition, what):
 
 
 @pytest.mark.timeout(400)
-def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path):
-    old, port = packages_of(RELEASES[4], tmp_path / "old"), free_ports(3)
+@pytest.mark.parametrize("level", [4, 5])
+def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level):
+    old, port = packages_of(RELEASES[level], tmp_path / "old"), free_ports(3)
     program = shutil.copy(objects_node.__file__, tmp_path)
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))  # for short paths
@@ -40,8 +41,8 @@ def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path):
         def start(code, node, *more):
             process = subprocess.Popen(
                 [sys.executable, program, str(node), str(port), directory, *more], cwd=tmp_path,
-                env=os.environ | {"PYTHONPATH": str(code)}, stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
+                env=os.environ | {"PYTHONPATH": str(code), "FIRST_LEVEL": str(level)},
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE,
             )  # fmt: skip
             stack.enter_context(process)
             stack.callback(process.kill)
@@ -84,6 +85,8 @@ def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path):
             assert {*each["set"]} <= SyncDict(clients[3].group(2), int, timeout=30).items().keys()
             assert {*each["put"]} <= got
             assert each["tokens"] == sorted({*each["tokens"]}) != []
+        if level > 4:  # each worker has read the models of the other release
+            assert [each["senders"] for each in done] == [["new", "old"]] * 2
         assert {*done[0]["tokens"]}.isdisjoint(done[1]["tokens"])
 
         nodes[3].communicate()

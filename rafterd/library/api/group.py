@@ -336,6 +336,7 @@ class Group:
 
         async with in_time(timeout, NotExecuted("no snapshot was taken in time")):
             while not is_settled():
+                machine.is_snapshot_demanded = True
                 node.ask_snapshot(self.number)
                 await self._comes_soon(is_settled)
         if machine.snapshot_failure:
@@ -408,6 +409,7 @@ class Group:
             raise NotExecuted(f"the machine of group {self.number} has no method `digest`")
         end_seconds = asyncio.get_running_loop().time() + timeout
         before = node.runtime.integrity.compare(self._replica()).index
+        before = max(before, self._machine().check_index)  # its digests may still be computed
         await self._call([*CHECK], timeout, is_write=True)
         while True:
             found = node.runtime.integrity.compare(self._replica())

@@ -48,7 +48,7 @@ class Integrity:
         return Comparison(index, partition(digests), sorted({*replica.members} - digests.keys()))
 
     def _compare_outcomes(self, replica: Replica, index: int) -> list[list[int]]:
-        """Return the sets of nodes on which the same calls were undone, up to a check."""
+        """Return the sets of nodes on which calls had the same outcomes, up to a check."""
         gossip, group, members = self._gossip, replica.group, replica.node.membership.nodes
         found = {
             node: each.outcomes
@@ -59,11 +59,33 @@ class Integrity:
             found[self._node] = gossip.outcomes.get(group)
         return partition({node: each for node, each in found.items() if each is not None})
 
-    def is_outvoted(self, replica: Replica) -> bool:
-        """Tell whether other calls have raised here than on a majority of the voters."""
-        if self._gossip.outcomes.get(replica.group) is None:
+    def compare_results(self, replica: Replica) -> list[list[int]]:
+        """Return the sets of nodes with the same results at this replica's last comparison."""
+        group, members = replica.group, replica.node.membership.nodes
+        if group not in self._gossip.results:
+            return []
+        index, own = self._gossip.results[group]
+        found = {
+            node: each.results[1]
+            for node, each in self._gossip.reports(group).items()
+            if each.record.replica in members and each.results[0] == index
+        }
+        return partition(found | {self._node: own})
+
+    def needs_check(self, replica: Replica) -> bool:
+        """Tell whether results differ, and no check has reported that yet."""
+        group, gossip = replica.group, self._gossip
+        if group in self.differences or len(self.compare_results(replica)) < 2:
             return False
-        sets = self._compare_outcomes(replica, self._gossip.digests[replica.group][0])
+        return gossip.digests.get(group, (0, 0))[0] < gossip.results[group][0]
+
+    def is_outvoted(self, replica: Replica) -> bool:
+        """Tell whether calls had other outcomes here than on a majority of the voters."""
+        sets = self.compare_results(replica)
+        if self._gossip.outcomes.get(replica.group) is not None:
+            sets += self._compare_outcomes(replica, self._gossip.digests[replica.group][0])
+        if not sets:
+            return False
         voters = {*replica.voters}
         return any(
             self._node not in each and 2 * len(voters & {*each}) > len(voters) for each in sets

@@ -8,7 +8,7 @@ environment or set iteration order.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, runtime_checkable
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, runtime_checkable
 
 if TYPE_CHECKING:
     from typing_extensions import TypeIs
@@ -124,11 +124,18 @@ class PlanningMachine(Protocol):
         """
 
 
+RELEASE: Final = b"\x92\xa7release\x90"
+"""The command after which a replicated class accepts edited code: the call `release()`."""
+
+
 class Observer:
     """Hears from a machine of `rafterd.objects`. The node replaces its attribute `observer`."""
 
-    def error(self, where: str, error: Exception) -> None:
+    def error(self, where: str, error: BaseException) -> None:
         """Report an unexpected exception of the application, whose changes are undone."""
+
+    def converted(self, change: str) -> None:
+        """Report what a snapshot stores as another type, if anything. It may raise to end that."""
 
     def signal(self, topics: Collection[Hashable]) -> None:
         """Wake the callers that wait for queries with these topics."""

@@ -115,13 +115,14 @@ class Node:
         """Transfer this node's leaderships, and close connections and files. Idempotent.
 
         Calls that still wait raise OutcomeUnknown or NotExecuted. A cancellation skips only the
-        handover.
+        handover, and the snapshots of replicated classes.
         """
         self.check_loop()
         resources, self._resources = self._resources, None
         if resources is not None and self._runtime is not None:
             try:
                 await self._runtime.hand_over()
+                await self._runtime.upkeep.save(self._runtime.host.engine.replicas)
             finally:
                 for number in [*self.creations]:
                     self._end_creation(number)
@@ -243,12 +244,16 @@ class Node:
         """
         self.check_loop()
         if self._runtime is not None and not self._runtime.is_closed:
-            replicas = self._runtime.replicas
+            replicas, upkeep = self._runtime.replicas, self._runtime.upkeep
             async with replicas.changing(number):
-                self._end_creation(number)
-                replicas.withdraw(number)
-                replicas.openings.pop(number, None)
-                await replicas.stop(number)
+                try:
+                    await upkeep.save([number])
+                finally:
+                    upkeep.closing.discard(number)
+                    self._end_creation(number)
+                    replicas.withdraw(number)
+                    replicas.openings.pop(number, None)
+                    await replicas.stop(number)
 
     async def delete_group(self, number: int, *, timeout: float = 60.0) -> None:
         """Delete the logs and snapshots of a group on all nodes. Absent ones follow on return.

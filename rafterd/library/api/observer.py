@@ -11,6 +11,7 @@ from typing import Final
 
 from rafter_core.log_event import LogEvent
 from rafterd.library.api.machine import Observer
+from rafterd.multiraft.snapshot.taker import SnapshotAbandoned
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -35,6 +36,9 @@ class MachineObserver(Observer):
         self.on_error: Callable[[], object] = lambda: None
         self.applied = 0
         """The last entry that was applied or restored completely."""
+        self.needs_exact_snapshot = False
+        """Whether to keep the log rather than change a type, for the snapshot in progress."""
+        self._change = ""
         self._group = group
         self._position = position
         self._warning = -math.inf, ""
@@ -45,7 +49,7 @@ class MachineObserver(Observer):
         self._waiting: dict[Hashable, dict[asyncio.Future[None], None]] = {}
         self._is_checking = False
 
-    def error(self, where: str, error: Exception) -> None:
+    def error(self, where: str, error: BaseException) -> None:
         index, seconds = self._position()
         text = ascii(traceback.format_exception_only(error)[-1].strip()[:TEXT_LENGTH_MAX])
         self._warning = seconds, f"{where} raised {text} at entry {index}, and was undone"
@@ -55,10 +59,20 @@ class MachineObserver(Observer):
             event = LogEvent("undeclared exception", group=self._group, index=index, method=where)
             logger.error(event, exc_info=error)
 
+    def converted(self, change: str) -> None:
+        if change and change != self._change:
+            logger.warning(LogEvent("snapshots change a type", group=self._group, change=change))
+        self._change = change
+        if change and self.needs_exact_snapshot:
+            raise SnapshotAbandoned
+
     def warning(self, now_seconds: float) -> str:
-        """Describe the last exception, if it is recent."""
+        """Describe the last exception, if it is recent, and what the last snapshot has changed."""
         seconds, text = self._warning
-        return text if now_seconds < seconds + WARNING_SECONDS else ""
+        texts = [text] if now_seconds < seconds + WARNING_SECONDS else []
+        if self._change:
+            texts.append(f"snapshots change a type: {self._change}. Store the annotated type")
+        return "; ".join(texts)
 
     def signal(self, topics: Collection[Hashable]) -> None:
         index, _ = self._position()

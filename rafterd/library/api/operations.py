@@ -102,6 +102,7 @@ class Operations:
             finally:
                 runtime.check_open()
         runtime.review([group])
+        await runtime.upkeep.wait_verified(group)
         return not record.is_started
 
     def _is_ended(self) -> bool:

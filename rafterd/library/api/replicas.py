@@ -62,6 +62,7 @@ class Replicas:
         self.openings: dict[int, Opening] = {}
         self.failures: dict[int, str] = {}
         self.threads: dict[int, MachineThread] = {}
+        self.on_made: Callable[[SessionMachine], None] = lambda _: None
         self.lives = lives
         self.turns = asyncio.Semaphore(CHANGES_MAX)
         self.targets = Targets(host, gossip)
@@ -130,7 +131,7 @@ class Replicas:
                 gossip.put(group, record)
                 await gossip.save()
             self.failures.pop(group, None)
-            _, opened, _ = await host.groups.open_beside(
+            _, opened, log = await host.groups.open_beside(
                 group,
                 lambda: made.pop() if made else self._make(group, record),
                 record.identity.first_membership,
@@ -142,6 +143,8 @@ class Replicas:
         finally:
             for machine in made:
                 machine.close()
+        if opened.verifier:
+            opened.verifier.limit_to(log.last_index())
         if opened.refusal:
             raise GroupFailed(f"group {group}: {opened.refusal}")
         if group in host.engine.replicas:
@@ -171,6 +174,7 @@ class Replicas:
             self._gossip.open_groups.remove(group)
             self._gossip.digests.pop(group, None)
             self._gossip.outcomes.pop(group, None)
+            self._gossip.results.pop(group, None)
             self._gossip.programs.pop(group, None)
             self._gossip.announce([group])
 
@@ -213,6 +217,7 @@ class Replicas:
         machine.on_digest = partial(soon, self._on_digest, group)
         machine.observer.call_soon = soon
         machine.observer.on_error = partial(self._on_error, group)
+        self.on_made(machine)
         return machine
 
 

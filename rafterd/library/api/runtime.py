@@ -18,6 +18,7 @@ from rafter_transport.handshake import VERSION_MAX, Hello
 from rafter_transport.tls import PeerTls
 from rafterd.library.api.admission import Admission
 from rafterd.library.api.calls import ByteBudget, Call
+from rafterd.library.api.class_upkeep import ClassUpkeep
 from rafterd.library.api.config import GROUPS_MAX, NodeConfig
 from rafterd.library.api.errors import NodeClosed
 from rafterd.library.api.events import Notices, PeerDown, PeerUp
@@ -53,8 +54,8 @@ HANDOVER_SECONDS = 2.0
 """How long a closing node waits for others to take over its leaderships."""
 ITEMS_VERSION = 4
 OUTVOTED = (
-    "a command has raised here and not on the majority, or the reverse: make it deterministic, and "
-    "call rebuild_group({})"
+    "a command had a result or an exception here, and not on the majority: run the same code on "
+    "all members, make it deterministic, and call rebuild_group({})"
 )
 
 
@@ -109,7 +110,7 @@ class Runtime:
         self._ticks = 0
         self.errors_total = 0
         self._suspects: set[int] = set()
-        """The groups in which a call has raised since their last check."""
+        """The groups whose replicas may differ since their last check."""
         self._news: dict[int, asyncio.Future[None]] = {}
         self._next_tick_seconds = self._next_housekeeping_seconds = loop.time()
         self._next_check_seconds = loop.time() + config.check_seconds
@@ -131,6 +132,10 @@ class Runtime:
             self._take_digest,
             self._take_error,
         )
+        self.upkeep = ClassUpkeep(
+            host, storage.directory, self._submit_own, self._take_results, self.next_look
+        )
+        self.replicas.on_made = self.upkeep.attach
         host.is_meant = self.replicas.targets.is_meant
         self.admission = Admission(
             host, gossip, self.replicas, config.peers, self.tell, self.review
@@ -170,6 +175,7 @@ class Runtime:
         await self.host.close()
         await self.gossip.close()
         await self.replicas.close()
+        self.upkeep.file.close()
 
     def fail(self, error: BaseException) -> None:
         """Stop at once, because the state in memory cannot be trusted."""
@@ -200,7 +206,8 @@ class Runtime:
         """Send a command to the leader of a group."""
         self.calls[call] = group
         call.future.add_done_callback(lambda _: self.calls.pop(call))
-        if self.admission.may_give_way(group):  # a request in flight would be in doubt then
+        # A request in flight would be in doubt if the replica gave way.
+        if self.admission.may_give_way(group) or group in self.upkeep.closing:
             deliver((call,), (0,), (NO_LEADER,))
         else:
             self.host.router.submit(group, command, is_write, call, 0)
@@ -244,7 +251,10 @@ class Runtime:
                 self._planner.review(replica)
                 self.integrity.review(replica, self.loop.time())
                 if self.integrity.is_outvoted(replica):
+                    self.upkeep.retract(group)
                     self.admission.stop_soon(group, OUTVOTED.format(group))
+                elif replica.is_leader and self.integrity.needs_check(replica):
+                    self._suspects.add(group)
             if (record := self.gossip.catalog.groups.get(group)) and record.ending:
                 self.integrity.forget(group)
 
@@ -323,9 +333,15 @@ class Runtime:
         self.gossip.announce([group])
         self.review([group])
 
+    def _take_results(self, group: int, index: int, results: int) -> None:
+        self.gossip.results[group] = index, results
+        self.gossip.announce([group])
+        self.review([group])
+
     def _take_error(self, group: int) -> None:
         self.errors_total += 1
-        self._suspects.add(group)
+        if not self.upkeep.compares(group):
+            self._suspects.add(group)
 
     # The owner of the host --------------------------------------------------------------------
 
@@ -383,6 +399,7 @@ class Runtime:
                 self.host.housekeep()
                 self.host.store.shrink_tails(self.config.cache_bytes)
                 self._check_suspects()
+                self.upkeep.start_comparisons()
             if self.config.check_seconds and now_seconds >= self._next_check_seconds:
                 self._next_check_seconds = now_seconds + self.config.check_seconds
                 self._start_checks()
@@ -402,6 +419,7 @@ class Runtime:
         self.gossip.poll()
         self._settler.poll()
         self._planner.poll()
+        self.upkeep.poll()
         self.integrity.poll(self.loop.time())
         if host.groups.is_replayed():
             host.engine.release_sleeping()

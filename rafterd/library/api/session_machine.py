@@ -8,6 +8,7 @@ A command is `(kind, argument, …)`:
     (WANT, node, address, role)     what a node is to be in this group
     (FOUND, members)                who bootstrapped the group
     (FOUND, "")                     compute a digest; older versions ignore it
+    (COMPARE,)                      report the hash of the results; only classes at level 6 get it
 
 The result of a command is a packed value, or None if the state has it and the result is lost, as
 after a restart of a machine on disk. All errors are strings.
@@ -19,6 +20,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -42,14 +44,17 @@ from rafterd.library.api.errors import ProgramRefused
 from rafterd.library.api.machine import Capture, DurableMachine, Machine, Observer, is_capture
 from rafterd.library.api.observer import MachineObserver
 from rafterd.library.api.values import ValueRefused, pack_value, unpack_value
+from rafterd.library.api.verifier import Digests, Verifier
 from rafterd.multiraft.reconciler import NOTHING, VOTER
 from rafterd.multiraft.snapshot.service import WrongProgram
+from rafterd.multiraft.snapshot.taker import SnapshotAbandoned
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
 COMMAND: Final = b"command"
 WANT: Final = b"want"
 FOUND: Final = b"found"
+COMPARE: Final = b"compare"
 QUERY: Final = b"query"
 WANTED: Final = b"wanted"
 ROLE: Final = b"role"
@@ -59,7 +64,7 @@ FAILED: Final = "-MACHINE"
 """The prefix of errors from the application's machine, which a retry would not fix."""
 REASON_LENGTH_MAX: Final = 1000
 
-_WRITES: Final = {COMMAND: 2, WANT: 4, FOUND: 2}
+_WRITES: Final = {COMMAND: 2, WANT: 4, FOUND: 2, COMPARE: 1}
 _READS: Final = {QUERY: 2, WANTED: 1, ROLE: 2}
 
 FORMAT: Final = "rafter-library"
@@ -158,12 +163,19 @@ class SessionMachine(ServedMachine):
         """The initial members according to this node's program."""
         self.snapshot_failure = ""
         """The error of the last snapshot; empty after a success."""
+        self.snapshots_failed = 0
+        self.is_snapshot_optional = False
+        """Whether the next snapshot only spares a class from running calls again."""
+        self.is_snapshot_demanded = False
+        """Whether the program has asked for the next snapshot."""
+        self.verifier: Verifier | None = None
         self._on_wanted = on_wanted
         self.read_members: Callable[[], list[Any]] = list
         """Returns the members as of the applied index, for WANTED."""
         self.on_digest: Callable[[int, int, int | None], object] = lambda *_: None
         """Takes the index, the digest and, if the machine has one, the hash of its outcomes."""
         self.observer = MachineObserver(group, lambda: (self._index, self._timestamp_ms / 1000))
+        self._digests = Digests(group, self.observer)
         self.is_observed = type(getattr(machine, "observer", None)) is Observer
         """Whether it is a machine of `rafterd.objects`."""
         if self.is_observed:
@@ -183,7 +195,8 @@ class SessionMachine(ServedMachine):
         """Called after the machine has applied commands, on its thread."""
         self._set_log_time = getattr(machine, "set_log_time", None)
         self._durable = machine if isinstance(machine, DurableMachine) else None
-        self._check_index = 0
+        self.check_index = 0
+        """The last entry that asked for a digest."""
         self._sessions = Sessions()
         self._timestamp_ms = 0
         self._index = 0
@@ -214,6 +227,8 @@ class SessionMachine(ServedMachine):
                 else:
                     results = [*machine.apply(commands)]
             self._keep(results, places)
+        for _ in self._start_digest() if self.check_index == update.index else ():
+            pass
         return self._finish(update, outcomes)
 
     def _admit(self, update: Update) -> tuple[list[BatchOutcome], list[bytes], list[_Place]]:
@@ -273,12 +288,13 @@ class SessionMachine(ServedMachine):
             )
         for (kept, position), result in zip(places, results, strict=True):
             kept[position] = _packed_result(result)
+        if self.verifier is not None:
+            with self._guarded():
+                self.verifier.applied(self._index, self._timestamp_ms)
         self.on_commands()
 
     def _finish(self, update: Update, outcomes: list[BatchOutcome]) -> list[BatchOutcome]:
         self.observer.finished(update.index)
-        if self._check_index == update.index >= self._stored_index and self.has_digest:
-            self._compute_digest()
         batches: Any = update.context
         if batches is None or not update.payload:
             return outcomes
@@ -305,23 +321,34 @@ class SessionMachine(ServedMachine):
             logger.exception(LogEvent("program not checked", group=self.group))
             return False
 
-    def _compute_digest(self) -> None:
+    def _start_digest(self) -> Iterator[None]:
+        """Compute the digest. An object only freezes its state here, and is hashed later."""
         machine: Any = self.machine
+        is_replay = self._index < self._stored_index or (self.verifier and self.verifier.expected)
+        if is_replay or not self.has_digest:
+            return
         try:
-            value = machine.digest()
-            packed = pack_value(hex(value) if isinstance(value, int) else value)
+            if self.is_observed:
+                work = yield from machine.freeze_for_digest()
+                self._digests.add(work, partial(self._tell_digest, self._index, machine.outcomes()))
+            else:
+                self._tell_digest(self._index, None, machine.digest())
         except _ERRORS:
             logger.exception(LogEvent("digest not computed", group=self.group, index=self._index))
-        else:
-            outcomes = machine.outcomes() if self.is_observed else None
-            self.on_digest(self._index, xxh3_64_intdigest(packed), outcomes)
+
+    def _tell_digest(self, index: int, outcomes: int | None, value: object) -> None:
+        packed = pack_value(hex(value) if isinstance(value, int) else value)
+        self.on_digest(index, xxh3_64_intdigest(packed), outcomes)
 
     def _manage(self, command: tuple[bytes, ...]) -> None:
         """Apply an internal command, which the user's machine does not see."""
         if command[0] == WANT:
             self._want(int(command[1]), Wanted(command[2].decode(), command[3].decode()))
+        elif command[0] == COMPARE:
+            if self.verifier is not None:
+                self.verifier.compare(self._index)
         elif not command[1]:
-            self._check_index = self._index
+            self.check_index = self._index
         elif not self.initial_members:
             self.initial_members = command[1]
             self._check_initial_members()
@@ -430,7 +457,12 @@ class SessionMachine(ServedMachine):
                 wanted, sessions, forgotten,
             ]
         )  # fmt: skip
+        is_demanded = self.is_snapshot_demanded
+        self.observer.needs_exact_snapshot = self.is_snapshot_optional and not is_demanded
+        self.is_snapshot_optional = self.is_snapshot_demanded = False
         try:
+            if self.verifier and self.verifier.expected and not is_demanded:
+                raise RuntimeError("the calls that ran again at the start are not verified yet")
             with contained():
                 state = self.machine.snapshot()
                 if is_capture(state):
@@ -450,7 +482,9 @@ class SessionMachine(ServedMachine):
             with contained():
                 yield from _chunks(prepared.state)
         except Exception as error:
-            self.snapshot_failure = _reason(error)
+            self.snapshots_failed += 1
+            if not isinstance(error, SnapshotAbandoned):
+                self.snapshot_failure = _reason(error)
             raise
         self.snapshot_failure = ""
 
@@ -475,6 +509,8 @@ class SessionMachine(ServedMachine):
                 pass  # its checksums are still to be seen
         self._index, self._timestamp_ms, self.initial_members = index, timestamp_ms, initial_members
         self.observer.restored(index)
+        if self.verifier is not None:
+            self.verifier.restored(index)
         self._sessions = Sessions()
         for identity, last_sequence, acknowledged_below, last_timestamp_ms, results in sessions:
             session = Session(last_sequence - len(results), acknowledged_below, last_timestamp_ms)
@@ -488,6 +524,7 @@ class SessionMachine(ServedMachine):
 
     def close(self) -> None:
         """Let the machine of the user close its files, if it has a method for that."""
+        self._digests.is_closed = True
         close = getattr(self.machine, "close", None)
         try:
             if close is not None:

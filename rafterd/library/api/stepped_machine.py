@@ -54,4 +54,6 @@ class SteppedMachine(SessionMachine):
                     results = end.value
             self.is_within_entry = False
             self._keep(results, places)
+        for _ in self._start_digest() if self.check_index == update.index else ():
+            yield STEPS_PER_SLICE
         return self._finish(update, outcomes)

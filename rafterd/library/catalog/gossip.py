@@ -42,7 +42,9 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
     leading_term: int = 0
     """The term in which the node leads the group, or 0."""
     outcomes: int | None = None
-    """At the index of `digest`: a hash of which calls of a replicated class were undone."""
+    """At the index of `digest`: a hash of the outcomes of the calls of a replicated class."""
+    results: tuple[int, int] = (0, 0)
+    """The log index of the last comparison of only that hash, and the hash there."""
 
 
 class _News(msgspec.Struct):
@@ -74,6 +76,7 @@ class Gossip:
         self.open_groups: set[int] = set()
         self.digests: dict[int, tuple[int, int]] = {}
         self.outcomes: dict[int, int | None] = {}
+        self.results: dict[int, tuple[int, int]] = {}
         self.programs: dict[int, bytes] = {}
         self._leading: dict[int, int] = {}
         self._host = host
@@ -326,5 +329,6 @@ class Gossip:
                     self.programs.get(group),
                     self._leading.get(group, 0),
                     self.outcomes.get(group),
+                    self.results.get(group, (0, 0)),
                 )
         return reports

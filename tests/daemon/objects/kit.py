@@ -82,9 +82,10 @@ class Bank2(Bank):
 class Replica:
     """A machine that has started, with a clock that the test sets, and its log."""
 
-    def __init__(self, cls, *, beside_old_release=False):
+    def __init__(self, cls, *, beside_old_release=False, beside_release_5=False):
         self.cls, self.machine, self.now, self.log = cls, ObjectMachine(cls), 1000.0, []
-        self.settle(*[without_details(self.machine)] * beside_old_release)
+        others = [without_details(self.machine)] * beside_old_release
+        self.settle(*others, *[as_release_5(self.machine)] * beside_release_5)
 
     def __call__(self, method, *args, **kwargs):
         request = method.encode(*args, **kwargs)
@@ -122,6 +123,13 @@ def without_details(machine):
     del offers[-1]
     for offer in offers.values():
         offer[1] = [key for key in offer[1] if "_or_wait#" not in key]
+    return msgspec.msgpack.encode(offers)
+
+
+def as_release_5(machine):
+    """Return a machine's program as rafter 0.5.0 describes it."""
+    offers = msgspec.msgpack.decode(machine.describe_program())
+    offers[-1][1] = [offers[-1][1][0].replace(',"is_verified":true', "")]
     return msgspec.msgpack.encode(offers)
 
 

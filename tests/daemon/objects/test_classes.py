@@ -2,11 +2,12 @@
 
 # ruff: noqa: RUF012
 
+import base64
 import collections
 import logging
 import re
+import zlib
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, ClassVar
 
@@ -33,6 +34,7 @@ from tests.daemon.objects.kit import (
     Overdrawn,
     Replica,
     agree,
+    as_release_5,
     restored,
 )
 
@@ -92,7 +94,6 @@ class Loose:
         ("count", None),
         ("extra", {"a": (1, 2)}),
         ("extra", collections.OrderedDict()),
-        ("extra", {"a": collections.defaultdict(lambda: 1)}),
         ("other", 1),
     ],
 )
@@ -207,68 +208,6 @@ def test_the_class_may_be_a_record_with_slots(cls):
     assert call.machine.state == cls([0, 1])
 
 
-class Model:
-    """Has the part of pydantic's interface that rafter uses."""
-
-    model_fields = {"size": None}
-
-    def __init__(self, size):
-        self.size = size
-
-    def model_dump_json(self, **_options):
-        return str(self.size)
-
-    @classmethod
-    def model_validate_json(cls, text):
-        return cls(int(text))
-
-
-class Doubler:
-    @command
-    def double(self, models: list[Model], other: Any = None) -> Model | None:
-        return Model(2 * models[0].size)
-
-
-def test_models_are_arguments_and_results_but_no_state():
-    assert Replica(Doubler)(Doubler.double, [Model(2)]).size == 4
-    with pytest.raises(InvalidArgument, match="`models"):
-        Doubler.double.encode([Model("two")])
-    with pytest.raises(TypeError, match="keep its data in a dataclass"):
-        replicated(type("Keeper", (Doubler,), {"__annotations__": {"kept": list[Model]}}))
-
-
-class Offset(tzinfo):
-    """Stands for the class of the time zones that pydantic parses."""
-
-    def utcoffset(self, _moment):
-        return timedelta(hours=2)
-
-    def dst(self, _moment): ...
-
-    def tzname(self, _moment): ...
-
-
-class Booking(Model):
-    def __init__(self, size):
-        super().__init__(size)
-        self.times = {"start": [datetime(2030, 1, size, tzinfo=Offset())]}
-
-
-class Diary:
-    times: dict[str, list[datetime]] = {}
-
-    @command
-    def book(self, booking: Booking) -> None:
-        self.times = booking.times
-
-
-def test_a_time_from_a_model_can_be_kept_in_the_state():
-    call = Replica(Diary)
-    call(Diary.book, Booking(5))
-    call.restart()
-    assert call.machine.state.times["start"][0].isoformat() == "2030-01-05T00:00:00+02:00"
-
-
 def test_methods_must_be_plain_and_time_needs_a_group():
     async def waits(self): ...
 
@@ -353,3 +292,25 @@ def test_the_stored_form_of_a_class_does_not_change():
         [bytes.fromhex("92b06465706f73697423643133363730383993a16101a36e6577")]
     )
     assert Bank.deposit.decode(reply) == Account(2, {"new"})
+
+
+def test_a_log_of_release_5_gives_its_snapshot_and_its_digest():
+    stored = base64.b64decode(
+        "eNrtkj1v01AUhpOgio0JCcGUOhtNgz/i+GMqv6A/oIqs43uPI1eOHd17TYeoQiDEiuoW9qiUFAnRMvAHUDplYAV+"
+        "BTsL1/FHK8rQFYl7J7/P8Tmv7nmzw2y59WqrkZ+L5rfsBEYM8ajRfHEKhCRpLPj3DRoSscMF6zIkCaM7PkQQE3TD"
+        "WHQFjLjLccWHw+F8N0lZDNH7KOSFNl9nEAhkn6HNMELg2F59t9Vev6e+W2dphPxH05kqJKGouFPlcTG453kPPU9x"
+        "Fc2yVKLaqHRrVDqQ0HAI8U1NvwJzS5LAQDNs0DVJtp8gowz24rqn7w9UY+BYf8AwDkUx0zFM3TCo5Byj4G9eVnr1"
+        "SBL1EUw1sPQKUZwkPBSS2GZfGiFORco3yt2b6Jh9qIlgEPMAmUSO7Vggr7LfVSYsGTEYSxVtqoFl2vKHlCNVXHU/"
+        "Oy8ndahmDCzVdj5VbTom8Q3QqH255MWD6/WHM1g7jnHvStX97HoTWTbzb1+0FtPWqqjx5qxY7Wbi7yIRm/pR839u"
+        "/pHc6DfLzQ1q6tAsn/4scvHyhEAU8dZpkgqSjJF//fV6rj8aHt/9KMIxMi+AMEoZ8sZ5OpEGKV4qZ5XCZWZiypeN"
+        "8nwIuZfGMjEiQvqlU6pZHbfFvWczeD4vN7z2Nt/mQZ7qO1VplbHFrYMZ/Aa+FqpK"
+    )
+    bank = Replica(Bank)
+    bank.log, snapshot = msgspec.msgpack.decode(zlib.decompress(stored))
+    bank.replay(Bank)
+    assert b"".join(bank.machine.snapshot().chunks()) == snapshot
+    assert bank.machine.digest() == 5105408085477275512
+    bank.restart()
+    bank.settle()
+    assert bank(Bank.deposit, "a").balance == 6
+    assert not bank.machine.accepts_program(as_release_5(bank.machine))

@@ -3,11 +3,13 @@
 import re
 import subprocess
 import sys
+from unittest.mock import AsyncMock
 
 import pytest
 
 from rafter_core import Membership
 from rafterd import GroupFailed
+from rafterd.library.api.class_upkeep import ClassUpkeep
 from rafterd.objects import Unsupported, proxy, replicated
 from rafterd.objects.agreements import VersionError
 from rafterd.objects.classes import version_of
@@ -81,6 +83,11 @@ def edited(tmp_path):
         return getattr(module_of(text, tmp_path), name)
 
     return edit
+
+
+@pytest.fixture
+def _abrupt_closes(monkeypatch):
+    monkeypatch.setattr(ClassUpkeep, "save", AsyncMock())
 
 
 @pytest.fixture
@@ -248,6 +255,7 @@ def test_a_program_without_source_is_compared_by_its_bytecode():
     assert code(TILL) == code(TILL.replace("\n\n", "\n")) != code(TILL.replace("- FEE", "- 5"))
 
 
+@pytest.mark.usefixtures("_abrupt_closes")
 @with_nodes
 async def test_an_edited_node_refuses_to_open_the_group(nodes, edited):
     cls = edited()
@@ -262,6 +270,7 @@ async def test_an_edited_node_refuses_to_open_the_group(nodes, edited):
     assert await proxy(cls, group, timeout=30).current() == 198
 
 
+@pytest.mark.usefixtures("_abrupt_closes")
 @with_nodes
 async def test_an_edit_is_explained_and_harms_no_snapshot_once_the_log_is_compacted(nodes, edited):
     cls = edited()
@@ -277,6 +286,35 @@ async def test_an_edit_is_explained_and_harms_no_snapshot_once_the_log_is_compac
         await create(nodes, replicated(edited(("FEE = 1", "FEE = 5"))), (1,))
     group = await nodes[1].create_group(1, replicated(cls))
     assert await proxy(cls, group, timeout=30).current() == 297
+
+
+@with_nodes
+async def test_the_only_member_accepts_edits_after_an_orderly_close(nodes, edited):
+    for fee, total in (1, 99), (5, 194), (10, 284):
+        cls = edited(("FEE = 1", f"FEE = {fee}"))
+        (group,) = await create(nodes, replicated(cls), (1,))
+        assert await proxy(cls, group, timeout=30).pay(100) == total
+        await nodes.stop(1)
+
+
+@with_nodes
+async def test_one_of_several_members_refuses_an_edit_after_an_orderly_close(nodes, edited):
+    cls = edited()
+    group, _ = await create(nodes, replicated(cls), (1, 2))
+    await proxy(cls, group, timeout=30).pay(100)
+    await group.check()
+    await nodes.stop(1)
+    with pytest.raises(GroupFailed, match="edited in `FEE`"):
+        await nodes.open(1, replicated(edited(("FEE = 1", "FEE = 5"))), (1, 2), "create_group")
+
+
+def test_one_error_names_the_edits_of_all_commands(till, edited):
+    till(till.cls.add, {"amount": 1})
+    edits = ("- FEE", "+ -FEE"), ("append(entry)", "extend([entry])")
+    with pytest.raises(VersionError, match=r"`self\.add`, `self\.pay`") as refused:
+        till.replay(edited(*edits))
+    mark = re.search(r"@same_as\(.*\)", str(refused.value))[0]
+    till.replay(edited(*edits, ("class Till", f"{mark}\nclass Till")))
 
 
 @pytest.mark.parametrize(

@@ -6,19 +6,21 @@ import dataclasses
 import enum
 import functools
 import random
-from collections import Counter, defaultdict
+from collections import Counter, OrderedDict, defaultdict
 from dataclasses import dataclass, field
 from datetime import datetime, time, timedelta, timezone
 from decimal import Decimal
 from heapq import heappush
+from http import HTTPMethod, HTTPStatus
 from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
 
 import msgspec
 import pytest
+import pytz
 
-from rafterd.objects import InvalidArgument, ObjectMachine, command, fields, query, undo
-from tests.daemon.objects.kit import Replica
+from rafterd.objects import InvalidArgument, ObjectMachine, command, fields, query, undo, version
+from tests.daemon.objects.kit import Replica, as_release_5
 from tests.support.scale import scaled
 
 ZONES = [timezone(timedelta(hours=9)), timezone(timedelta(0), "Z"), ZoneInfo("Europe/Oslo"), None]
@@ -263,6 +265,62 @@ def test_an_object_in_several_places_stays_one_through_failures_and_snapshots():
         if n % 9 == 0:
             call.restart()
     assert exact(call.machine.state) == exact(plain)
+
+
+@dataclass
+class LaterJob(Job): ...
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        {},
+        {"upgrade": lambda self, old: None},
+        {"__annotations__": {"by_name": dict[str, LaterJob], "last": LaterJob | None}},
+    ],
+)
+def test_an_object_in_several_places_stays_one_in_the_next_version(body):
+    call = Replica(Board)
+    call(Board.step, 0)
+    call.restart(version(2, previous=Board)(type("Next", (Board,), body)))
+    call.settle()
+    state = call.machine.state
+    assert call.machine.query("version") == 2
+    assert state.last is state.by_name["0"]
+    assert state.same is state.batch is state.batches[0]
+    assert type(state.last) is (LaterJob if "__annotations__" in body else Job)
+
+
+def test_a_version_of_release_5_still_separates_objects():
+    call = Replica(Board, beside_release_5=True)
+    call(Board.step, 0)
+    call.restart(version(2, previous=Board)(type("Next", (Board,), {})))
+    call.settle(as_release_5(call.machine))
+    assert call.machine.state.last is not call.machine.state.by_name["0"]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (str, HTTPMethod.GET),
+        (HTTPMethod, "GET"),
+        (int, HTTPStatus.OK),
+        (bytes, bytearray(b"a")),
+        (set[str], frozenset({HTTPMethod.GET})),
+        (tuple[float, list[int]], Pair(1, [2])),
+        (dict[str, datetime], OrderedDict(a=moment(2))),
+        (dict[str, int], defaultdict(lambda: 1, a=2)),
+        (datetime, pytz.timezone("Europe/Oslo").localize(datetime(2030, 7, 1))),
+    ],
+)
+def test_an_equal_value_of_another_type_is_stored_with_a_warning(annotation, value):
+    call = Replica(type("Store", (Documents,), {"__annotations__": {"kept": list[annotation]}}))
+    call.machine.state.kept.append(value)
+    changes, digest = [], call.machine.digest()
+    call.machine.observer.converted = changes.append
+    call.restart()
+    assert (call.machine.state.kept, call.machine.digest()) == ([value], digest)
+    assert changes[0].startswith("in Store.kept, a ")
 
 
 class Documents:

@@ -85,10 +85,13 @@ def test_an_undeclared_exception_reaches_the_caller_and_is_undone(error, arrives
     "error",
     [MemoryError(), ImportError(), UserWarning(), OSError(errno.ENOSPC, "full"), SystemExit()],
 )
-def test_a_failure_of_the_machine_stops_the_replica(error):
-    Faulty.ERRORS.append(error)
+def test_some_exceptions_stop_the_replica_only_while_a_member_runs_release_5(error):
+    Faulty.ERRORS += [error] * 2
     with pytest.raises(type(error)):
-        Replica(Faulty)(Faulty.add, "a")
+        Replica(Faulty, beside_release_5=True).apply(Faulty.add.encode("a"))
+    call = Replica(Faulty)
+    assert type(error).__name__.encode() in call.apply(Faulty.add.encode("a"))[1]
+    assert call(Faulty.get) == []
 
 
 def test_an_exception_stops_the_replica_while_a_member_runs_the_old_release():
@@ -154,16 +157,33 @@ def test_the_record_of_commands_is_bounded(monkeypatch):
     assert len(gc.get_objects()) - before < 5000
 
 
-def test_comparisons_of_a_large_state_take_samples_that_move():
+def test_a_comparison_finds_any_one_record_that_differs():
     one, other = large_bank(3000), large_bank(3000)
-    other.machine.state.accounts["1500"].balance = 2
-    one.machine.state.accounts["7"].balance = 1.0
-    found = set()
-    for _ in range(25):
-        found.add(one.machine.digest() == other.machine.digest())
-        for each in (one, other):
-            each(Bank.deposit, "0")
-    assert found == {True, False}
+    digest = one.machine.digest()
+    for name in ("1", "1500", "2999"):
+        other.machine.state.accounts[name].tags = {"b"}
+        assert other.machine.digest() != digest
+        other.machine.state.accounts[name].tags = {"a"}
+    assert other.machine.digest() == digest
+
+
+def test_commands_continue_while_a_state_is_hashed():
+    call = large_bank(3000)
+    digest, work = call.machine.digest(), copies.complete(call.machine.freeze_for_digest())
+    for _ in range(50):
+        next(work)
+        call(Bank.deposit, "2999")
+    assert copies.complete(work) == digest
+
+
+def test_an_undo_copies_a_flat_container_in_one_step(monkeypatch):
+    monkeypatch.setattr(undo, "JOURNAL_SECONDS_MIN", 60)
+    call, names = Replica(Bank), [*map(str, range(100_000))]
+    call.machine.state.journal += names
+    call(Bank.deposit, "a")
+    for _ in range(2):
+        assert count_steps(call, Bank.transfer.encode("a", "b", 5)) < 5
+    assert call.machine.state.journal == [*names, "a"]
 
 
 @with_nodes

@@ -1,0 +1,117 @@
+"""Pydantic models as JSON, which is how rafter 0.5.0 has logged and stored them."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Callable
+from datetime import datetime, time, timezone
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+from rafterd.objects.records import field_names, is_record, set_attribute
+
+_CONSTRAINTS: Final = frozenset(
+    {"gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "now_op",
+     "max_digits", "decimal_places", "tz_constraint"}
+)  # fmt: skip
+_NOT_SCHEMAS: Final = ("default", "metadata", "serialization", "expected")
+
+
+def to_json(model: Any, **options: bool) -> str:
+    """Return the JSON of a model. Raises ValueError."""
+    return str(model.model_dump_json(by_alias=True, round_trip=True, **options))
+
+
+def from_json(cls: Any, text: Any, *, was_valid: bool) -> Any:
+    """Validate JSON. With `was_valid`, only its types have to match. Raises ValueError."""
+    try:
+        return with_plain_zones(cls.model_validate_json(text))
+    except ValueError:
+        if was_valid:
+            with contextlib.suppress(Exception):
+                return with_plain_zones(_lenient_validator(cls).validate_json(text))
+        raise
+
+
+def new_model(cls: Any, fields: dict[str, Any], extra: object, given: set[str]) -> Any:
+    """Return a model with these attributes, and run none of its code."""
+    model = object.__new__(cls)
+    object.__setattr__(model, "__dict__", fields)
+    object.__setattr__(model, "__pydantic_fields_set__", given)
+    if not cls.__pydantic_root_model__:
+        object.__setattr__(model, "__pydantic_extra__", extra)
+        object.__setattr__(model, "__pydantic_private__", None)
+    return model
+
+
+@functools.lru_cache(maxsize=256)
+def _lenient_validator(cls: Any) -> Any:
+    from pydantic_core import SchemaValidator
+
+    return SchemaValidator(_lenient(cls.__pydantic_core_schema__))
+
+
+def _lenient(schema: Any) -> Any:
+    """Return a core schema without constraints, whose validators let a refused value pass."""
+    if isinstance(schema, list | tuple):
+        return type(schema)(map(_lenient, schema))
+    if not isinstance(schema, dict):
+        return schema
+    if not isinstance(kind := schema.get("type"), str):
+        return {key: _lenient(each) for key, each in schema.items()}
+    made = {
+        key: each if key in _NOT_SCHEMAS else _lenient(each)
+        for key, each in schema.items()
+        if key not in _CONSTRAINTS
+    }
+    if kind in ("function-before", "function-after", "function-wrap"):
+        call = made["function"]
+        call["function"] = functools.partial(_tolerate, call["function"], kind == "function-wrap")
+    if kind != "model":
+        return made
+    # Pydantic would use the validator that the class has, so a stand-in takes the attributes.
+    outer = {"type": "function-after"} | ({"ref": made.pop("ref")} if "ref" in made else {})
+    finish = functools.partial(_from_stand_in, made["cls"], made.pop("post_init", None))
+    made |= {"cls": _StandIn, "custom_init": False}
+    return outer | {"schema": made, "function": {"type": "no-info", "function": finish}}
+
+
+class _StandIn:
+    __slots__ = (
+        "__dict__",
+        "__pydantic_extra__",
+        "__pydantic_fields_set__",
+        "__pydantic_private__",
+    )
+
+
+def _from_stand_in(cls: Any, post_init: str | None, found: Any) -> Any:
+    extra = getattr(found, "__pydantic_extra__", None)
+    model = new_model(cls, vars(found), extra, found.__pydantic_fields_set__)
+    if post_init:
+        _tolerate(getattr(model, post_init), False, None)
+    return model
+
+
+def _tolerate(validator: Callable[..., Any], is_wrap: bool, value: Any, *more: Any) -> Any:
+    try:
+        return validator(value, *more)
+    except (ValueError, AssertionError):
+        return more[0](value) if is_wrap else value
+
+
+def with_plain_zones(value: Any) -> Any:
+    """Replace pydantic's time zones in a new model, since a snapshot could not restore them."""
+    cls = type(value)
+    if isinstance(value, datetime | time):
+        offset = None if isinstance(value.tzinfo, ZoneInfo | timezone) else value.utcoffset()
+        return value if offset is None else value.replace(tzinfo=timezone(offset))
+    if cls is dict:
+        return dict(map(with_plain_zones, value.items()))
+    if cls in (list, tuple, set, frozenset):
+        return cls(map(with_plain_zones, value))
+    if is_record(cls) or hasattr(cls, "model_validate_json"):
+        for name in field_names(cls) if is_record(cls) else [*vars(value)]:
+            set_attribute(value, name, with_plain_zones(getattr(value, name)))
+    return value

@@ -1,0 +1,251 @@
+"""Pydantic models arrive as they were sent, or are refused before they are logged."""
+
+# ruff: noqa: RUF012
+
+import enum
+import random
+import uuid
+from collections import deque
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import Any, Generic, Literal, NamedTuple, TypeVar
+from zoneinfo import ZoneInfo
+
+import msgspec
+import pytest
+from pydantic import (
+    BaseModel,
+    ConfigDict,
+    Field,
+    FutureDatetime,
+    HttpUrl,
+    PrivateAttr,
+    RootModel,
+    SecretStr,
+    create_model,
+    field_serializer,
+    field_validator,
+)
+
+from rafterd.objects import InvalidArgument, UndecodableValue, command, replicated
+from rafterd.objects.shapes import Values
+from tests.daemon.objects.kit import Replica
+
+T = TypeVar("T")
+PAST = datetime(2020, 1, 1, tzinfo=UTC)
+
+
+class Color(enum.StrEnum):
+    RED = "red"
+
+
+class Point(NamedTuple):
+    x: int
+    color: Color
+
+
+@dataclass
+class Span:
+    length: timedelta
+
+
+class Login(BaseModel):
+    password: SecretStr
+    user_id: int = Field(default=0, serialization_alias="userId")
+    note: str = Field(default="", exclude=True)
+    token: uuid.UUID = Field(default_factory=uuid.uuid4)
+    _color: Color | None = PrivateAttr(default=None)
+
+    def model_post_init(self, _context):
+        self._color = Color.RED
+
+
+class Price(BaseModel):
+    cents: int
+
+    @field_validator("cents")
+    @classmethod
+    def with_tax(cls, cents):
+        return cents * 2
+
+
+class Meeting(BaseModel):
+    at: FutureDatetime
+
+
+class Box(BaseModel, Generic[T]):
+    model_config = ConfigDict(extra="allow")
+    item: T
+
+
+class Tree(BaseModel):
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+    children: list["Tree"] = []
+    kind: Literal[Color.RED] = Color.RED
+
+
+@dataclass
+class Taxed:
+    cents: int
+
+    def __post_init__(self):
+        self.cents *= 2
+
+
+class Ranged(BaseModel):
+    model_config = ConfigDict(arbitrary_types_allowed=True)
+    span: range
+    note: str = ""
+
+    @field_validator("span", mode="before")
+    @classmethod
+    def parse(cls, stop):
+        return range(stop) if isinstance(stop, int) else stop
+
+    @field_serializer("span")
+    def write(self, span):
+        return span.stop
+
+
+def box(annotation, item):
+    return Box[annotation](item=item)
+
+
+def echo_class(annotation):
+    class Echo:
+        @command
+        def echo(self, value: annotation) -> annotation:
+            return value
+
+    return Echo
+
+
+@pytest.mark.parametrize(
+    "model",
+    [
+        Login(password=SecretStr("tulip"), user_id=7, note="hidden"),
+        Price(cents=5),
+        Meeting.model_construct(at=PAST),  # it was in the future when it was made
+        Tree(children=[Tree()]),
+        Ranged(span=range(3)),
+        RootModel[list[Price]]([Price(cents=1)]),
+        Box[int].model_validate({"item": 1 << 70, "other": (1, 2)}),
+        box(dict[int, Login | Price], {1: {"password": "a"}, 2: {"cents": 1}}),
+        box(Any, {"a": (Decimal("1.10"), {1}, date(2030, 1, 1), b"\xff", float("inf"))}),
+        box(datetime, datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Oslo"))),
+        box(tuple[Point, Span], (Point(1, Color.RED), Span(timedelta(1)))),
+        box(tuple[HttpUrl, Path, IPv4Address], ("https://example.org/a", "/a", "192.0.2.1")),
+        box(deque[int], [1, 2]),
+    ],
+    ids=lambda model: type(model).__name__,
+)
+def test_a_model_arrives_exactly_as_an_argument_a_result_and_a_value(model):
+    cls, values = echo_class(list[type(model)]), Values(type(model))
+    for found in *Replica(cls)(cls.echo, [model]), values.unpack(values.pack(model), "key"):
+        assert (found, repr(found)) == (model, repr(model))
+        assert found.model_dump(exclude_unset=True) == model.model_dump(exclude_unset=True)
+
+
+class Offer(Price):
+    until: int
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "text"),
+    [
+        (Price, Offer(cents=1, until=2), "`until` of a Offer"),
+        (Box[Price], box(Price, Offer(cents=1, until=2)), "`item`"),
+        (Box[Any], box(Any, Price(cents=1)), "`item`"),
+        (tuple[Price, Any], (Price(cents=1), Price(cents=1)), "would arrive as text"),
+        (Ranged, Ranged(span=range(1, 3)), "`span`"),
+        (Price, Tree(), "Field required"),
+        (Price, b"{}\n \t \t", "not a Price|truncated"),
+        (Taxed, Taxed(1), "__post_init__"),
+    ],
+)
+def test_a_value_that_would_change_is_refused_by_the_caller(annotation, value, text):
+    for send in echo_class(annotation).echo.encode, Values(annotation).pack:
+        with pytest.raises(InvalidArgument, match=text):
+            send(value)
+
+
+def test_a_stored_model_is_read_with_added_fields_and_validated_for_other_types():
+    def read(**fields):
+        return Values(create_model("Later", **fields)).unpack(packed, "key")
+
+    packed = Values(Login).pack(Login(password=SecretStr("tulip"), user_id=7))
+    found = read(password=SecretStr, user_id=float, age=(int, 3))
+    assert (found.password.get_secret_value(), repr(found.user_id)) == ("tulip", "7.0")
+    assert read(user_id=(int, Field(le=5))).user_id == 7
+    for fields in {"user_id": list[int]}, {"age": int}:
+        with pytest.raises(UndecodableValue):
+            read(**fields)
+    packed = Values(Meeting).pack(Meeting.model_construct(at=PAST))
+    assert read(at=FutureDatetime, room=(int, 3)).model_dump() == {"at": PAST, "room": 3}
+
+
+def test_a_model_may_fill_the_limit_of_a_value():
+    model, values = box(str, random.Random(1).randbytes(520_000).hex()), Values(Box[str])
+    assert values.unpack(values.pack(model), "key") == model
+
+
+def test_release_5_reads_what_this_one_writes_and_the_reverse():
+    tree, values = Tree(children=[Tree()]), Values(Tree)
+    found = Tree.model_validate_json(msgspec.msgpack.decode(values.pack(tree)))
+    assert found.model_dump() == tree.model_dump()
+    assert values.unpack(msgspec.msgpack.encode(tree.model_dump_json()), "key") == found
+
+
+def test_the_stored_form_of_a_model_stays_readable():
+    packed = (
+        b'\xc4u{"cents":10}\n\r\t\r\n\r\n \r \n\t  \n\t\n \n\n\n \r\t\t \n\t'
+        b"\t\t\r\t\n\t\r\r\t\t   \t\t \t\t\r\t\r\t\n \r\t\r\r\r\n\r \n\t\t \r\r\n  \n"
+        b" \t \t\r\t \r\r\n\r\r\n \n \r\t\t\n\n\n\t\r \t\n \t\r\n    "
+    )
+    assert Values(Price).unpack(packed, "key") == Price(cents=5)
+
+
+def test_a_replica_beside_release_5_reads_a_model_as_that_does():
+    cls = echo_class(Price)
+    assert Replica(cls, beside_release_5=True)(cls.echo, Price(cents=1)).cents == 4
+
+
+class Booking(BaseModel):
+    meetings: list[Meeting]
+    price: Price
+    seats: int = Field(le=4)
+
+    @field_validator("seats")
+    @classmethod
+    def sold_out(cls, _seats):
+        raise ValueError("sold out")
+
+
+class Diary:
+    times: list[datetime] = []
+
+    @command
+    def book(self, booking: Booking) -> tuple[int, int]:
+        self.times += [each.at for each in booking.meetings]
+        return booking.seats, booking.price.cents
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_call_of_release_5_runs_although_its_model_is_no_longer_valid(is_old):
+    text = '{"meetings":[{"at":"2020-01-05T00:00:00+02:00"}],"price":{"cents":1},"seats":8}'
+    call = Replica(Diary, beside_release_5=is_old)
+    assert Diary.book.decode(call.apply(msgspec.msgpack.encode([Diary.book.key, [text]]))) == (8, 2)
+    call.restart()
+    assert call.machine.state.times[0].isoformat() == "2020-01-05T00:00:00+02:00"
+
+
+def test_a_time_from_a_model_can_be_kept_in_the_state_but_no_model():
+    call, meeting = Replica(Diary), Meeting(at="2999-01-05T00:00:00+02:00")
+    call(Diary.book, Booking.model_construct(meetings=[meeting], price=Price(cents=1), seats=1))
+    call.restart()
+    assert call.machine.state.times[0].isoformat() == "2999-01-05T00:00:00+02:00"
+    with pytest.raises(TypeError, match="keep its data in a dataclass"):
+        replicated(type("Keeper", (Diary,), {"__annotations__": {"kept": list[Price]}}))

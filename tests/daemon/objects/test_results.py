@@ -1,0 +1,203 @@
+"""An acknowledged result stays, or a replica says that it would not."""
+
+# ruff: noqa: RUF012
+
+import asyncio
+import re
+import shutil
+from collections import OrderedDict
+from dataclasses import dataclass, field, make_dataclass
+from datetime import UTC, datetime
+from decimal import Decimal
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from rafterd import GroupFailed
+from rafterd.objects import command, machine, proxy, query, replicated, same_as, undo
+from rafterd.objects.hashes import hash_of
+from tests.daemon.library.api.kit import with_nodes
+from tests.daemon.objects.kit import Replica, create
+from tests.support.waiting import until
+
+
+def till_with(*fees):
+    """Return a class with a fee that no fingerprint sees. Several fees apply in turn."""
+    left = [*fees]
+
+    class Till:
+        total: int = 0
+        recent: list[dict[str, int]] = []
+
+        @command
+        def pay(self, amount: int) -> int:
+            self.total += amount - (left.pop(0) if left[1:] else left[0])
+            return self.total
+
+        @command
+        def touch(self) -> None:
+            self.recent = self.recent or [OrderedDict(a=1)]
+            self.recent[0].move_to_end("a")  # type: ignore[attr-defined]
+
+        @command
+        def fail(self, how: int) -> None:
+            self.total = -1
+            if how == 0:
+                datetime.fromtimestamp(1.8e18, UTC)
+            elif how == 1:
+                ZoneInfo("Europe")
+            self.recent = [{}] * (1 << 62)
+
+        @query
+        def get(self) -> int:
+            return self.total
+
+    return Till
+
+
+Till = till_with(1)
+
+
+def till(group):
+    return proxy(Till, group, timeout=30)
+
+
+def start(nodes, cls, node=1, peers=(1,), **options):
+    return nodes.open(node, replicated(cls), peers, "create_group", **options)
+
+
+async def crash(nodes):
+    """Leave the files of node 1 as they are now."""
+    data, copy = nodes.configs[1].data, nodes.path / "copy"
+    shutil.copytree(data, copy)
+    await nodes.wipe(1)
+    copy.rename(data)
+
+
+@pytest.mark.parametrize("threaded", [False, True])
+@with_nodes
+async def test_a_start_that_would_change_a_result_refuses_until_the_state_is_saved(nodes, threaded):
+    assert await till(await start(nodes, Till, threaded=threaded)).pay(100) == 99
+    await crash(nodes)
+    for _ in range(2):
+        with pytest.raises(GroupFailed, match=r"other results .* previous program"):
+            await start(nodes, till_with(5), threaded=threaded)
+        await nodes.stop(1)
+    await start(nodes, Till, threaded=threaded)
+    await nodes[1].close_group(1)
+    group = await nodes[1].create_group(1, replicated(till_with(5)), threaded=threaded)
+    assert await till(group).pay(100) == 99 + 95
+
+
+@with_nodes
+async def test_the_refusal_has_a_token_that_accepts_the_changed_results(nodes):
+    await till(await start(nodes, Till)).pay(100)
+    await crash(nodes)
+    with pytest.raises(GroupFailed) as refused:
+        await start(nodes, till_with(5))
+    await nodes.stop(1)
+    accept = same_as(re.search(r"results:\w+", str(refused.value))[0])
+    assert await till(await start(nodes, accept(till_with(5)))).get() == 95
+
+
+@with_nodes
+async def test_a_new_group_is_not_held_to_the_results_of_a_deleted_one(nodes):
+    await till(await start(nodes, Till)).pay(100)
+    await nodes[1].delete_group(1)
+    assert await till(await nodes[1].create_group(1, replicated(till_with(5)))).pay(100) == 95
+
+
+@with_nodes
+async def test_calls_that_took_long_lead_to_a_snapshot(nodes, monkeypatch):
+    monkeypatch.setattr(machine, "REPLAY_SECONDS", 1e-9)
+    monkeypatch.setattr(machine, "REPLAY_COPIES", 0)
+    await till(await start(nodes, Till)).pay(100)
+    await until(lambda: nodes[1].replica_of(1).snapshot_index)
+
+
+@with_nodes
+async def test_a_close_changes_no_type_and_an_export_warns_that_it_does(nodes, caplog):
+    await till(await start(nodes, Till)).touch()
+    await nodes.stop(1)
+    group = await start(nodes, Till)
+    await till(group).touch()
+    await group.export(nodes.path / "export")
+    for text in group.status().warning, caplog.text:
+        assert "in Till.recent, a OrderedDict becomes a dict" in text
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_a_member_that_is_added_after_an_edit_runs_no_call_of_the_earlier_program(nodes):
+    await till(await start(nodes, Till)).pay(100)
+    await nodes.stop(1)
+    group = await start(nodes, till_with(5))
+    await until(lambda: nodes[1].metrics()["snapshots_taken_total"])
+    joining = asyncio.create_task(nodes.open(2, replicated(till_with(5)), (1,), "join_group"))
+    await group.add(2, nodes.address(2))
+    await joining
+    assert (await group.check()).equal == [[1, 2]]
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_only_the_replica_with_other_results_stops_and_the_right_program_heals_it(nodes):
+    peers = 1, 2, 3
+    classes = Till, Till, till_with(5)
+    one, two, three = await asyncio.gather(*(start(nodes, classes[n - 1], n, peers) for n in peers))
+    await till(one).pay(100)
+    await until(lambda: "not on the majority" in three.status().failure)
+    assert await till(two).get() == 99
+    await nodes.stop(3)
+    three = await start(nodes, Till, 3, peers)
+    assert (await three.check()).equal == [[1, 2, 3]]
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_other_results_without_a_majority_are_reported(nodes):
+    groups = await asyncio.gather(*(start(nodes, till_with(n), n, (1, 2)) for n in (1, 2)))
+    await till(groups[0]).pay(100)
+    await until(lambda: all(each.status().warning for each in groups))
+    assert not any(each.status().failure for each in groups)
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_an_exception_of_any_class_that_all_replicas_raise_is_the_result(nodes):
+    groups = await create(nodes, replicated(Till))
+    for how in range(3):
+        with pytest.raises(Exception) as plain:  # noqa: PT011 - it depends on the platform
+            Till().fail(how)
+        with pytest.raises(Exception) as raised:  # noqa: PT011
+            await till(groups[how]).fail(how)
+        assert plain.typename in repr(raised.value)
+    assert await till(groups[0]).pay(100) == 99
+    assert (await groups[0].check()).equal == [[1, 2, 3]]
+
+
+def test_an_undo_that_would_change_an_earlier_result_stops_the_replica(monkeypatch):
+    monkeypatch.setattr(undo, "JOURNAL_SECONDS_MIN", 60)
+    call = Replica(till_with(1, 5))
+    call(Till.pay, 100)
+    with pytest.raises(undo.ResultChanged, match=r"Till\.pay ran again"):
+        call(Till.fail, 2)
+
+
+@dataclass
+class Receipt:
+    total: float
+    tags: set[str]
+
+
+def test_equal_results_have_one_hash_that_never_changes():
+    added = [("note", str, ""), ("items", list, field(default_factory=list))]
+    later = make_dataclass("Later", added, bases=(Receipt,))
+    moment = datetime(2030, 1, 1, tzinfo=UTC)
+    results = [
+        {"a": Receipt(1, {"x", "y"}), "b": [moment, Decimal("1.5"), None]},
+        {"b": (moment, Decimal("1.5"), None), "a": later(1.0, {"y", "x"})},
+    ]
+    assert {hash_of(each, frozenset()) for each in results} == {12129088902091838908}
+    others = [[1, [2]], [[1], 2], [1, 2], {1, 2}, "1", 1, later(1, set(), "a"), Receipt(1, set())]
+    assert len({hash_of(each, frozenset()) for each in others}) == len(others)
