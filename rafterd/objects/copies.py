@@ -12,13 +12,16 @@ from datetime import date, datetime, timedelta
 from datetime import time as time_of_day
 from decimal import Decimal
 from enum import Enum
+from itertools import chain
 from operator import is_
 from typing import Any, Final, TypeAlias, TypeVar, cast
 from uuid import UUID
 
 from rafterd.objects.records import (
     attributes_of,
+    has_only_dict,
     is_constant,
+    is_frozen,
     is_record,
     set_attribute,
     shallow_copy,
@@ -114,7 +117,7 @@ class Copier:
             count += STEP_ITEMS // 32
             if not _are_atoms(map(type, part)):
                 count = STEP_ITEMS
-                items[at : at + STEP_ITEMS] = copies = [*map(self._begin, part)]
+                items[at : at + STEP_ITEMS] = copies = self._begin_each(part)
                 is_flat = is_flat and all(map(is_, part, copies))
         if is_flat:
             if size > STEP_ITEMS:
@@ -129,6 +132,20 @@ class Copier:
                 dict.update(made, zip(items[at:end], items[size + at : size + end], strict=True))
             else:
                 (made.extend if type(made) is list else made.update)(items[at:end])
+
+    def _begin_each(self, values: list[Any]) -> list[Any]:
+        """Do as `_begin` for each value; at once for distinct records with immutable fields."""
+        cls, *others = {*map(type, values)}
+        if not others and has_only_dict(cls) and not is_frozen(cls):
+            ids, fields = [*map(id, values)], [*map(vars, values)]
+            is_flat = _are_atoms(map(type, chain.from_iterable(map(dict.values, fields))))
+            if is_flat and len({*ids}) == len(ids) and self.made.keys().isdisjoint(ids):
+                copies = [*map(object.__new__, [cls] * len(ids))]
+                for each, own in zip(copies, fields, strict=True):
+                    object.__setattr__(each, "__dict__", own.copy())
+                self.made.update(zip(ids, copies, strict=True))
+                return copies
+        return [*map(self._begin, values)]
 
     def _begin(self, value: Any) -> Any:
         cls = type(value)

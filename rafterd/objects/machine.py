@@ -17,12 +17,14 @@ from rafterd.objects.agreements import Agreement, Terms, VersionError
 from rafterd.objects.classes import Version, version_of
 from rafterd.objects.copies import Checkpoint, Steps, complete
 from rafterd.objects.corrections import Comparer
+from rafterd.objects.errors import InvalidArgument
 from rafterd.objects.fields import Field
 from rafterd.objects.hashes import freeze, hash_of
 from rafterd.objects.log_time import CLOCK, Clock
 from rafterd.objects.methods import Method
 from rafterd.objects.offers import read_offers
 from rafterd.objects.replies import (
+    INVALID,
     NOT_A_CALL,
     RAISED,
     RETURNED,
@@ -180,6 +182,8 @@ class ObjectMachine:
                 raise
             reply = raised(error, ())
         else:
+            if reply[0] == INVALID:  # the caller has checked them, so it may have run before
+                self.observer.error(method.name, InvalidArgument(reply[1].decode()))
             if reply[0] != RAISED or method.keeps_changes:
                 self._record(outcome)
                 repeat, seconds = (outcome, *call), perf_counter() - began

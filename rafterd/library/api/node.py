@@ -122,7 +122,7 @@ class Node:
         if resources is not None and self._runtime is not None:
             try:
                 await self._runtime.hand_over()
-                await self._runtime.upkeep.save(self._runtime.host.engine.replicas)
+                await self._runtime.save(self._runtime.host.engine.replicas)
             finally:
                 for number in [*self.creations]:
                     self._end_creation(number)
@@ -247,7 +247,7 @@ class Node:
             replicas, upkeep = self._runtime.replicas, self._runtime.upkeep
             async with replicas.changing(number):
                 try:
-                    await upkeep.save([number])
+                    await self._runtime.save([number])
                 finally:
                     upkeep.closing.discard(number)
                     self._end_creation(number)

@@ -167,6 +167,11 @@ class Runtime:
             leadership.hand_over()
             await self.host.groups.next_look()
 
+    async def save(self, groups: Iterable[int]) -> None:
+        """Take snapshots of the classes among some closing groups, unless the node has failed."""
+        if self._failure is None:
+            await self.upkeep.save(groups)
+
     async def close(self) -> None:
         """Close links, machines and log."""
         self.is_closed = True

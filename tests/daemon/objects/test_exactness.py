@@ -323,6 +323,35 @@ def test_an_equal_value_of_another_type_is_stored_with_a_warning(annotation, val
     assert changes[0].startswith("in Store.kept, a ")
 
 
+@dataclass
+class Seat:
+    price: int
+
+
+@dataclass
+class Hall:
+    seats: dict[int, Seat] = field(default_factory=dict)
+    rows: list[Seat] = field(default_factory=list)
+
+    @command
+    def scale(self, divisor: int) -> None:
+        for each in self.seats.values():
+            each.price += 1
+        self.rows[0].price //= divisor
+
+
+def test_an_undo_restores_many_flat_records_and_keeps_those_shared_that_were():
+    call = Replica(Hall)
+    state = call.machine.state
+    state.seats = {n: Seat(n) for n in range(2000)}
+    state.rows = [state.seats[0]] * 300 + [*state.seats.values()][:1000]
+    for _ in range(2):
+        with pytest.raises(ZeroDivisionError):
+            call(Hall.scale, 0)
+    assert [*state.seats.items()] == [(n, Seat(n)) for n in range(2000)]
+    assert all(each is state.seats[each.price] for each in state.rows)
+
+
 class Documents:
     kept: list[Any] = []  # noqa: RUF012
 
