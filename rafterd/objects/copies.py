@@ -68,13 +68,19 @@ class Copier:
 
     Each mutable object is first copied shallowly, and its items are replaced later, so neither the
     size nor the depth of the state makes a step long. With `order`, sets become tuples
-    that are sorted by that key. `flat` is that of the copier that has made the original.
+    that are sorted by that key. `flat` is that of the copier that has made the original, and
+    `is_tree` says that it has found nothing `shared`.
     """
 
     def __init__(
-        self, order: Callable[[Any], bytes] | None = None, flat: Container[int] = ()
+        self,
+        order: Callable[[Any], bytes] | None = None,
+        flat: Container[int] = (),
+        *,
+        is_tree: bool = False,
     ) -> None:
         self._order = order
+        self._is_tree = is_tree
         self._known_flat = flat
         self.flat: set[int] = set()
         """The `id`s of the large containers in the copy that have only immutable items."""
@@ -135,17 +141,23 @@ class Copier:
 
     def _begin_each(self, values: list[Any]) -> list[Any]:
         """Do as `_begin` for each value; at once for distinct records with immutable fields."""
+        cls: Any
         cls, *others = {*map(type, values)}
-        if not others and has_only_dict(cls) and not is_frozen(cls):
-            ids, fields = [*map(id, values)], [*map(vars, values)]
-            is_flat = _are_atoms(map(type, chain.from_iterable(map(dict.values, fields))))
-            if is_flat and len({*ids}) == len(ids) and self.made.keys().isdisjoint(ids):
-                copies = [*map(object.__new__, [cls] * len(ids))]
-                for each, own in zip(copies, fields, strict=True):
-                    object.__setattr__(each, "__dict__", own.copy())
-                self.made.update(zip(ids, copies, strict=True))
-                return copies
-        return [*map(self._begin, values)]
+        if others or not has_only_dict(cls) or is_frozen(cls):
+            return [*map(self._begin, values)]
+        ids, fields = (
+            [] if self._is_tree else [*map(id, values)],
+            [each.__dict__ for each in values],
+        )
+        is_flat = _are_atoms(map(type, chain.from_iterable(map(dict.values, fields))))
+        if not (is_flat and len({*ids}) == len(ids) and self.made.keys().isdisjoint(ids)):
+            return [*map(self._begin, values)]
+        copies: list[Any] = [*map(object.__new__, [cls] * len(values))]
+        assign = setattr if cls.__setattr__ is object.__setattr__ else object.__setattr__
+        for each, own in zip(copies, fields, strict=True):
+            assign(each, "__dict__", own.copy())
+        self.made.update(zip(ids, copies, strict=False))
+        return copies
 
     def _begin(self, value: Any) -> Any:
         cls = type(value)
@@ -175,6 +187,7 @@ class Copier:
         elif isinstance(value, Enum):
             return value
         else:
+            self.shared.add(0)  # deepcopy may share objects, and does not tell which
             made = value  # what cannot be copied, such as a lock, is no state
             with contextlib.suppress(TypeError, copy.Error):
                 made = copy.deepcopy(value, self.made)

@@ -75,7 +75,8 @@ class Journal:
     def undo(self) -> Steps[None]:
         """Revert the changes that were not recorded. Raises if a recorded call now fails."""
         assert self._checkpoint is not None, "it was ready"
-        state, flat, saved = self._state, self._checkpoint.flat, self._checkpoint.values
+        saved = yield from self._checkpoint.finish()
+        state, flat = self._state, self._checkpoint.flat
         # Free the changed state first, so that there are never three copies, and in steps.
         garbage = gc.get_referents(
             *(
@@ -89,7 +90,7 @@ class Journal:
         while len(garbage) > FREED_ITEMS:
             yield
             del garbage[-FREED_ITEMS:]
-        attributes = yield from Copier(flat=flat).copy((yield from self._checkpoint.finish()))
+        attributes = yield from Copier(flat=flat, is_tree=not self._checkpoint.shared).copy(saved)
         for name in attributes_of(state).keys() - attributes.keys():
             object.__delattr__(state, name)
         for name, value in attributes.items():
