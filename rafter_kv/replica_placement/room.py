@@ -147,11 +147,12 @@ class Room:
     def may_balance(self, group: int, source: int, target: int) -> bool:
         """Return whether memory allows a move that only evens out counts or loads."""
         size_bytes = self.sizes.get(group, 0)
-        return self.fits(group, target) and (
-            not size_bytes
-            or self.is_ample(target, size_bytes)
-            or self.fill(target, size_bytes) < self.fill(source)
-        )
+        if not size_bytes:
+            return True
+        fill = self.fill(target, size_bytes)
+        # While data grows fast, what a small node took for the sake of counts would soon go back.
+        is_harmless = self.is_ample(target, size_bytes) and (self.growth < MARGIN or fill < GAP)
+        return (is_harmless or fill < self.fill(source)) and self.fits(group, target)
 
     @property
     def _short_fill(self) -> float:

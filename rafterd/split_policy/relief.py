@@ -15,7 +15,7 @@ from rafter_kv.replica_placement.spread import Spread
 from rafter_kv.slot_table import SlotTable
 from rafterd.split_policy.cuts import slots_of
 from rafterd.split_policy.moves import Move, slot_sizes
-from rafterd.split_policy.targets import Cluster, coolest_places, new_target
+from rafterd.split_policy.targets import Cluster, group_on
 
 MEMORY: Final = "lack of memory"
 _GROUPS_PER_NODE: Final = 4
@@ -116,8 +116,7 @@ def relieving_move(cluster: Cluster, relief: Relief, linked: Collection[int]) ->
     if existing:
         smallest = min(existing, key=lambda group: figures.sizes.get(group, 0))
         return Move(relief.group, smallest, tuple(slots), reason=MEMORY)
-    leader = coolest_places(figures, nodes.intersection(cluster.leaders) or nodes)[0]
-    target = new_target(cluster, leader, relief.nodes, len(nodes))
+    target = group_on(cluster, relief.nodes)
     if target is None:
         return "all group numbers are in use"
     return Move(relief.group, target.group, tuple(slots), 0, target.nodes, MEMORY)

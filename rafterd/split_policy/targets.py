@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from rafter_kv.replica_placement.room import Room
@@ -52,6 +52,23 @@ def coolest_places(figures: Figures, nodes: Collection[int]) -> list[Place]:
         (place for place in figures.reports if place[0] in nodes),
         key=lambda place: (round(figures.cpu(place), 1), by_place[place], by_node[place[0]]),
     )
+
+
+def group_on(cluster: Cluster, nodes: Sequence[int]) -> Target | None:
+    """Return an unused group for exactly these nodes, led by a shard that leads few others.
+
+    Low numbers are preferred, since all groups below a new one are created with it.
+    """
+    figures = cluster.figures
+    by_place = Counter(figures.leaders.values())
+    by_node = Counter(node for node, _ in figures.leaders.values())
+    leader = min([n for n in nodes if n in cluster.leaders] or nodes, key=by_node.__getitem__)
+    group = min(
+        sorted({*range(1, GROUP_NUMBER_MAX + 1)}.difference(cluster.table.groups)),
+        key=lambda group: by_place[leader, shard_of_group(group, figures.shards[leader])],
+        default=0,
+    )
+    return Target(group, tuple(dict.fromkeys([leader, *nodes]))) if group else None
 
 
 def new_target(

@@ -116,11 +116,23 @@ class PlannedCluster:
         """Let a second pass, and return whether anything is moving."""
         self.seconds += 1
         before = self.state
-        for _ in range(10):
-            command = self._resharder.next_change(self.state)
-            if command := command or self._planner.next_change(self.state, self.up):
+        for _ in range(4):
+            if command := self._resharder.next_change(self.state) or self._next_move():
                 self._apply_checked(command)
         return self._copy() or self.state is not before
+
+    def _next_move(self) -> PlaceGroup | None:
+        """Give the planner the ticks to finish its search, which takes no time here."""
+        planner = self._planner
+        for _ in range(100):
+            command = planner.next_change(self.state, self.up)
+            if command or planner._plan is None or self._is_copying:
+                break
+        return command
+
+    @property
+    def _is_copying(self) -> bool:
+        return not all(each.is_settled for each in self.state.layout.placements.values())
 
     @property
     def zones(self) -> dict[int, str]:

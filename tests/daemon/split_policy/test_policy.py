@@ -254,3 +254,15 @@ def test_a_nearly_full_cache_splits_in_steps_into_two_equal_groups() -> None:
     model.data_bytes, model.maxmemory = 7 * GIB, 7 * GIB + GIB // 3
     assert len(model.run(10, 0.1)) > 16
     assert [*model.sizes().values()] == pytest.approx([3.5 * GIB] * 2, rel=0.01)
+
+
+@pytest.mark.parametrize("is_pipelined", [False, True])
+def test_lack_of_memory_splits_even_a_queue_and_is_not_undone(is_pipelined: bool) -> None:
+    model = Model(6, 2, merge_seconds=60)
+    model.is_pipelined, model.split_slowdown, model.maxmemory = is_pipelined, 3, 10 << 20
+    assert model.run(1, 0.1, bullmq) == []
+    model.data_bytes = 8 << 20
+    (move,) = model.run(5, 0.1, bullmq) + model.run(5, 0)
+    assert sorted(move.nodes) == [4, 5, 6]
+    assert is_pipelined or 15_000 not in move.slots, "the fixed keys of the queue stay together"
+    assert "lack of memory" in model.history.moved

@@ -14,7 +14,7 @@ from rafter_kv.client.connection import (
 )
 from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.values import ListData
-from rafter_kv.tools.backup import importer
+from rafter_kv.tools.backup import importer, spreading
 from rafter_kv.tools.backup.importer import ImportCounts, Importer
 from tests.kv.tools.backup.imports import entry
 
@@ -65,6 +65,7 @@ def run(
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importer, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(spreading, "POLL_SECONDS", 0.0)
 
 
 def failing(errors: Sequence[object]) -> Reply:
@@ -167,3 +168,42 @@ def test_a_large_value_whose_first_parts_were_evicted_is_refused() -> None:
     outcome, commands = run([(0, large())], lambda _: 2, replace=True)
     assert (outcome.imported, outcome.failed) == (0, 1)
     assert commands[-1] == [b"0", b"DEL", BESIDE]
+
+
+class _SpreadingCluster:
+    """Is full after some writes. It then spreads until it has been asked three times."""
+
+    def __init__(self, writes: int, *, helps: bool = True) -> None:
+        self.writes_left, self.helps, self.polls = writes, helps, 0
+        self.values: list[bytes] = []
+
+    def __call__(self, command: list[bytes]) -> object:
+        if command[0] == b"RAFTER.RESHARD":
+            self.polls += 1
+            return {"can_spread": 1, "spreading": int(self.polls < 3)}
+        if command[0] in (b"SET", b"RPUSH"):
+            if self.writes_left <= 0 and not (self.helps and self.polls >= 3):
+                return ServerError("OOM command not allowed")
+            self.writes_left -= 1
+            self.values.append(command[2])
+        return 3 * (command[0] != b"EXISTS")
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+def test_refused_data_is_sent_again_once_the_cluster_has_spread(is_large: bool) -> None:
+    cluster, values = _SpreadingCluster(1), [b"a", b"b", b"c"]
+    entries = [large()] if is_large else [entry(value, value) for value in values]
+    outcome, _ = run([(0, each) for each in entries], cluster)
+    assert (outcome, cluster.values) == (ImportCounts(imported=len(entries)), values)
+
+
+def test_an_import_pauses_for_spreading_before_anything_is_refused() -> None:
+    cluster = _SpreadingCluster(1)
+    run([(0, entry(b"key", bytes(1 << 20)))], cluster)
+    assert cluster.polls == 3
+
+
+def test_an_import_ends_if_spreading_makes_no_space(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(spreading, "NOTICE_SECONDS", 0.01)
+    with pytest.raises(ServerError, match="OOM"):
+        run([(0, entry(b"key"))], _SpreadingCluster(0, helps=False))
