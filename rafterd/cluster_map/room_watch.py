@@ -17,6 +17,7 @@ from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
 from rafterd.split_policy.moves import slot_counts
 
 PERIOD_SECONDS_MIN: Final = 0.5
+PERIOD_SECONDS_MAX: Final = 5.0
 GROUPS_PER_SECOND: Final = 200
 """Clusters with many groups are measured less often."""
 LATE_SECONDS: Final = 2.0
@@ -77,7 +78,7 @@ class RoomWatch:
         room.growth = self._growth(sum(room.sizes.values())) if is_exact else self._room.growth
         self._room, self._counted, self._is_gathering = room, state, False
         period_seconds = max(PERIOD_SECONDS_MIN, len(state.groups) / GROUPS_PER_SECOND)
-        self._due_seconds = self._now_seconds() + period_seconds
+        self._due_seconds = self._now_seconds() + min(period_seconds, PERIOD_SECONDS_MAX)
 
     def _growth(self, total_bytes: int) -> float:
         now_seconds, totals = self._now_seconds(), self._totals

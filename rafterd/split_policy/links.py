@@ -57,6 +57,12 @@ def fixed_slots(links: Sequence[Link]) -> set[int]:
     return {slot for link in links if counts[link.hub] < _LINKS_PER_HUB for slot in link.slots}
 
 
+def linked_slots(links: Sequence[Link]) -> set[int]:
+    """Return the `fixed_slots`, and those that recur beside ever new ones."""
+    counts = Counter(slot for link in links for slot in link.slots)
+    return fixed_slots(links).union(slot for slot, count in counts.items() if count > 1)
+
+
 def has_open_hub(links: Sequence[Link], slots: Sequence[int]) -> bool:
     """Tell whether one of the slots is written together with ever new ones, as with job keys."""
     counts = Counter(link.hub for link in links)

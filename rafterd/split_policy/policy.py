@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from rafterd.config.schema import ShardingSection
 from rafterd.split_policy.cuts import PART_MIN, best_cut, linked_share, slot_loads, slots_of
 from rafterd.split_policy.free_space import NoSpaceError, capacity_bytes, fitted, within
-from rafterd.split_policy.links import fixed_slots, has_open_hub, remembered
+from rafterd.split_policy.links import fixed_slots, has_open_hub, linked_slots, remembered
 from rafterd.split_policy.moves import Move, slot_sizes
 from rafterd.split_policy.relief import MEMORY, Relief, relieving_move
 from rafterd.split_policy.reports import (
@@ -146,9 +146,9 @@ class Policy:
         off, nor keeps keys together, and the move is not undone.
         """
         self._recall(cluster.figures, now_seconds)
-        linked, declined = {*fixed_slots(self._history.links)}, []
+        linked, declined = linked_slots(self._history.links), []
         for relief in wanted:
-            facts = {"node": relief.node, "fill": cluster.room.fill(relief.node)}
+            facts = {"short_node": relief.node, "fill": cluster.room.fill(relief.node)}
             facts["expected_growth"] = cluster.room.growth
             try:
                 outcome = relieving_move(cluster, relief, linked)

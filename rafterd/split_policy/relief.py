@@ -101,12 +101,16 @@ def relieving_move(cluster: Cluster, relief: Relief, linked: Collection[int]) ->
     if relief.group not in figures.leaders or not nodes <= figures.shards.keys():
         return "it has no leader, or a node has not answered"
     by_slot = slot_sizes(table, figures.sizes, figures.large)
+    # The group may have grown between the two measurements.
+    wanted_bytes = (
+        relief.size_bytes / cluster.room.sizes[relief.group] * figures.sizes[relief.group]
+    )
     slots, moved_bytes = [], 0.0
     for slot in sorted(slots_of(table, relief.group), key=lambda slot: (slot in linked, -slot)):
-        if round(moved_bytes + by_slot[slot]) <= relief.size_bytes:
+        if round(moved_bytes + by_slot[slot]) <= wanted_bytes:
             slots.append(slot)
             moved_bytes += by_slot[slot]
-    if moved_bytes < _USEFUL_SHARE * relief.size_bytes:
+    if moved_bytes <= _USEFUL_SHARE * wanted_bytes:
         return "one slot dominates it"
     existing = [
         group

@@ -1,22 +1,23 @@
-"""Six real nodes with more data than any one of them can hold, as their clients see them."""
+"""Real nodes with more data than any one of them can hold, as their clients see them."""
 
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import pytest
 import redis
 
+from rafter_kv.tools.backup.importer import ImportCounts, Importer
 from tests.cluster.growing import cli, peer_of, plain_node
 from tests.cluster.kit import PORTS_PER_NODE, Cluster, running_cluster
-from tests.cluster.status import cli_passes
+from tests.cluster.status import cli_passes, status
 from tests.cluster.workload import connect
+from tests.kv.tools.backup.imports import client_of, entry
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_for
-
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(900)]
 
 LIMIT_BYTES = 64 << 20
 VALUE_BYTES = 10_000
@@ -96,6 +97,9 @@ def add_node(cluster: Cluster, directory: Path, zone: str) -> None:
     node.wait_ready(SECONDS)
 
 
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(900)
 def test_data_outlives_a_lost_node_growth_restarts_and_a_restore(tmp_path: Path) -> None:
     backup = str(tmp_path / "backup")
     with six_nodes(tmp_path / "first") as cluster:
@@ -124,3 +128,22 @@ def test_data_outlives_a_lost_node_growth_restarts_and_a_restore(tmp_path: Path)
         cli(cluster, "restore", backup)
         assert_complete(cluster)
         wait_until_safe(cluster)
+
+
+def test_an_import_uses_the_nodes_that_have_no_replica_yet(tmp_path: Path) -> None:
+    limit_bytes = 16 << 20
+    keys, extra = 2 * limit_bytes // VALUE_BYTES, {"node": f"maxmemory = {limit_bytes}"}
+    with running_cluster(tmp_path, 3, groups=0, replication=1, extra=extra) as cluster:
+        with Importer(lambda _: client_of(cluster[1].client_port), replace=True) as importer:
+            for number in range(keys):
+                importer.add(entry(b"%d" % number, value_of(number)), 0)
+            importer.finish()
+        assert importer.outcome == ImportCounts(imported=keys)
+
+        def is_spread() -> bool:
+            rows: list[Any] = [*status(cluster[1]).values()]
+            return all(
+                limit_bytes / 2 < row[b"data_bytes"] < row[b"memory_limit_bytes"] for row in rows
+            )
+
+        wait_for(is_spread, "all nodes report their share", SECONDS)

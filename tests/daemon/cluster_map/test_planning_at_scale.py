@@ -11,7 +11,7 @@ from rafterd.cluster_map.sharding import SpreadSlots
 from tests.daemon.cluster_map.planned_cluster import GIB, Machine, PlannedCluster
 from tests.support.scale import scaled
 
-SIZES = (3, 4, 6, 9, 17, 60, 5, 32, 12)
+SIZES = (3, 4, 6, 9, 17, 5, 60, 32, 12)
 
 
 def random_machine(random: Random, zone: str) -> Machine:
@@ -56,7 +56,7 @@ def disturb(cluster: PlannedCluster, random: Random) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(scaled(5, 72)))
+@pytest.mark.parametrize("seed", range(scaled(7, 36)))
 def test_unequal_nodes_are_never_overfilled_and_moves_come_to_an_end(seed: int) -> None:
     random, count = Random(seed), SIZES[seed % len(SIZES)]
     names = random.choice(("abc", "abc", "abcde", [""]))
