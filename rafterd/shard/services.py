@@ -120,9 +120,7 @@ class ShardServices:
         self._migrations = MigrationService(self.host, self._map.requests.report_migration)
         # Not the slices of the engine: many client commands must not delay the groups.
         slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
-        self._status = self._make_status(slices)
-        self._replica_watch = self._make_replica_watch()
-        self._port_watch = PortWatch(boot.shard, shared, self.host.registry, self.exchanger)
+        self._watch_cluster(slices)
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
         self._evictor = self._make_evictor()
         self._address_space = self._make_address_space()
@@ -260,8 +258,11 @@ class ShardServices:
             on_fatal=on_fatal,
         )
 
-    def _make_replica_watch(self) -> ReplicaWatch:
-        return ReplicaWatch(self._boot.shard, self._status, self.engine.replicas, self.host.watch)
+    def _watch_cluster(self, slices: Slices) -> None:
+        shard, host = self._boot.shard, self.host
+        self._status = self._make_status(slices)
+        self._replica_watch = ReplicaWatch(shard, self._status, self.engine.replicas, host.watch)
+        self._port_watch = PortWatch(shard, self._shared, host.registry, self.exchanger)
 
     def _make_status(self, slices: Slices) -> StatusGatherer:
         return StatusGatherer(

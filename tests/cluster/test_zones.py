@@ -60,3 +60,5 @@ def test_leaders_follow_the_setting_and_group_0_votes_by_zone(tmp_path: Path) ->
         report = ask(cluster, "health")[1]
         assert "no quorum" not in report
         assert "does not survive the loss of node 3, 4, or of zone b, c" in report
+        assert report.startswith("zone a is down\n")
+        wait_for(lambda: "zone a is down" in cluster[3].http("/status.json")[1], "the page says so")

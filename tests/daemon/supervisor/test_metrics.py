@@ -164,6 +164,7 @@ def test_every_shard_counter_is_exported() -> None:
         Counter.SUPERVISOR_MEMORY_BYTES,
     }
     internal |= {Counter.FORMER_PEER, Counter.HAS_JOINED}
+    internal |= {Counter.CLOSED_PORT, Counter.SNAPSHOT_SENDS_UNTIL_MS}
     information |= {Counter.SAVING, Counter.SAVE_FAILED, Counter.SAVED_SECONDS}  # of BGSAVE
     cluster = {Counter.ARCHIVE_NEWEST_MS, Counter.ARCHIVE_DUE_MS}
     cluster |= {Counter.CONDITION, Counter.IS_UNRESPONSIVE}
