@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_kv.data.search import index_set
+from rafter_kv.data.search import index_set, portions
 from rafter_kv.data.search.libraries import LIBRARIES
 from tests.sim.campaign import Summary, run_seed
 from tests.sim.migrator import COMMITTED
@@ -23,6 +23,14 @@ def test_every_search_sees_one_state_while_slots_move_under_faults() -> None:
         summary.add(run_seed(seed, plan_of))
     assert [(run.seed, run.violation) for run in summary.violated] == []
     assert all(summary.tally[name] for name in (COMMITTED, CHANGED, SEARCHED))
+
+
+def test_a_search_in_portions_sees_one_state_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"INLINE_BUDGET": 24, "PORTION_SECONDS": -1, "HOLD_SECONDS": -1}.items():
+        monkeypatch.setattr(portions, name, value)
+    runs = [run_seed(seed, plan_of) for seed in range(1, 1 + scaled(1, 20))]
+    assert [run.violation for run in runs if run.violation] == []
+    assert any(run.tally[SEARCHED] for run in runs)
 
 
 def test_without_faults_no_search_fails_and_the_seed_determines_the_run() -> None:

@@ -82,7 +82,7 @@ def create(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
 
 @command(
     b"FT.ALTER", -6, GROW, _SINCE, "Adds fields to an index.", **_WRITE,
-    differs="The index is built again, and searches wait for that.",
+    differs="The index is built again. Searches of the new fields wait for that.",
 )  # fmt: skip
 def alter(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """FT.ALTER index SCHEMA ADD field ..."""

@@ -87,7 +87,7 @@ class Builder:
         if is_behind and slices is not None and not self._is_running:
             self._is_running = True
             slices.begin_soon(self._working(machine))
-        return is_behind or self.figures.failed > 0
+        return is_behind or self.figures.failed > 0 or any(each.portions for each in sets)
 
     def _working(self, machine: Machine) -> Work:
         """Catch up between entries. A snapshot or a flush releases the followers, which stop."""

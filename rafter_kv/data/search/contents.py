@@ -72,17 +72,11 @@ def loading_all(content: Content, now_ms: int) -> Incremental[Loaded]:
 
 
 def loading(
-    content: Content,
-    schema: Schema,
-    source: bytes,
-    now_ms: int,
-    is_typed: bool = False,
-    is_revised: bool = True,
+    content: Content, schema: Schema, source: bytes, now_ms: int, is_typed: bool = False
 ) -> Incremental[bytes | float | None]:
     """Return a field of the schema or of a hash, or the first match of a path.
 
-    With `is_typed`, a number is a float, and so is a boolean if the request `is_revised`.
-    Raises CommandError for an invalid path.
+    With `is_typed`, a number is a float. Raises CommandError for an invalid path.
     """
     field = schema.fields.get(source)
     if not isinstance(content, Document):
@@ -94,12 +88,13 @@ def loading(
         return None
     path = parse_path(source if field is None else field.source)
     nodes = yield from select(path, (yield from content.text()))
-    if nodes and is_typed and is_revised and nodes[0].kind == BOOLEAN:
-        return float(nodes[0].text() == b"true")
-    return (yield from _value_of(nodes[0], is_typed)) if nodes else None
+    return (yield from value_of(nodes[0], is_typed)) if nodes else None
 
 
-def _value_of(node: Node, is_typed: bool) -> Incremental[bytes | float | None]:
+def value_of(
+    node: Node, is_typed: bool, is_revised: bool = True
+) -> Incremental[bytes | float | None]:
+    """Return a match as `loading` does. A typed boolean is a float if the request `is_revised`."""
     if node.is_number:
         number = node.number()
         if is_typed:
@@ -109,5 +104,7 @@ def _value_of(node: Node, is_typed: bool) -> Incremental[bytes | float | None]:
     if kind == STRING:
         return (yield from content_of(node))
     if kind == BOOLEAN:
+        if is_typed and is_revised:
+            return float(node.text() == b"true")
         return b"1" if node.text() == b"true" else b"0"
     return None if kind == NULL else node.text()

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Any, Final
 
-from rafter_core.features import FEATURE_LEVEL, SEARCH_RULES_LEVEL
+from rafter_core.features import FEATURE_LEVEL, SEARCH_PORTIONS_LEVEL, SEARCH_RULES_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.search.catalog import NO_SUCH_INDEX, UNKNOWN_TO_DROP, UNKNOWN_TO_INFO
 from rafter_kv.data.search.language.request import REVISED, Request
@@ -23,12 +23,16 @@ from rafter_kv.data.search.protocol import (
     ANSWER,
     CHECK,
     DROPINDEX,
+    IN_PORTIONS,
     INFO,
     LIST,
     MEASURE,
     OPEN,
     OUTDATED,
+    PENDING,
+    RELEASE,
     REQUEST,
+    RESUME,
     TAGVALS,
 )
 from rafter_kv.data.search.results.information import information, tag_values
@@ -56,11 +60,16 @@ class Groups:
     def __init__(self, count: int, has_locks: bool, level: int = FEATURE_LEVEL) -> None:
         self.level = level
         self.count = count
+        self.can_resume = not has_locks
+        """Whether a long search may run in portions."""
         many = Isolation.LOCKS if has_locks else Isolation.TICKETS
         self.isolation = Isolation.ONE_GROUP if count == 1 else many
 
     def asking(self, requests: list[list[bytes]]) -> Incremental[list[Result]]:
-        """Send a request to each group in order, and return the results."""
+        """Send a request to each group in order, and return the results.
+
+        If it `can_resume`, a request may be empty. That group is not asked.
+        """
         raise NotImplementedError
 
 
@@ -71,8 +80,33 @@ def searching(
 
     Raises CommandError. Under TICKETS that may be OUTDATED, and the caller has to try again.
     """
+    request = _request_of(command)
+    results = yield from _gathering(groups, command, request, grants, groups.can_resume)
+    return (yield from _concluding(groups, command, request, results, protocol))
+
+
+def gathering(groups: Groups, command: Arguments, grants: bytes) -> Incremental[list[Result]]:
+    """Do the part of `searching` for which the groups must be locked. Raises CommandError."""
+    return _gathering(groups, command, _request_of(command), grants, True)
+
+
+def concluding(
+    groups: Groups, command: Arguments, results: list[Result], protocol: int
+) -> Incremental[Result]:
+    """Do the rest of `searching` with the results of `gathering`, without the locks."""
+    return _concluding(groups, command, _request_of(command), results, protocol)
+
+
+def _request_of(command: Arguments) -> Request | None:
+    return None if command[0] in (INFO, LIST, TAGVALS) else Request(command)
+
+
+def _gathering(
+    groups: Groups, command: Arguments, request: Request | None, grants: bytes, may_suspend: bool
+) -> Incremental[list[Result]]:
     name = command[0]
-    request = None if name in (INFO, LIST, TAGVALS) else Request(command)
+    has_portions = may_suspend and groups.level >= SEARCH_PORTIONS_LEVEL and name != INFO
+    prefix = IN_PORTIONS if has_portions else b""
     if request is not None and groups.level >= SEARCH_RULES_LEVEL:
         command = [*command[:3], REVISED, *command[3:]]
     step, contexts = ALONE, [b""] * groups.count
@@ -81,12 +115,23 @@ def searching(
         opened: list[tuple[object, list[int]]] = [(None, [])] * groups.count
         has_tickets = groups.isolation is Isolation.TICKETS
         if has_tickets or (request is not None and request.uses_scores):
-            first = OPEN if has_tickets else MEASURE
+            first = prefix + OPEN if has_tickets else MEASURE
             answers = yield from _asking(groups, first, grants, contexts, command)
             opened = [decode(words[0]) for words in answers]
         statistics = summed([each for _, each in opened])
         contexts = [encode((ticket, statistics)) for ticket, _ in opened]
-    answers = yield from _asking(groups, step, grants, contexts, command)
+    requests = [[REQUEST, prefix + step, grants, each, *command] for each in contexts]
+    return (yield from groups.asking(requests))
+
+
+def _concluding(
+    groups: Groups,
+    command: Arguments,
+    request: Request | None,
+    results: list[Result],
+    protocol: int,
+) -> Incremental[Result]:
+    name, answers = command[0], (yield from _answers(groups, command, results))
     if request is not None:
         parts = [part for words in answers for part in unpack_parts(words)]
         return (yield from replying(request, parts, protocol))
@@ -107,8 +152,44 @@ def checking(groups: Groups, command: Arguments, grants: bytes) -> Incremental[N
 def _asking(
     groups: Groups, step: bytes, grants: bytes, contexts: Sequence[bytes], command: Arguments
 ) -> Incremental[list[list[bytes]]]:
-    """Return the strings of each group's result, if all have used the same definition."""
     results = yield from groups.asking([[REQUEST, step, grants, c, *command] for c in contexts])
+    return (yield from _answers(groups, command, results))
+
+
+def _resuming(groups: Groups, results: list[Result]) -> Incremental[list[Result]]:
+    """Replace the results that are PENDING. After an error in any group, they are left out."""
+    started = names = [*map(_pending_name, results)]
+    if not any(started):
+        return results
+    if len(results) != groups.count:
+        return [OUTDATED]
+    while any(names) and sum([isinstance(each, str) for each in results]) == sum(map(bool, names)):
+        more = yield from groups.asking(_about(RESUME, names))
+        if len(more) != groups.count:  # slots have moved
+            return more
+        results = [
+            new if name else old for name, new, old in zip(names, more, results, strict=True)
+        ]
+        names = [*map(_pending_name, results)]
+    yield from groups.asking(_about(RELEASE, started))
+    return [each for each in results if not _pending_name(each)]
+
+
+def _pending_name(result: Result) -> bytes:
+    if isinstance(result, str) and result.startswith(PENDING):
+        return result.removeprefix(PENDING).encode()
+    return b""
+
+
+def _about(step: bytes, names: list[bytes]) -> list[list[bytes]]:
+    return [[REQUEST, step, b"", name, b""] if name else [] for name in names]
+
+
+def _answers(
+    groups: Groups, command: Arguments, results: list[Result]
+) -> Incremental[list[list[bytes]]]:
+    """Return the strings of each group's result, if all have used the same definition."""
+    results = yield from _resuming(groups, results)
     errors = [result for result in results if isinstance(result, str)]
     if errors:
         line = next((each for each in errors if each != OUTDATED), OUTDATED)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.costs import Incremental
 from rafter_kv.data.search.language.schema import Definition, schema_of
 from rafter_kv.data.search.libraries import LIBRARIES
+from rafter_kv.data.search.portions import Portions
 from rafter_kv.data.search.resources import Account, Host
 from rafter_kv.data.search.scanning import ByPrefix, Scan
 from rafter_kv.data.state.index_cache import IndexCache
@@ -30,12 +31,13 @@ class IndexSet(IndexCache):
 
     __slots__ = (
         "_by_prefix", "_definitions", "_scan", "account", "changed", "earlier", "followers",
-        "has_evictions", "is_complete",
+        "has_evictions", "is_complete", "portions",
     )  # fmt: skip
 
     def __init__(self) -> None:
         super().__init__(CHANGED | REPLACED | TOUCHED | SWAPPED)
         self.account = Account(Host())
+        self.portions = Portions(self.account)
         self.followers: dict[Definition, Follower] = {}
         """Never changed in place."""
         self.earlier: dict[Definition, Definition] = {}
@@ -100,6 +102,7 @@ class IndexSet(IndexCache):
 
     def review(self, keyspace: KeySpace) -> None:
         """Free what FT.ALTER has replaced, and begin failed builds again where that may succeed."""
+        self.portions.review()
         kept = {new: old for new, old in self.earlier.items() if self._stands_in(old, new)}
         if len(kept) < len(self.earlier):
             self.earlier = kept

@@ -20,7 +20,7 @@ RESULTS_MAX: Final = 100_000
 BYTES_MAX: Final = 128 << 20
 """The loaded values of all parts."""
 PAGE_BYTES: Final = 128 << 10
-PAGE_ROWS: Final = 128
+PAGE_ROWS: Final = 256
 
 encode: Final = msgspec.msgpack.Encoder().encode
 decode: Final = msgspec.msgpack.Decoder().decode

@@ -10,6 +10,12 @@ OPEN     Return [ticket, statistics].
 ANSWER   Answer the command by `context`, which is [ticket or nil, the statistics of all groups].
          The result is OUTDATED unless the answer has held since the ticket.
 CHECK    Only check the grants.
+
+From feature level 6, a step may have the prefix IN_PORTIONS: see `portions`. Its result may then be
+PENDING, followed by a name. That is the `context` of two further steps, which need no command:
+
+RESUME   Run another portion, with the same kinds of result.
+RELEASE  Forget the search.
 """
 
 from __future__ import annotations
@@ -27,6 +33,9 @@ MEASURE: Final = b"MEASURE"
 OPEN: Final = b"OPEN"
 ANSWER: Final = b"ANSWER"
 CHECK: Final = b"CHECK"
+RESUME: Final = b"RESUME"
+RELEASE: Final = b"RELEASE"
+IN_PORTIONS: Final = b"+"
 
 INFO: Final = b"FT.INFO"
 LIST: Final = b"FT._LIST"
@@ -35,6 +44,12 @@ DROPINDEX: Final = b"FT.DROPINDEX"
 UNDEFINE: Final = b"RAFTER.UNDEFINE"
 
 OUTDATED: Final = "-RAFTER.OUTDATED"
+PENDING: Final = "-RAFTER.PENDING "
+DISTURBED: Final = (
+    "-BUSY The search would keep other commands waiting for more than a second, since its "
+    "documents are being written. Narrow the query, or aggregate only SORTABLE fields"
+)
+CROWDED: Final = "-BUSY Too many long searches are running. Retry later"
 BUILDING: Final = (
     "-BUSY The index is still being built, and a search is never partial. Retry later; FT.INFO "
     "shows the progress"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from xxhash import xxh3_64_digest
@@ -11,16 +11,29 @@ from xxhash import xxh3_64_digest
 from rafter_kv.costs import Incremental
 from rafter_kv.data.search.alterations import suffices
 from rafter_kv.data.search.catalog import resolve
-from rafter_kv.data.search.index_set import index_set_of
+from rafter_kv.data.search.failures import describe
+from rafter_kv.data.search.index_set import IndexSet, index_set_of
 from rafter_kv.data.search.language.schema import Definition, schema_of
 from rafter_kv.data.search.libraries import LIBRARIES
 from rafter_kv.data.search.parts import encode
-from rafter_kv.data.search.protocol import BUILDING, CHECK, INFO, LIST, LOADING, check_grants
+from rafter_kv.data.search.portions import Reading
+from rafter_kv.data.search.protocol import (
+    BUILDING,
+    CHECK,
+    IN_PORTIONS,
+    INFO,
+    LIST,
+    LOADING,
+    OUTDATED,
+    RELEASE,
+    RESUME,
+    check_grants,
+)
 from rafter_kv.data.search.resources import Account
 from rafter_kv.data.search.scanning import Scan
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.kinds.indexes import INDEXES
-from rafter_kv.results import Arguments, PagedArray, Result
+from rafter_kv.results import Arguments, CommandError, PagedArray, Result
 
 if TYPE_CHECKING:
     from rafter_kv.data.search.indexing.follower import Follower
@@ -44,6 +57,14 @@ def serving(
     It `may_wait` for the libraries if the caller cannot ask again.
     """
     step, grants, context, *command = request[1:]
+    if step in (RESUME, RELEASE):
+        indexes = sources[0].keyspace.indexes
+        if not isinstance(indexes, IndexSet):
+            return OUTDATED
+        if step == RESUME:
+            return _result((yield from indexes.portions.resuming(context)))
+        indexes.portions.release(context)
+        return None
     if command[0] == LIST:
         return [b"", encode(sorted(INDEXES.of(sources[0].keyspace)))]
     name, definition = resolve(sources[0].keyspace, command[1])
@@ -54,39 +75,78 @@ def serving(
         LIBRARIES.start()
         return LOADING
     yield from LIBRARIES.loading()
-    from rafter_kv.data.search.evaluation import steps
-
+    keyspace = sources[-1].keyspace
     sources = [source for source in sources if source.keyspace.key_count] or sources[:1]
-    pairs = _followed(sources, name, definition)
-    if refusal := _refusal(name, pairs):
-        if command[0] == INFO:
-            return _progress(name, definition, pairs)
-        earlier = index_set_of(sources[-1].keyspace).earlier.get(definition)
-        if earlier is None or not (yield from suffices(earlier, definition, command)):
-            return refusal
-        pairs = _followed(sources, name, earlier)
-        if _refusal(name, pairs):
-            return refusal
-    pinned: list[Follower] = []
-    try:
-        for follower, source in pairs:
-            yield from follower.catching_up(source.keyspace)
-            if follower.is_released or not follower.is_built:
-                if command[0] == INFO:
-                    return _progress(name, definition, pairs)
-                return _refusal(name, pairs) or BUILDING
-            follower.readers += 1
-            pinned.append(follower)
-        work = steps.Steps(name, definition, pairs, command, now_ms).running(step, context)
-        words = PagedArray()
-        words.extend([_digest(definition), *(yield from work)])
-    finally:
-        for follower in pinned:
-            follower.readers -= 1
+    search = partial(_answering, sources, name, definition, request, now_ms)
+    if step.startswith(IN_PORTIONS):
+        portions = index_set_of(keyspace).portions
+        return _result((yield from portions.beginning(search, keyspace.entry)))
+    return _result((yield from search(Reading())))
+
+
+def _result(answer: list[bytes] | str) -> Result:
+    if isinstance(answer, str):
+        return answer
+    words = PagedArray()
+    words.extend([*answer])
     return words.result()
 
 
-def _progress(name: bytes, definition: Definition, pairs: list[tuple[Follower, Source]]) -> Result:
+def _answering(
+    sources: Sequence[Source],
+    name: bytes,
+    definition: Definition,
+    request: Arguments,
+    now_ms: int,
+    reading: Reading,
+) -> Incremental[list[bytes]]:
+    from rafter_kv.data.search.evaluation.steps import Steps
+
+    step, _, context, *command = request[1:]
+    host = index_set_of(sources[-1].keyspace).account.host
+    try:
+        pairs = _followed(sources, name, definition)
+        if refusal := (yield from _pinning(name, pairs, reading)):
+            if command[0] == INFO:
+                return _progress(name, definition, pairs)
+            earlier = index_set_of(sources[-1].keyspace).earlier.get(definition)
+            if earlier is None or not (yield from suffices(earlier, definition, command)):
+                raise CommandError(refusal)
+            pairs = _followed(sources, name, earlier)
+            if (yield from _pinning(name, pairs, reading)):
+                raise CommandError(refusal)
+        steps = Steps(name, definition, pairs, command, now_ms, reading)
+        words = yield from steps.running(step.removeprefix(IN_PORTIONS), context)
+        return [_digest(definition), *words]
+    except CommandError:
+        raise
+    except Exception as error:  # noqa: BLE001 - a search changes nothing
+        reason = f"could not be searched because of {describe(error)}"
+        host.report(name, reason, error)
+        raise CommandError(f"-ERR the index {reason}") from None
+    finally:
+        reading.detach()
+
+
+def _pinning(
+    name: bytes, pairs: list[tuple[Follower, Source]], reading: Reading
+) -> Incremental[str]:
+    """Bring indexes up to date for a search; return its error if that is not possible now."""
+    for follower, _ in pairs:
+        reading.watch(follower)
+    if refusal := _refusal(name, pairs):
+        return refusal
+    for follower, source in pairs:
+        yield from follower.catching_up(source.keyspace)
+        if follower.is_released or not follower.is_built:
+            return _refusal(name, pairs) or BUILDING
+        reading.pin(follower)
+    return ""
+
+
+def _progress(
+    name: bytes, definition: Definition, pairs: list[tuple[Follower, Source]]
+) -> list[bytes]:
     """Return the result of FT.INFO for indexes that are not built."""
     from rafter_kv.data.search.evaluation import details, steps
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import lru_cache
 
 from rafter_kv.costs import Incremental
-from rafter_kv.data.search.coordination import Groups, checking, searching
+from rafter_kv.data.search.coordination import Groups, checking, gathering, searching
 from rafter_kv.data.search.protocol import deletes_documents, pack_grants
 from rafter_kv.data.search.results.replies import BOTH
 from rafter_kv.results import Arguments, CommandError, Result
@@ -53,6 +53,13 @@ class LockedGroups(Groups):
         """Execute a command that reads an index, and return its whole result."""
         try:
             return fiber.finish(searching(self, command, grants_of(user, command), BOTH))
+        except CommandError as error:
+            return error.line
+
+    def gather(self, fiber: Fiber, command: Arguments, user: User | None) -> Result:
+        """Return nil and the result of each group, from which the caller concludes a search."""
+        try:
+            return [None, *fiber.finish(gathering(self, command, grants_of(user, command)))]
         except CommandError as error:
             return error.line
 

@@ -101,7 +101,11 @@ class StepRunner:
             take(OUT_OF_MEMORY)
         elif spec.group == "search":
             user = unpack_user(transaction.user) if transaction.user else None
-            take(data.call_search(data.participants.fiber, step.database, spec, command, user))
+            fiber = data.participants.fiber
+            if transaction.gathers:
+                take(data.locked_groups(step.database).gather(fiber, command, user))
+            else:
+                take(data.call_search(fiber, step.database, spec, command, user))
         elif spec.group != "scripting":
             data.submit(step.database, spec, command, take)
         elif spec.name not in RUNNING_SCRIPTS:

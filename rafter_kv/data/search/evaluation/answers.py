@@ -4,60 +4,59 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import Final
 
 import numpy as np
 from pyroaring import BitMap
 
-from rafter_kv.costs import BYTES_PER_STEP, Incremental
-from rafter_kv.data.search.contents import Loaded
+from rafter_kv.costs import Incremental
 from rafter_kv.data.search.evaluation.highlighting import Highlighter
 from rafter_kv.data.search.evaluation.loading import Loader
 from rafter_kv.data.search.evaluation.matching import Matcher, bounded
-from rafter_kv.data.search.evaluation.ranking import Ranked, Values, ranking, spread, values_of
+from rafter_kv.data.search.evaluation.paging import Pager, distances_to
+from rafter_kv.data.search.evaluation.ranking import Values, ranking, unranked, values_of
 from rafter_kv.data.search.evaluation.scoring import Scorer
 from rafter_kv.data.search.evaluation.views import View
-from rafter_kv.data.search.indexing.arrays import Array, as_array, as_bitmap
+from rafter_kv.data.search.indexing.arrays import Array, as_array
 from rafter_kv.data.search.indexing.history import Change
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.search.language.arguments import error, shown
-from rafter_kv.data.search.language.query import Query, Target
+from rafter_kv.data.search.language.query import Query
 from rafter_kv.data.search.language.request import NORM, Request
 from rafter_kv.data.search.language.schema import Kind, Schema
 from rafter_kv.data.search.parts import (
-    PAGE_BYTES,
-    PAGE_ROWS,
-    Hit,
     Part,
     Rank,
     Statistics,
     check_size,
-    encode,
     summed,
 )
-
-_HIT_COST: Final = 8
-_FIELDS_MAX: Final = 100_000
+from rafter_kv.data.search.portions import Reading
 
 
 class Search:
     """One request on the views of one group. Every method may raise CommandError."""
 
     def __init__(
-        self, request: Request, query: Query, schema: Schema, views: Sequence[View], now_ms: int
+        self,
+        request: Request,
+        query: Query,
+        schema: Schema,
+        views: Sequence[View],
+        now_ms: int,
+        reading: Reading,
     ) -> None:
         self._request, self._query, self._schema, self._now_ms = request, query, schema, now_ms
         self._views = views
         self._matchers = [Matcher(view.index, view.visible, request.language) for view in views]
-        self._loader = Loader(request, query, schema)
+        loader = Loader(request, query, schema)
         self._targets = {target.name: target for target in query.targets}
         self._scorer = scorer = Scorer(query, request.is_revised)
         is_ranked = request.uses_scores and query.nearest is None and not scorer.is_uniform
         self._is_scored = bool(scorer.terms) and (request.has_scores or is_ranked)
         self._is_normalized = request.is_revised and request.has_scores and request.scorer == NORM
         has_excerpts = request.highlights or request.summaries
-        self._highlighter = Highlighter(request, schema, scorer.terms) if has_excerpts else None
-        self._loaded_bytes = 0
+        highlighter = Highlighter(request, schema, scorer.terms) if has_excerpts else None
+        self.pager = Pager(loader, highlighter, reading, now_ms)
         self._horizon = math.inf
         """The distance beyond which no vector is among the nearest."""
         name = request.sorted_by
@@ -76,7 +75,10 @@ class Search:
         return summed(found)
 
     def answering(self, statistics: Statistics | None) -> Incremental[list[Part]]:
-        """Return the parts, given the statistics of all groups; None if there is no other group."""
+        """Return the parts, given the statistics of all groups; None if there is no other group.
+
+        Their pages are complete after `pager.finishing`.
+        """
         is_alone = statistics is None and len(self._views) == 1
         if statistics is None:
             statistics = yield from self.measuring()
@@ -147,9 +149,13 @@ class Search:
             seconds = {at: (flag, value) for flag, value, _, at in again}
         if query.nearest is not None:
             ranked = yield from ranking(keys, numbers, known[query.nearest.name], end, False)
+        elif request.pipeline is not None and not request.pipeline.depends_on_order:
+            ranked = yield from unranked(keys, numbers)
         else:
             ranked = yield from ranking(keys, numbers, values, end, request.is_descending)
-        pages = yield from self._pages(view, matcher, ranked[skipped:], numbers, scores, seconds)
+        pages = yield from self.pager.taking(
+            view, matcher, ranked[skipped:], numbers, scores, seconds
+        )
         return Part(
             total, skipped, nearest, pages, float(scores.max()) if self._is_normalized else 0.0
         )
@@ -174,59 +180,5 @@ class Search:
         if name in known:
             return known[name]
         if name in self._targets:
-            return (yield from _distances(matcher, self._targets[name], numbers))
+            return (yield from distances_to(matcher, self._targets[name], numbers))
         return values_of(view, self._schema.fields[name], numbers, self._now_ms)
-
-    def _pages(
-        self,
-        view: View,
-        matcher: Matcher,
-        ranked: list[Ranked],
-        numbers: Array,
-        scores: Array,
-        seconds: dict[int, Rank],
-    ) -> Incremental[list[bytes]]:
-        pages: list[bytes] = []
-        if self._highlighter is not None:
-            yield from bounded(self._highlighter.learning(matcher))
-        for begin in range(0, len(ranked), PAGE_ROWS):
-            items = ranked[begin : begin + PAGE_ROWS]
-            positions = [item[3] for item in items]
-            columns: dict[bytes, list[float]] = {}
-            for target in self._loader.targets:
-                wanted = numbers[positions]
-                ascending = np.sort(wanted)
-                found = yield from _distances(matcher, target, ascending)
-                columns[target.name] = found[ascending.searchsorted(wanted)].tolist()
-            hits: list[Hit] = []
-            size_bytes = 0
-            for row, score in enumerate(scores[positions].tolist()):
-                flag, value, key, at = items[row]
-                distances = {name: each[row] for name, each in columns.items()} if columns else {}
-                loaded = yield from self._loader.loading(
-                    view.keyspace, key, distances, self._now_ms
-                )
-                if self._highlighter is not None:
-                    yield from self._highlighter.rewriting(loaded)
-                hits.append(((flag, value), key, score, loaded, seconds.get(at)))
-                size_bytes += len(key) + _size_of(loaded)
-                if size_bytes > PAGE_BYTES or row == len(items) - 1:
-                    self._loaded_bytes += size_bytes
-                    check_size(size_bytes=self._loaded_bytes)
-                    pages.append(encode(hits))
-                    yield _HIT_COST * len(hits) + size_bytes // BYTES_PER_STEP
-                    hits, size_bytes = [], 0
-        return pages
-
-
-def _distances(matcher: Matcher, target: Target, numbers: Array) -> Incremental[Array]:
-    """Return the distance of each document, whose numbers ascend; NaN if it has no vector."""
-    column, vector = matcher.vectors(target)
-    some = as_array(as_bitmap(numbers) & column.present)
-    return spread(numbers, some, (yield from column.distances(some, vector)))
-
-
-def _size_of(loaded: Loaded) -> int:
-    if len(loaded) > _FIELDS_MAX:
-        raise error(f"a hash has more than {_FIELDS_MAX} fields; name some in RETURN or LOAD")
-    return sum([len(k) + (len(v) if isinstance(v, bytes) else 8) for k, v in loaded.items()])

@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 from rafter_kv.costs import Incremental
-from rafter_kv.data.json.path_syntax import parse_path
-from rafter_kv.data.search.contents import ROOT, Loaded, content_at, loading, loading_all
+from rafter_kv.data.json.nodes import root_of
+from rafter_kv.data.search.contents import (
+    ROOT,
+    Content,
+    Loaded,
+    content_at,
+    loading,
+    loading_all,
+    value_of,
+)
+from rafter_kv.data.search.json_fields import JsonFields, selecting
 from rafter_kv.data.search.language.arguments import error, shown
 from rafter_kv.data.search.language.query import Query
 from rafter_kv.data.search.language.request import Request
-from rafter_kv.data.search.language.schema import Schema
+from rafter_kv.data.search.language.schema import Field, Schema
 from rafter_kv.data.search.language.steps import KEY, SCORE
 from rafter_kv.data.search.language.tokens import folded
 from rafter_kv.data.search.parts import check_size
 from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.document import Document
 
 
 class Loader:
@@ -50,16 +60,36 @@ class Loader:
         """Those whose distances are wanted."""
         sources = [each for each in wanted.values() if each not in targets and each != KEY]
         self._reads_content = self._is_whole or bool(sources)
-        for source in sources if schema.is_json else ():
-            if source.startswith(ROOT) and source not in schema.fields:
-                parse_path(source)
+        self.fields: dict[bytes, Field] | None = None
+        """By name, the wanted fields, if an aggregation wants nothing else."""
+        are_fields = len(sources) == len(wanted) and schema.fields.keys() >= {*sources}
+        if self._is_typed and are_fields and not self._is_whole:
+            self.fields = {name: schema.fields[source] for name, source in wanted.items()}
+        paths = {
+            source: schema.fields[source].source if source in schema.fields else source
+            for source in (sources if schema.is_json else ())
+            if source in schema.fields or source.startswith(ROOT)
+        }
+        self._places = {source: at for at, source in enumerate(paths)}
+        self._paths = JsonFields(paths.values())
+
+    def content_at(self, keyspace: KeySpace, key: bytes, now_ms: int) -> Content | None:
+        """Return the value of a key, if `loading` needs it."""
+        return content_at(keyspace, key, self._schema, now_ms) if self._reads_content else None
+
+    def converting(self, name: bytes, stored: bytes) -> Incremental[bytes | float | None]:
+        """Return the value of one of the `fields` that is not NUMERIC, given its stored form."""
+        if self._schema.is_json:
+            return (yield from value_of(root_of(stored), True, self._is_revised))
+        return folded(stored) if name in self._folded else stored
 
     def loading(
-        self, keyspace: KeySpace, key: bytes, distances: dict[bytes, float], now_ms: int
+        self, content: Content | None, key: bytes, distances: dict[bytes, float], now_ms: int
     ) -> Incremental[Loaded]:
         """Return the values of a document. `distances` has each of `targets`, perhaps as NaN."""
-        schema, loaded = self._schema, {}
-        content = content_at(keyspace, key, schema, now_ms) if self._reads_content else None
+        schema, loaded, parts = self._schema, {}, []
+        if self._places and isinstance(content, Document):
+            parts = yield from self._paths.splitting((yield from content.text()))
         value: bytes | float | None
         size_bytes = 0
         for name, source in self._wanted:
@@ -68,15 +98,18 @@ class Loader:
                 value = None if value != value else value if self._is_typed else b"%.12g" % value
             elif source == KEY:
                 value = key
-            elif content is not None:
-                value = yield from loading(
-                    content, schema, source, now_ms, self._is_typed, self._is_revised
-                )
-                if name in self._folded and isinstance(value, bytes):
-                    value = folded(value)
-                if schema.is_json and isinstance(value, bytes):  # each is a copy
+            elif parts and source in self._places:
+                nodes = yield from selecting(*parts[self._places[source]])
+                if not nodes:
+                    continue
+                value = yield from value_of(nodes[0], self._is_typed, self._is_revised)
+                if isinstance(value, bytes):  # each is a copy
                     size_bytes += len(value)
                     check_size(size_bytes=size_bytes)
+            elif content is not None:
+                value = yield from loading(content, schema, source, now_ms, self._is_typed)
+                if name in self._folded and isinstance(value, bytes):
+                    value = folded(value)
             else:
                 value = None
             if value is not None:

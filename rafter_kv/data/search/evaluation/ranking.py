@@ -65,6 +65,16 @@ def values_of(view: View, field: Field, numbers: Array, now_ms: int) -> Values:
     return read
 
 
+def unranked(keys: list[bytes], numbers: Array) -> Incremental[list[Ranked]]:
+    """Return all documents, for a request to which their order is of no concern."""
+    ranked: list[Ranked] = []
+    for begin in range(0, len(numbers), _PAGE):
+        page = enumerate(numbers[begin : begin + _PAGE].tolist(), begin)
+        ranked += [(False, 0.0, keys[number], at) for at, number in page]
+        yield _PAGE // 4
+    return ranked
+
+
 def ranking(
     keys: list[bytes], numbers: Array, values: Values, count: int, is_descending: bool
 ) -> Incremental[list[Ranked]]:

@@ -27,6 +27,7 @@ from rafter_kv.data.search.parts import (
     encode,
     pack_parts,
 )
+from rafter_kv.data.search.portions import Reading
 from rafter_kv.data.search.protocol import ANSWER, INFO, MEASURE, OPEN, OUTDATED, TAGVALS
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.results import Arguments, CommandError
@@ -45,7 +46,9 @@ class Steps:
         followed: Followed,
         command: Arguments,
         now_ms: int,
+        reading: Reading,
     ) -> None:
+        self._reading = reading
         self._name, self._definition = name, definition
         self._followed, self._command, self._now_ms = followed, command, now_ms
         self._follower, (self._keyspace, _) = followed[0]
@@ -79,6 +82,8 @@ class Steps:
         if changes and (yield from search.is_affected_by(changes, is_answered=True)):
             raise CommandError(OUTDATED)
         self._followed[-1][0].index.searches[request.dialect] += 1
+        self._reading.detach()
+        yield from search.pager.finishing()
         return pack_parts(parts)
 
     def _views(self) -> Incremental[list[View]]:
@@ -90,7 +95,9 @@ class Steps:
     def _search(self, request: Request) -> Incremental[Search]:
         schema = self._follower.schema
         query = yield from parse_query(request, schema)
-        return Search(request, query, schema, (yield from self._views()), self._now_ms)
+        return Search(
+            request, query, schema, (yield from self._views()), self._now_ms, self._reading
+        )
 
     def _opening(self, has_ticket: bool) -> Incremental[tuple[Ticket | None, Statistics]]:
         statistics: Statistics = []

@@ -14,7 +14,7 @@ MISSING: Final = 0
 UNKNOWN: Final = 1
 """The value has to be read from the document."""
 IN_COLUMN: Final = 2
-"""The value is that in the field's `NumericColumn`, if any."""
+"""The value is that in the field's `NumericColumn`."""
 FIRST_CODE: Final = 3
 
 VALUE_BYTES_MAX: Final = 64

@@ -25,6 +25,8 @@ GROUPS_MAX: Final = 250_000
 """The groups of a GROUPBY, times its reducers."""
 _COMBINATIONS_MAX: Final = 1024
 """The groups that the lists in one row may put it in."""
+_WAITING_MAX: Final = 4096
+_BATCH_MIN: Final = 4
 
 
 class _Stage:
@@ -124,6 +126,9 @@ class _Grouping(_Passing):
         super().__init__(following)
         self._step = step
         self._groups: dict[tuple[Value, ...], list[Accumulator]] = {}
+        self._waiting: dict[tuple[Value, ...], list[Row]] = {}
+        """By group, the rows that its reducers will take together."""
+        self._waiting_count = 0
         self._kept_bytes = 0
         """Values count in each group that has them, since each may be printed."""
 
@@ -131,27 +136,47 @@ class _Grouping(_Passing):
         """Ignore the rows, since the total now counts groups."""
 
     def adding(self, rows: list[Row]) -> Incremental[None]:
-        names, reducers = self._step.names, self._step.reducers
+        names, waiting = self._step.names, self._waiting
         for row in rows:
-            values = [row.get(reducer.source) for reducer in reducers]
-            items = sum([len(value) for value in values if isinstance(value, tuple)])
-            for key in _keys_of([row.get(name) for name in names]):
-                group = self._groups.get(key)
-                if group is None:
-                    group = self._groups[key] = [ACCUMULATORS[r.function](r) for r in reducers]
-                    self._kept_bytes += size_of(key)
-                    if len(self._groups) * max(1, len(reducers)) > GROUPS_MAX:
-                        raise error(f"GROUPBY would compute more than {GROUPS_MAX} values")
-                for accumulator in group:
+            values = (*map(row.get, names),)
+            if (others := waiting.get(values)) is not None:
+                others.append(row)
+                continue
+            for key in _keys_of(values):
+                waiting.setdefault(key, []).append(row)
+                self._waiting_count += 1
+                yield 2 + len(names)
+        self._waiting_count += len(rows)
+        yield len(rows) * (1 + len(names)) // 2
+        if self._waiting_count >= _WAITING_MAX:
+            yield from self._reducing()
+
+    def _reducing(self) -> Incremental[None]:
+        waiting, self._waiting, self._waiting_count = self._waiting, {}, 0
+        reducers = self._step.reducers
+        for key, rows in waiting.items():
+            group = self._groups.get(key)
+            if group is None:
+                group = self._groups[key] = [ACCUMULATORS[r.function](r) for r in reducers]
+                self._kept_bytes += size_of(key)
+                check_size(size_bytes=self._kept_bytes)
+                if len(self._groups) * max(1, len(reducers)) > GROUPS_MAX:
+                    raise error(f"GROUPBY would compute more than {GROUPS_MAX} values")
+                yield 1
+            for accumulator in group:
+                if len(rows) >= _BATCH_MIN and accumulator.add_all(rows):
+                    yield 4 + len(rows) // 4
+                    continue
+                for row in rows:
                     self._kept_bytes -= accumulator.kept_bytes
                     accumulator.add(row)
                     self._kept_bytes += accumulator.kept_bytes
-                    if items:
-                        yield items // len(group)
-                check_size(size_bytes=self._kept_bytes)
-                yield 2 + len(names) + 2 * len(reducers)
+                    check_size(size_bytes=self._kept_bytes)
+                    value = row.get(accumulator.reducer.source)
+                    yield 2 + (len(value) if isinstance(value, tuple) else 0)
 
     def ending(self) -> Incremental[None]:
+        yield from self._reducing()
         names, selection = self._step.names, Selection(len(self._groups), False)
         while self._groups:
             page = []
@@ -167,7 +192,7 @@ class _Grouping(_Passing):
         yield from self._passing_all(item[-1] for page in draining(pages) for item in page)
 
 
-def _keys_of(values: list[Value]) -> Iterable[tuple[Value, ...]]:
+def _keys_of(values: Sequence[Value]) -> Iterable[tuple[Value, ...]]:
     """Return the groups of a row. A list puts it in one for each of its values."""
     choices = [each or (None,) if isinstance(each, tuple) else (each,) for each in values]
     if math.prod(map(len, choices)) > _COMBINATIONS_MAX:

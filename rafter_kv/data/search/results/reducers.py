@@ -1,4 +1,4 @@
-"""The reducers of GROUPBY. Each takes the rows of one group, in their order, one at a time."""
+"""The reducers of GROUPBY. Each takes the rows of one group, in their order."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from rafter_kv.data.values.long_sort import Selection
 _PAGE: Final = 512
 _ITEM_BYTES: Final = 32
 """The overhead of a value in a set."""
+_SUM_MAX: Final = 1e300
 _SCALE_BITS: Final = 1074
 """Every finite double is an integer after a shift by this much."""
 
@@ -52,7 +53,7 @@ def sort_key(row: Row, order: Order) -> list[Any]:
 
 
 class Accumulator:
-    """The state of a reducer for one group. This base class is COUNT."""
+    """The state of a reducer for one group. This base class counts rows."""
 
     __slots__ = ("_count", "kept_bytes", "reducer")
 
@@ -66,6 +67,10 @@ class Accumulator:
         """Take a row."""
         self._count += 1
 
+    def add_all(self, _rows: list[Row], /) -> bool:
+        """Take several rows, if that is much faster than one by one; return whether it has."""
+        return False
+
     def value(self) -> Value:
         """Return the result."""
         return float(self._count)
@@ -74,6 +79,20 @@ class Accumulator:
         """Return the result, however long that takes."""
         yield 2
         return self.value()
+
+
+class _Count(Accumulator):
+    __slots__ = ()
+
+    def add_all(self, rows: list[Row], /) -> bool:
+        self._count += len(rows)
+        return True
+
+
+def _floats(rows: list[Row], name: bytes) -> list[float] | None:
+    """Return the values that some rows have for a property, if these are all numbers."""
+    values: list[Any] = [value for row in rows if (value := row.get(name)) is not None]
+    return values if {*map(type, values)} <= {float} else None
 
 
 class _Moments(Accumulator):
@@ -93,7 +112,20 @@ class _Moments(Accumulator):
         self._count += 1
         if not math.isfinite(number):
             self._beyond += number
-            return
+        else:
+            self._add_finite(number)
+
+    def add_all(self, rows: list[Row], /) -> bool:
+        numbers = None if self.reducer.function == b"STDDEV" else _floats(rows, self.reducer.source)
+        if numbers is None or not sum(map(abs, numbers)) < _SUM_MAX:
+            return False
+        self._count += len(numbers)
+        while rounded := math.fsum(numbers):  # each round adds what the last has rounded off
+            self._add_finite(rounded)
+            numbers.append(-rounded)
+        return True
+
+    def _add_finite(self, number: float) -> None:
         numerator, denominator = number.as_integer_ratio()
         shift = _SCALE_BITS + 1 - denominator.bit_length()
         self._sum += numerator << shift
@@ -126,6 +158,11 @@ class _Extreme(Accumulator):
         number = maybe_number(row.get(self.reducer.source))
         if number is not None:
             self._best = (min if self.reducer.function == b"MIN" else max)(self._best, number)
+
+    def add_all(self, rows: list[Row], /) -> bool:
+        if numbers := _floats(rows, self.reducer.source):
+            self._best = (min if self.reducer.function == b"MIN" else max)(self._best, *numbers)
+        return numbers is not None
 
     def value(self) -> Value:
         return self._best
@@ -231,7 +268,7 @@ class _Quantile(Accumulator):
 
 
 ACCUMULATORS: Final[dict[bytes, type[Accumulator]]] = {
-    b"COUNT": Accumulator,
+    b"COUNT": _Count,
     b"SUM": _Moments,
     b"AVG": _Moments,
     b"STDDEV": _Moments,

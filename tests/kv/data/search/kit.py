@@ -63,7 +63,7 @@ class Store(Groups):
     def asking(self, requests: list[list[bytes]]) -> Incremental[list[Result]]:
         results = []
         for group, request in zip(self.groups, requests, strict=True):
-            (result,) = group.machine.lookup(([request], group.now_ms))
+            (result,) = group.machine.lookup(([request], group.now_ms)) if request else (None,)
             results.append(
                 (yield from result.executed()) if isinstance(result, LongCommand) else result
             )

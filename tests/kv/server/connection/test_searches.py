@@ -5,9 +5,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from rafter_kv.data.search import portions
 from rafter_kv.data.search.indexing.follower import Follower
 from rafter_kv.data.search.libraries import LIBRARIES
-from rafter_kv.data.search.protocol import BUILDING
+from rafter_kv.data.search.protocol import BUILDING, PENDING
 from rafter_kv.data.search.serving import SCANNED_INLINE_MAX
 from rafter_kv.server.connection import searches
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
@@ -32,6 +33,19 @@ def test_a_search_whose_tickets_keep_failing_locks_the_groups(served, monkeypatc
     monkeypatch.setattr(Follower, "redeem", lambda *_: None)
     assert client.pipeline(SEARCH, "DEL a", SEARCH) == [[2, b"a", b"b"], 1, [1, b"b"]]
     assert server.front_end.clients.searches_locked_total == 2
+
+
+@pytest.mark.parametrize("locks", [False, True])
+def test_a_suspended_search_is_resumed_without_locks(served, monkeypatch, locks: bool) -> None:
+    server, client = served
+    monkeypatch.setattr(portions, "INLINE_BUDGET", 0)
+    monkeypatch.setattr(portions, "PORTION_SECONDS", -1)
+    if locks:
+        monkeypatch.setattr(Follower, "redeem", lambda *_: None)
+    assert client.pipeline(SEARCH, "DEL a", SEARCH) == [[2, b"a", b"b"], 1, [1, b"b"]]
+    assert server.front_end.clients.searches_locked_total == 2 * locks
+    monkeypatch.setattr(portions.Portions, "_keep", lambda *_: PENDING + "forgotten")
+    assert "TRYAGAIN" in str(client.pipeline(SEARCH))
 
 
 def test_a_search_gives_up_on_an_index_that_is_not_built(served, monkeypatch) -> None:

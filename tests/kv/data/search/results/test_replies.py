@@ -104,4 +104,4 @@ def test_a_wrong_property_is_named(hashes: Store, line: str, error: str) -> None
 
 def test_long_names_count_toward_the_size_of_a_reply() -> None:
     store = indexed("n NUMERIC", *(f"HSET k{number} n 1" for number in range(300)))
-    assert "more than" in str(store.ask(f"FT.AGGREGATE i * APPLY 1 AS {'x' * 900_000}"))[:200]
+    assert "more than" in str(store.ask("FT.AGGREGATE i * APPLY 1 AS", b"x" * 900_000))[:200]

@@ -1,0 +1,162 @@
+"""Runs the long searches of a keyspace in portions, between which its group serves others.
+
+A search first *takes* what it needs from the index and the keys, and then computes its answer from
+that. It holds the group while it takes, but at most for `HOLD_SECONDS`. If that is not enough, it
+goes on in portions too, and fails if a document changes meanwhile.
+"""
+
+from __future__ import annotations
+
+import math
+import secrets
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from rafter_kv.costs import INLINE_BUDGET, Incremental
+from rafter_kv.data.search.protocol import CROWDED, DISTURBED, OUTDATED, PENDING
+from rafter_kv.data.search.resources import Account
+
+if TYPE_CHECKING:
+    from rafter_kv.data.search.indexing.follower import Follower
+
+PORTION_SECONDS: Final = 0.05
+HOLD_SECONDS: Final = 1.0
+"""For all searches together that run between two entries without a break."""
+KEPT_SECONDS: Final = 10.0
+"""A search that is not resumed for this long is dropped."""
+SEARCHES_MAX: Final = 32
+COPIED_BYTES_MAX: Final = 64 << 20
+"""The documents that the suspended searches have copied. Further ones are read at once."""
+
+
+class Reading:
+    """What one search depends on. It may copy documents of `room_bytes`, to read them later."""
+
+    def __init__(self) -> None:
+        self.room_bytes = self.copied_bytes = 0
+        self.is_detached = False
+        self._watched: dict[Follower, tuple[int, bool]] = {}
+        self._pinned: list[Follower] = []
+
+    @property
+    def is_disturbed(self) -> bool:
+        """Whether a watched index, or one of its documents, has changed."""
+        watched = self._watched.items()
+        return any((each.changes, each.is_released) != seen for each, seen in watched)
+
+    def watch(self, follower: Follower) -> None:
+        """Depend on the present state of the documents of an index."""
+        self._watched.setdefault(follower, (follower.changes, follower.is_released))
+
+    def pin(self, follower: Follower) -> None:
+        """Keep an index from changing."""
+        follower.readers += 1
+        self._pinned.append(follower)
+
+    def detach(self) -> None:
+        """Declare that the search reads neither indexes nor keys any more. Idempotent."""
+        self.is_detached, self._watched = True, {}
+        while self._pinned:
+            self._pinned.pop().readers -= 1
+
+
+@dataclass(slots=True)
+class _Run:
+    reading: Reading
+    work: Incremental[list[bytes]]
+    answer: list[bytes] | None = None
+    seconds: float = 0.0
+    """When it last ran."""
+    refusal: str = CROWDED
+    """Its error if it is disturbed."""
+    is_stopped: bool = False
+
+    def stop(self) -> None:
+        self.is_stopped = True
+        self.work.close()
+        self.reading.detach()
+
+
+class Portions:
+    """The suspended searches. A portion returns the answer, or an error such as PENDING."""
+
+    def __init__(self, account: Account) -> None:
+        self._account = account
+        self._runs: dict[bytes, _Run] = {}
+        self._held_entry = -1
+        self._held_since = self._held_until = 0.0
+
+    def __len__(self) -> int:
+        return len(self._runs)
+
+    def beginning(
+        self, search: Callable[[Reading], Incremental[list[bytes]]], entry: int
+    ) -> Incremental[list[bytes] | str]:
+        """Run the first portion of a search, after the entry with this index."""
+        now_seconds = self._account.host.now_seconds()
+        if entry != self._held_entry or now_seconds > self._held_until + PORTION_SECONDS:
+            self._held_entry, self._held_since = entry, now_seconds
+        reading = Reading()
+        run = _Run(reading, search(reading))
+        try:
+            if (yield from self._running(run, self._held_since + HOLD_SECONDS)) > HOLD_SECONDS / 4:
+                run.refusal = DISTURBED  # it had its share, so another attempt would not help
+        finally:
+            self._held_until = self._account.host.now_seconds()
+        if run.answer:
+            return run.answer
+        if len(self._runs) >= SEARCHES_MAX:
+            run.stop()
+            return CROWDED
+        return self._keep(secrets.token_hex(8).encode(), run)
+
+    def resuming(self, name: bytes) -> Incremental[list[bytes] | str]:
+        """Run the next portion. The answer stays until `release`, as a read may be repeated."""
+        run = self._runs.pop(name, None)
+        if run is None:
+            return OUTDATED
+        if run.is_stopped or run.reading.is_disturbed:
+            run.stop()
+            return run.refusal
+        yield from self._running(run, -math.inf)
+        return self._keep(name, run)
+
+    def release(self, name: bytes) -> None:
+        """Forget a search, if it is known."""
+        if run := self._runs.pop(name, None):
+            run.stop()
+
+    def review(self) -> None:
+        """Stop the searches that cannot succeed, and forget those that were abandoned."""
+        for name, run in [*self._runs.items()]:
+            if self._account.host.now_seconds() > run.seconds + KEPT_SECONDS:
+                self.release(name)
+            elif run.reading.is_disturbed:
+                run.stop()
+
+    def _keep(self, name: bytes, run: _Run) -> list[bytes] | str:
+        self._runs[name], run.seconds = run, self._account.host.now_seconds()
+        return run.answer or PENDING + name.decode()
+
+    def _running(self, run: _Run, held_until: float) -> Incremental[float]:
+        """Run a portion, and return its own time: other searches may run whenever it yields."""
+        now_seconds, reading = self._account.host.now_seconds, run.reading
+        seconds, total, others = 0.0, 0, -1
+        while run.answer is None:
+            if others != len(self._runs):
+                copies = [each.reading.copied_bytes for each in self._runs.values()]
+                reading.room_bytes, others = COPIED_BYTES_MAX - sum(copies), len(copies)
+            began_seconds = now_seconds()
+            try:
+                cost = next(run.work)
+            except StopIteration as end:
+                run.answer = end.value
+                break
+            seconds += now_seconds() - began_seconds
+            total += cost
+            yield cost
+            may_stop = reading.is_detached or began_seconds > held_until
+            if may_stop and seconds > PORTION_SECONDS and total > INLINE_BUDGET:
+                break
+        return seconds
