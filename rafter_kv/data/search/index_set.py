@@ -12,7 +12,7 @@ from rafter_kv.data.search.portions import Portions
 from rafter_kv.data.search.resources import Account, Host
 from rafter_kv.data.search.scanning import ByPrefix, Scan
 from rafter_kv.data.state.index_cache import IndexCache
-from rafter_kv.data.state.key_changes import CHANGED, REPLACED, SWAPPED, TOUCHED
+from rafter_kv.data.state.key_changes import CHANGED, REMOVED, REPLACED, SWAPPED, TOUCHED
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.kinds.indexes import INDEXES
 from rafter_kv.data.state.observed_keys import ObservedKeys
@@ -35,7 +35,7 @@ class IndexSet(IndexCache):
     )  # fmt: skip
 
     def __init__(self) -> None:
-        super().__init__(CHANGED | REPLACED | TOUCHED | SWAPPED)
+        super().__init__(CHANGED | REMOVED | REPLACED | TOUCHED | SWAPPED)
         self.account = Account(Host())
         self.portions = Portions(self.account)
         self.followers: dict[Definition, Follower] = {}
@@ -56,11 +56,13 @@ class IndexSet(IndexCache):
             for follower in self.followers.values():
                 follower.history.cancel()
             return
+        if change == REMOVED:  # it is also REPLACED, but that has no event
+            self.has_evictions |= event == b"evicted"
+            return
         for follower in self._by_prefix.of(key):
             follower.changes += 1
             if not follower.is_released:
                 follower.stale[key] = self.changed[follower] = None
-                self.has_evictions |= event == b"evicted"
 
     def used_bytes(self) -> int:
         return self.account.used_bytes
@@ -175,6 +177,8 @@ def settling(keyspace: KeySpace, now_ms: int, host: Host) -> Incremental[None]:
     # An eviction was credited with memory of the indexes. If that stayed, more would be evicted.
     changed, has_evictions = indexes.changed, indexes.has_evictions
     indexes.changed, indexes.has_evictions = {}, False
+    if changed and indexes.portions:
+        indexes.portions.review()
     for follower in changed:
         if follower.history.is_open or has_evictions:
             follower.history.expire(now_ms)

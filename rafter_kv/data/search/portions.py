@@ -156,7 +156,7 @@ class Portions:
             seconds += now_seconds() - began_seconds
             total += cost
             yield cost
-            may_stop = reading.is_detached or began_seconds > held_until
+            may_stop = reading.is_detached or began_seconds >= held_until
             if may_stop and seconds > PORTION_SECONDS and total > INLINE_BUDGET:
                 break
         return seconds

@@ -82,6 +82,7 @@ def test_an_exception_costs_only_its_index(error: type[Exception], code: str) ->
 
 def test_an_eviction_frees_what_was_wanted_from_keys_and_index_together() -> None:
     store, shard = with_room(2 * ALL_BYTES)
+    store.groups[0].run(*[f"SET k{at} v" for at in range(COUNT)])  # or it is indexed at once anyway
     machine, rules = shard.machine, UsageRules(1)
     rules.configure("allkeys-random", 5, 10, 1)
     half_bytes = machine.used_bytes // 2
