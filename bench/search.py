@@ -23,6 +23,7 @@ os.environ["OPENBLAS_NUM_THREADS"] = "1"
 
 import numpy as np
 
+from bench import search_json
 from bench.compare.members import directory_of
 from bench.figures import Figure, show
 from bench.transactions import cpu_time
@@ -276,6 +277,7 @@ def main() -> None:
     figures = served(min(options.documents, SERVED_DOCUMENTS_MAX), options.rounds)
     gc.set_threshold(700, 10, 1 << 30)  # a shard never runs a full collection
     figures += in_process(options.documents, options.factor, options.rounds)
+    figures += search_json.measure(options.documents, min(options.rounds, 3))
     if not options.json:
         print(describe())
     show(figures, as_json=options.json)
