@@ -74,3 +74,4 @@ SHARD_LEADERS_LEVEL: Final = 6  # a change of preferred leaders does not enable 
 STATUS_RELAY_LEVEL: Final = 6  # shard 0 passes status reports on to the shard that has asked
 SEARCH_PORTIONS_LEVEL: Final = 6  # a group may suspend a long search, which is then resumed
 SEARCH_RULES_LEVEL: Final = 6  # revised queries and scores; wide schemas; JSON.GET FORMAT
+GATEWAYS_LEVEL: Final = 6  # a Pub/Sub message crosses to a node once, if both nodes support it

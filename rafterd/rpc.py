@@ -35,7 +35,8 @@ class RpcTracker(Generic[State]):
         self._requests_max = requests_max
         self._number = last_number
         self._requests: dict[int, tuple[State, set[Hashable], Answers]] = {}
-        self.on_timeout: Callable[[], object] | None = None
+        self.on_timeout: Callable[[set[Any]], object] | None = None
+        """Called with the peers that have not answered in time."""
 
     @property
     def is_full(self) -> bool:
@@ -75,9 +76,10 @@ class RpcTracker(Generic[State]):
 
     def _expire(self, number: int) -> None:
         if number in self._requests:
+            overdue = self._requests[number][1] - {LOCAL}
             if self.on_timeout is not None:
-                self.on_timeout()
-            self._stop_waiting(number, self._requests[number][1] - {LOCAL})
+                self.on_timeout(overdue)
+            self._stop_waiting(number, overdue)
 
     def _stop_waiting(self, number: int, peers: Iterable[Hashable]) -> None:
         state, waiting, answers = self._requests[number]

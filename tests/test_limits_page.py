@@ -35,7 +35,7 @@ from rafterd.kv_service import lanes
 from rafterd.library.api import config, events, group, socket_server, values
 from rafterd.multiraft import placement, settings
 from rafterd.objects import deadlines, dict_commits, dict_state, lines, queues, shapes
-from rafterd.pubsub import exchange
+from rafterd.pubsub import publications
 from tests.support.repository import ROOT
 
 FIGURE = re.compile(r"(\d+(?:,\d{3})*)(?: ([KMG])iB)?")
@@ -114,7 +114,7 @@ SOURCE: dict[str, list[float]] = {
     "Function libraries": [functions.LIBRARIES_MAX, scripts.SCRIPT_BYTES_MAX],
     "Unread messages": [CLIENT.subscriber_bytes_max, front_end.SLOW_SECONDS_MAX],
     "Subscriptions": [CLIENT.subscriptions_max] if CLIENT.subscriptions_max else [],
-    "Messages queued": [exchange.PENDING_BYTES_MAX],
+    "Messages queued": [publications.PENDING_BYTES_MAX],
     "Messages of other shards": [message_hub.BYTES_MAX],
     "`PUBSUB`": [rpc.REQUESTS_MAX],
     "Tracked keys per node": [CLIENT.tracked_keys_max],

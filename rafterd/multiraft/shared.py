@@ -9,6 +9,7 @@ into one counter (ROUTE).
 | counters | writer |
 |---|---|
 | of shard s, also about each node | shard s |
+| the subscribers and tracked keys of shard s (`summary`) | shard s |
 | of group g | the shard that owns g on this node; 0 for groups without a replica here |
 | the routes that other nodes report (`heard_route`), the loads of groups (`load`) | shard 0 |
 | the counters at the last CONFIG RESETSTAT (`origin_words`) | the shard that executes the command |
@@ -45,6 +46,8 @@ LOAD_WORDS: Final = 3
 NODES_MAX: Final = MEMBERS_MAX
 STATISTICS_WORDS: Final = 65_536
 """For the statistics of commands and errors. `rafterd.serving.counts` has their layout."""
+SUMMARY_BYTES: Final = 576 << 10
+"""`rafterd.pubsub.summaries` has their layout."""
 SETTINGS_WORDS: Final = 8
 CERTIFICATE_WORDS: Final = 4
 _MAXMEMORY_WORD: Final = 6
@@ -80,6 +83,7 @@ class SharedState:
         "_peers_base",
         "_removed_at",
         "_statistics_base",
+        "_summaries",
         "_voters_base",
         "_words",
         "capacity",
@@ -119,6 +123,7 @@ class SharedState:
         self._certificates_base = self._voters_base + NODES_MAX + 1
         self._exists_at = (self._certificates_base + CERTIFICATE_WORDS) * WORD_BYTES
         self._map = mmap.mmap(-1, self._exists_at + (capacity // WORD_BYTES + 1) * WORD_BYTES)
+        self._summaries = mmap.mmap(-1, shards * SUMMARY_BYTES)
         self.add_groups(groups)
         self._words = memoryview(self._map).cast("Q")
         for node in nodes:
@@ -236,6 +241,11 @@ class SharedState:
         """Return the counters for the statistics of the clients of a shard."""
         base = self._statistics_base + self._checked(shard) * STATISTICS_WORDS
         return self._words[base : base + STATISTICS_WORDS]
+
+    def summary(self, shard: int) -> memoryview:
+        """Return the bytes that describe a shard's subscribers and tracked keys."""
+        base = self._checked(shard) * SUMMARY_BYTES
+        return memoryview(self._summaries)[base : base + SUMMARY_BYTES]
 
     def origin_words(self, shard: int) -> memoryview:
         """Return the counters and the statistics of a shard at their last reset."""

@@ -1,19 +1,25 @@
 """Carries invalidations from the groups to the shards whose clients have caches.
 
-Such a shard subscribes at the leader of each group, and renews that four times a second. The leader
-sends the changed keys of each entry, and answers a renewal with the token of the subscription. It
-drops a subscription for which a change may be lost. Links keep their order, so an unchanged token
-proves that all changes up to the renewal have arrived. A new token, or none for `LEASE_SECONDS`,
-invalidates all keys.
+Changes go from a group's leader to one `CacheRelay` on each node, and from there to the shards that
+track the keys. The relay renews its subscription four times a second. The leader answers with the
+token of the subscription, and drops a subscription for which a change may be lost. Links keep their
+order, so an unchanged token proves that all changes up to the renewal have arrived.
+
+The relay passes each answer on with a token of its own, which follows the same rule. A new token,
+or no renewal for `LEASE_SECONDS`, invalidates all keys.
+
+The shard that sent a write also gets a copy of its changes with the reply, so that a client does
+not read its own old value from its cache. Both copies have one mark, and only the first counts.
 
 Below `TRACKING_LEVEL`, the node's own replicas take the place of the leaders.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable
+from itertools import count
+from math import inf
 from typing import Final
 
 from rafter_core.features import TRACKING_LEVEL
@@ -25,56 +31,61 @@ from rafterd.counters import Counter
 from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import Condition, GroupCounter, GroupState
 from rafterd.multiraft.shared import SharedState
+from rafterd.pubsub.cache_relay import IDLE_SECONDS, RENEWAL_SECONDS, CacheRelay, Subscription
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers
+from rafterd.pubsub.summaries import Summaries
 
-RENEWAL_SECONDS: Final = 0.25
+FOLLOW_SECONDS: Final = 1.0
+"""How often a shard renews its subscriptions at the relays, while all are confirmed."""
 LEASE_SECONDS: Final = 2.0
-IDLE_SECONDS: Final = 5.0
-"""A subscription ends this long after its last renewal, and renewals after the last client."""
+_MARKS_MAX: Final = 4096
 _KEYS_PER_ITEM_MAX: Final = 1024
 _BYTES_PER_ITEM_MAX: Final = 1 << 20
-
-
-@dataclass(slots=True)
-class _Subscription:
-    peer: Peer
-    token: int
-    renewed_seconds: float
 
 
 class _Subscribers(CacheOwners):
     """The shards that have subscribed at one replica."""
 
-    __slots__ = ("_send", "by_peer")
+    __slots__ = ("_origins", "_send", "by_peer")
 
-    def __init__(self, send: Callable[[Peer, list[object]], bool]) -> None:
+    def __init__(
+        self,
+        send: Callable[[Peer, Iterable[Peer], list[bytes] | None, bytes], bool],
+        origins: Callable[[], Iterable[Peer]],
+    ) -> None:
+        self._origins = origins
         self._send = send
-        self.by_peer: dict[Peer, _Subscription] = {}
+        self.by_peer: dict[Peer, Subscription] = {}
         super().__init__(self.by_peer)
 
     def forget(self, keys: list[bytes] | None, writer: bytes = b"") -> None:
+        origins = self._origins()
         for first in range(0, 1 if keys is None else len(keys), _KEYS_PER_ITEM_MAX):
             page = keys and keys[first : first + _KEYS_PER_ITEM_MAX]
             if page and sum(map(len, page)) > _BYTES_PER_ITEM_MAX:
                 page = None
             for peer in [*self.by_peer]:
-                if not self._send(peer, [Item.FORGET, page, writer]):
+                if not self._send(peer, origins, page, writer):
                     self.by_peer.pop(peer, None)
 
 
+def _are_keys(keys: object) -> bool:
+    return keys is None or (isinstance(keys, list) and {*map(type, keys)} <= {bytes})
+
+
 class Invalidations:
-    """Both ends of the subscriptions of one shard. Runs on its event loop."""
+    """All three stages of the subscriptions of one shard. Runs on its event loop."""
 
     def __init__(
         self,
-        place: Peer,
         shared: SharedState,
         peers: Peers,
+        summaries: Summaries,
         table: Callable[[], SlotTable],
         now_seconds: Callable[[], float],
     ) -> None:
-        self._place = place
+        self._place = place = peers.place
         self._shared = shared
         self._peers = peers
         self._table = table
@@ -83,29 +94,55 @@ class Invalidations:
             lambda count: shared.set_counter(place[1], Counter.TRACKING_CLIENTS, count)
         )
         self.tracked_keys.subscribe = self._subscribe
+        if shared.shards > 1:
+            self.tracked_keys.count_key = summaries.count_key
+            self.tracked_keys.want_all_keys = summaries.want_all_keys
+        self._relay = CacheRelay(
+            shared=shared,
+            peers=peers,
+            summaries=summaries,
+            send=self._send,
+            table=table,
+            now_seconds=now_seconds,
+        )
         self._subscribers: dict[int, _Subscribers] = {}
         self._last_token = 0
         self._installed = 0
-        self._sources: dict[int, _Subscription] = {}  # by group
+        self._mark_prefix = b"%x.%x.%x." % (*place, int(1e6 * now_seconds()))
+        self._mark_numbers = count()
+        self._marks: OrderedDict[bytes, None] = OrderedDict()
+        self._sources: dict[int, Subscription] = {}  # by group
         self._waiting: deque[tuple[float, Callable[[], None]]] = deque()
-        self._needed_until_seconds = self._renew_at_seconds = self._flush_at_seconds = 0.0
+        self._followed_seconds = -inf
+        self._flush_at_seconds = 0.0
 
-    def owners_of(self, group: int) -> CacheOwners:
-        """Return what receives the changes of a replica that is being opened."""
-        subscribers = self._subscribers[group] = _Subscribers(self._send)
+    def owners_of(self, group: int, origins: Callable[[], Iterable[Peer]] = tuple) -> CacheOwners:
+        """Return what receives the changes of a replica that is being opened.
+
+        `origins` returns the shards that wait for replies from the entry that is being applied.
+        """
+        subscribers = self._subscribers[group] = _Subscribers(self._send_changes, origins)
         return subscribers
 
     def receive(self, peer: Peer, item: object) -> None:
         """Handle an item of another shard, or of this one. Raises PayloadError."""
         match item:
-            case [Item.FORGET, None, bytes()]:
-                self.tracked_keys.flushed()
-            case [Item.FORGET, list(keys), bytes(writer)] if {*map(type, keys)} <= {bytes}:
-                self.tracked_keys.changed(keys, writer)
+            case [Item.FORGET, keys, bytes(writer)] if _are_keys(keys):
+                self._relay.changed(keys, writer)
+            case [Item.FORGET, keys, bytes(writer), bytes(mark)] if _are_keys(keys):
+                self._relay.changed(keys, writer, mark)
+            case [Item.CHANGED, keys, bytes(writer), bytes(mark)] if _are_keys(keys):
+                self._changed(keys, writer, mark)
             case [Item.RENEW, int(group), int(epoch), int(sent_ms)]:
                 self._answer(peer, group, epoch, sent_ms)
             case [Item.RENEWED, int(group), int(token), int(sent_ms)]:
-                self._renewed(group, _Subscription(peer, token, sent_ms / 1000))
+                self._relay.renewed(group, Subscription(peer, token, sent_ms / 1000))
+            case [Item.FOLLOW, *groups] if peer[0] == self._place[0] and {*map(type, groups)} <= {
+                int
+            }:
+                self._relay.follow(peer, groups)
+            case [Item.LEASE, int(group), int(token), int(epoch), int(sent_ms)]:
+                self._renewed(group, epoch, Subscription(peer, token, sent_ms / 1000))
             case _:
                 raise PayloadError("not a Pub/Sub message")
 
@@ -113,16 +150,15 @@ class Invalidations:
         """End the subscriptions with a shard, in both directions."""
         for subscribers in self._subscribers.values():
             subscribers.by_peer.pop(peer, None)
+        self._relay.link_lost(peer)
         self._drop_sources([group for group, each in self._sources.items() if each.peer == peer])
 
     def tick(self) -> None:
         """Renew the subscriptions, and invalidate all keys once a second while one is overdue."""
         now_seconds = self._now_seconds()
         self.tracked_keys.sweep()
-        if self.tracked_keys.has_clients:
-            self._needed_until_seconds = now_seconds + IDLE_SECONDS
-        elif now_seconds >= self._needed_until_seconds and not self._waiting:
-            self._sources.clear()
+        self._relay.tick()
+        if not self.tracked_keys.has_clients and not self._waiting:
             return
         self._renew()
         if now_seconds >= self._flush_at_seconds and not self._is_current():
@@ -146,6 +182,17 @@ class Invalidations:
 
     # At the replica ---------------------------------------------------------------------------
 
+    def _send_changes(
+        self, peer: Peer, origins: Iterable[Peer], keys: list[bytes] | None, writer: bytes
+    ) -> bool:
+        others = [each for each in origins if each[0] == peer[0] and each != peer]
+        if not others or not self._peers.has_gateways(peer[0]):
+            return self._send(peer, [Item.FORGET, keys, writer])
+        mark = b"%b%x" % (self._mark_prefix, next(self._mark_numbers))
+        for origin in others:
+            self._send(origin, [Item.CHANGED, keys, writer, mark])
+        return self._send(peer, [Item.FORGET, keys, writer, mark])
+
     def _answer(self, peer: Peer, group: int, epoch: int, sent_ms: int) -> None:
         installed = self._shared.get(self._place[1], Counter.SNAPSHOTS_INSTALLED_TOTAL)
         if installed != self._installed:  # a snapshot does not say which keys have changed
@@ -159,7 +206,7 @@ class Invalidations:
         subscription = subscribers.by_peer.get(peer)
         if subscription is None:
             self._last_token += 1
-            subscription = subscribers.by_peer[peer] = _Subscription(peer, self._last_token, 0)
+            subscription = subscribers.by_peer[peer] = Subscription(peer, self._last_token, 0)
         subscription.renewed_seconds = self._now_seconds()
         self._send(peer, [Item.RENEWED, group, subscription.token, sent_ms])
 
@@ -174,8 +221,19 @@ class Invalidations:
 
     # At the shard of the clients --------------------------------------------------------------
 
+    def _changed(self, keys: list[bytes] | None, writer: bytes, mark: bytes) -> None:
+        if mark in self._marks or not self.tracked_keys.has_clients:
+            return
+        if mark:
+            self._marks[mark] = None
+            if len(self._marks) > _MARKS_MAX:
+                self._marks.popitem(last=False)
+        if keys is None:
+            self.tracked_keys.flushed()
+        else:
+            self.tracked_keys.changed(keys, writer)
+
     def _subscribe(self, then: Callable[[], None] | None) -> bool:
-        self._needed_until_seconds = self._now_seconds() + IDLE_SECONDS
         self._renew()
         if self._is_current():
             return True
@@ -184,21 +242,32 @@ class Invalidations:
         return False
 
     def _renew(self) -> None:
-        now_seconds, table, shared = self._now_seconds(), self._table(), self._shared
-        if now_seconds < self._renew_at_seconds:
+        passed_seconds = self._now_seconds() - self._followed_seconds
+        if passed_seconds < RENEWAL_SECONDS:
             return
-        self._renew_at_seconds = now_seconds + RENEWAL_SECONDS
-        self._drop_sources([*self._sources.keys() - table.groups])
-        for group in table.groups:
-            has_level = shared.feature_level >= TRACKING_LEVEL
-            node = shared.newest_route(group)[0] if has_level else self._place[0]
-            peer = self._peers.owner_of(group, node)
-            if peer is not None:
-                self._send(peer, [Item.RENEW, group, table.epoch, int(1000 * now_seconds)])
+        groups = self._table().groups
+        self._drop_sources([*self._sources.keys() - groups])
+        if passed_seconds < FOLLOW_SECONDS and self._is_current():
+            return
+        if passed_seconds >= IDLE_SECONDS:  # the relays may have ended the subscriptions
+            self._drop_sources([*self._sources])
+        self._followed_seconds = self._now_seconds()
+        by_relay: dict[Peer, list[object]] = {}
+        for group in groups:
+            relay = self._peers.owner_of(group, self._place[0])
+            if relay is not None:
+                by_relay.setdefault(relay, [Item.FOLLOW]).append(group)
+        for relay, item in by_relay.items():
+            self._send(relay, item)
 
-    def _renewed(self, group: int, source: _Subscription) -> None:
+    def _renewed(self, group: int, epoch: int, source: Subscription) -> None:
+        table = self._table()
+        if table.epoch < epoch or group not in table.groups:  # as in `_answer`
+            return
+        if source.peer != self._peers.owner_of(group, self._place[0]):
+            return
         before, self._sources[group] = self._sources.get(group), source
-        if before is None or (before.peer, before.token) != (source.peer, source.token):
+        if not source.continues(before):
             self._flush()
         if self._waiting and self._is_current():
             while self._waiting:

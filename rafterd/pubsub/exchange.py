@@ -1,42 +1,34 @@
 """Publish and subscribe over all shards of all nodes.
 
-A message goes from the shard where it is published straight to each shard that has announced
-interest in its hash slot, and is delivered there. It does not pass through raft or a log: each
-connection gets it at most once, and messages of one connection to one channel keep their order.
+A message goes to each shard that has announced interest in its hash slot: directly within a node,
+and through one gateway on each other node. It does not pass through raft or a log: each connection
+gets it at most once, and messages of one connection to one channel keep their order.
 """
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Callable, Iterable
-from typing import Any, Final
+from collections.abc import Callable
+from functools import partial
+from typing import Any
 
-from rafter_core.log_event import LogEvent
 from rafter_core.sessions.completion import deliver
-from rafter_core.slices import Slices, Work
+from rafter_core.slices import Slices
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
-from rafter_kv.server.front_end.message_hub import KINDS, MessageHub, counted_names
+from rafter_kv.server.front_end.message_hub import CHANNEL, KINDS, MessageHub, counted_names
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import PayloadError
-from rafter_transport.peer_log import PeerLog
 from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.announcements import Announcements
+from rafterd.pubsub.arrivals import Arrivals
 from rafterd.pubsub.caches import Invalidations
-from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, OwnInterest, Peer
-from rafterd.pubsub.peers import UNCOUNTED, WAIT_SECONDS, Item, Peers
+from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, Peer
+from rafterd.pubsub.peers import UNCOUNTED, Item, Peers
+from rafterd.pubsub.publications import Publications
+from rafterd.pubsub.summaries import Summaries
 from rafterd.pubsub.surveys import Surveys
-from rafterd.rpc import Answers, RpcTracker, TickTimers
-
-logger: Final = logging.getLogger(f"rafter.{__name__}")
-
-PENDING_BYTES_MAX: Final = 32 << 20
-"""Bytes that may wait for a shard when a message is sent there. Raft uses the same link, and its
-heartbeats must not come late."""
-LATE_SECONDS: Final = 60.0
-"""How long a message that was not confirmed in time counts as in flight."""
 
 
 class MessageExchange(MessageHub):
@@ -50,23 +42,34 @@ class MessageExchange(MessageHub):
         shared: SharedState,
         links: Exchanger,
         shard_counts: ShardCounts,
+        level_of: Callable[[int], int | None],
+        hold_replies: Callable[[int, int], Callable[[], None]],
         table: Callable[[], SlotTable],
         slices: Slices,
         schedule: Callable[[], None],
         call_soon: Callable[[Callable[[], None]], object],
         now_seconds: Callable[[], float],
     ) -> None:
-        """`schedule` asks for a round of the engine, which flushes the links."""
+        """`schedule` asks for a round of the engine, which flushes the links.
+
+        `level_of` is as for `Peers`, and `hold_replies` is `ReplySender.hold`.
+        """
         super().__init__(slices)
-        self._peers = Peers(node, links, shard_counts, schedule)
-        self._interest = OwnInterest()
+        self._peers = peers = Peers(
+            (node, shard), links, shard_counts, level_of, schedule, now_seconds
+        )
+        self._hold_replies = hold_replies
+        self._call_soon = call_soon
+        self._unfenced: set[Peer] = set()
         self._others = OthersInterest()
-        self._announcements = Announcements(self._interest, self._peers, call_soon, now_seconds)
-        self._timers = TickTimers(now_seconds)
-        self._publications = Publications(self._peers, self._timers, now_seconds)
-        self.caches = Invalidations((node, shard), shared, self._peers, table, now_seconds)
+        self._summaries = Summaries(shared, shard)
+        self._announcements = Announcements(self._others, peers, call_soon, now_seconds)
+        self._publications = Publications(peers, now_seconds)
+        self._gateways = self._publications.gateways
+        self._arrivals = Arrivals(self, peers, self._others, self._publications)
+        self.caches = Invalidations(shared, peers, self._summaries, table, now_seconds)
         self.tracked_keys = self.caches.tracked_keys
-        self._surveys = Surveys(self, self._peers, slices, self._timers)
+        self._surveys = Surveys(self, peers, slices, now_seconds)
 
     @property
     def dropped_total(self) -> int:
@@ -81,11 +84,11 @@ class MessageExchange(MessageHub):
 
     def name_added(self, kind: int, name: bytes) -> None:
         """Count a subscribed name. Its slot is announced if it is new."""
-        self._interest.add(kind, name)
+        self._announcements.add(kind, name)
 
     def name_removed(self, kind: int, name: bytes) -> None:
         """Forget a name; its slot is withdrawn later."""
-        self._interest.remove(kind, name)
+        self._announcements.remove(kind, name)
 
     def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
         return self._announcements.confirm(reply, slot, position)
@@ -93,77 +96,91 @@ class MessageExchange(MessageHub):
     def forward(
         self, message: tuple[int, bytes, bytes], count: int, slot: Replies, position: int, /
     ) -> Result:
-        peers = self._others.listeners(message[0], message[1])
+        peers = self._listeners(message[0], message[1])
         if not peers:
             return count
-        return self._publications.publish(peers, message, count, slot, position)
+        then = partial(self._counted, slot, position, count)
+        return PENDING if self._publications.publish(peers, message, then) else count
 
     def forward_uncounted(self, kind: int, channel: bytes, message: bytes) -> None:
-        for peer in self._others.listeners(kind, channel):
-            self._publications.send(peer, [Item.MESSAGE, UNCOUNTED, kind, channel, message])
+        for peer in self._listeners(kind, channel):
+            self._publications.send(peer, UNCOUNTED, (kind, channel, message))
+
+    def tell_before_reply(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
+        """Publish the message of a script, whose client may publish again once it has the reply.
+
+        Replies take direct links, so those to a node wait until its gateway has passed this on.
+        """
+        self.tell(channel, message, kind)
+        for peer in self._listeners(kind, channel):
+            is_relayed = peer[0] in self._gateways.by_node and self._peers.shard_count(peer[0]) > 1
+            if is_relayed and peer not in self._unfenced:
+                self._unfenced.add(peer)
+                self._call_soon(partial(self._fence, peer, self._hold_replies(*peer)))
+
+    def subscriber_counted(self, kind: int, name: bytes, change: int) -> None:
+        self._summaries.count_subscriber(kind, name, change)
+
+    def known_receivers(self, kind: int, channel: bytes) -> int:
+        """Count the receivers on this node, and one for each other node that may have any."""
+        own = self._peers.place[0]
+        return self.subscriptions.receivers(kind, channel) + sum(
+            self._summaries.receivers(shard, kind, channel) if node == own else 1
+            for node, shard in self._listeners(kind, channel)
+        )
 
     def find_names(self, kind: int, pattern: bytes, slot: Replies, position: int) -> Result:
-        return self._surveys.find_names(
-            self._others.subscribed(),
-            kind, pattern, lambda found: [*found], slot, position,
-        )  # fmt: skip
+        peers = self._subscribed()
+        return self._surveys.ask(peers, kind, pattern, lambda found: [*found], slot, position)
 
     def count_names(self, kind: int, slot: Replies, position: int) -> Result:
         """Answer how many names of a kind have a subscriber, each counted once."""
-        return self._surveys.find_names(self._others.subscribed(), kind, b"*", len, slot, position)
+        return self._surveys.ask(self._subscribed(), kind, b"*", len, slot, position)
 
     def count_subscribers(
         self, kind: int, names: list[bytes], slot: Replies, position: int
     ) -> Result:
         if not names:
             return []
-        return self._surveys.count_subscribers(
-            self._others.subscribed(),
+        return self._surveys.ask(
+            self._subscribed(),
             kind,
-            names,
+            [*dict.fromkeys(names)],
             lambda found: counted_names(names, [found[name] for name in names]),
             slot,
             position,
         )
+
+    def _listeners(self, kind: int, channel: bytes) -> list[Peer]:
+        return self._gateways.select(self._others.listeners(kind, channel))
+
+    def _subscribed(self) -> list[Peer]:
+        return self._gateways.select(self._others.subscribed())
+
+    def _counted(self, slot: Replies, position: int, own: int, others: int, is_late: bool) -> None:
+        if is_late:
+            self._publications.note_late()
+        deliver((slot,), (position,), (own + others,))
+
+    def _fence(self, gateway: Peer, release: Callable[[], None]) -> None:
+        self._unfenced.discard(gateway)
+        self._publications.fence(gateway, release)
 
     # Of the other shards ----------------------------------------------------------------------
 
     def receive(self, node: int, shard: int, items: list[Any]) -> None:
         """Handle items of the channel MESSAGES. Raises PayloadError."""
         peer = node, shard
-        receivers: list[object] = [Item.RECEIVERS]
+        self._peers.heard(peer)
         for item in items:
-            match item:
-                case [Item.MESSAGE, int(number), int(kind), bytes(channel), bytes(message)] if (
-                    0 <= kind < KINDS
-                ):
-                    if self.must_wait(kind, channel):
-                        self._defer(peer, number, kind, channel, message)
-                        continue
-                    count = self.subscriptions.deliver(kind, channel, message)
-                    if number != UNCOUNTED:
-                        receivers += (number, count)
-                case [Item.RECEIVERS, *numbers]:
-                    self._receive_counts(peer, numbers)
-                case _:
-                    self._receive_other(peer, item)
-        if len(receivers) > 1:
-            self._peers.post(peer, receivers)
-
-    def _defer(self, peer: Peer, number: int, kind: int, channel: bytes, message: bytes) -> None:
-        def work() -> Work:
-            count = yield from self.subscriptions.delivering(kind, channel, message)
-            if number != UNCOUNTED:
-                self._peers.post(peer, [Item.RECEIVERS, number, count])
-
-        if self.backlog.is_full:
-            self._publications.dropped_total += 1
-        else:
-            self.backlog.add(work(), len(channel) + len(message))
+            if not self._arrivals.receive(peer, item):
+                self._receive_other(peer, item)
+        self._arrivals.flush()
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         peer = node, shard
         is_connected = self._peers.link_changed(peer, is_up)
+        self._gateways.link_changed(peer)
         self._announcements.link_changed(peer, is_connected)
         if is_up and not is_connected:
             self._others.forget(peer)  # an older version, which knows no messages
@@ -171,26 +188,21 @@ class MessageExchange(MessageHub):
             self._publications.requests.link_lost(peer)
             self._surveys.requests.link_lost(peer)
             self.caches.link_lost(peer)
+            self._arrivals.flush()
 
     def tick(self) -> None:
         """Time out the commands that wait for other shards. Call it several times a second."""
         self._announcements.tick()
-        self._timers.tick()
+        self._publications.requests.tick()
+        self._arrivals.flush()
+        self._surveys.requests.tick()
         self.caches.tick()
 
     def housekeep(self) -> None:
         """Withdraw unused subscriptions. Called once a second."""
         self._announcements.withdraw_idle()
+        self._gateways.housekeep()
         self.caches.housekeep()
-
-    def _receive_counts(self, peer: Peer, numbers: list[object]) -> None:
-        if len(numbers) % 2:
-            raise PayloadError("receivers are pairs of a message and a count")
-        pairs = iter(numbers)
-        for number, count in zip(pairs, pairs, strict=True):
-            if type(number) is not int or type(count) is not int or count < 0:
-                raise PayloadError("receivers are numbers")
-            self._publications.requests.answer(number, peer, count)
 
     def _receive_other(self, peer: Peer, item: object) -> None:
         match item:
@@ -198,71 +210,19 @@ class MessageExchange(MessageHub):
                 for slot in (*added, *removed):
                     if type(slot) is not int or not 0 <= slot <= ALL_CHANNELS:
                         raise PayloadError("interest is in hash slots")
-                self._others.change(peer, added, removed, is_whole=bool(is_whole))
-                self._announcements.acknowledge(peer, version)
+                self._announcements.receive(peer, version, added, removed, is_whole=bool(is_whole))
             case [Item.HEARD, int(version)]:
                 self._announcements.heard(peer, version)
             case [Item.QUERY, int(number), int(kind), about] if 0 <= kind < KINDS:
-                self._surveys.query(peer, number, kind, about)
+                self._surveys.query(peer, number, kind, about, [])
+            case [Item.NODE_QUERY, int(number), int(kind), about] if 0 <= kind < KINDS:
+                sisters = self._peers.sisters(self._others.subscribed())
+                self._surveys.query(peer, number, kind, about, sisters)
+            case [Item.PROBE]:
+                self._announcements.probed(peer)
+            case [Item.READY]:
+                self._gateways.ready(peer)
             case [Item.ANSWER, int(number), int(is_last), list(values)]:
                 self._surveys.answer(peer, number, bool(is_last), values)
             case _:
                 self.caches.receive(peer, item)
-
-
-class Publications:
-    """Sends messages, and counts their receivers. `dropped_total` are those that links refused."""
-
-    def __init__(self, peers: Peers, timers: TickTimers, now_seconds: Callable[[], float]) -> None:
-        self._peers = peers
-        self._now_seconds = now_seconds
-        # The flow control of connections bounds these.
-        self.requests = RpcTracker(_reply, WAIT_SECONDS, timers.call_later)
-        self.requests.on_timeout = self._note_late
-        self._log = PeerLog(logger)
-        self.dropped_total = 0
-        self._late_until_seconds = 0.0
-
-    def has_late_messages(self) -> bool:
-        """Return whether a recent PUBLISH was answered without some shard's confirmation."""
-        return self._now_seconds() < self._late_until_seconds
-
-    def publish(
-        self,
-        peers: Iterable[Peer],
-        message: tuple[int, bytes, bytes],
-        count: int,
-        slot: Replies,
-        position: int,
-    ) -> Result:
-        """Send (kind, channel, message) to other shards; `count` connections have it already.
-
-        Returns the number of all receivers, or PENDING until the others have answered.
-        """
-        number = self.requests.next_number()
-        item: list[object] = [Item.MESSAGE, number, *message]
-        waiting = {peer for peer in peers if self.send(peer, item)}
-        if not waiting:
-            return count
-        self.requests.begin(number, waiting, (slot, position, count))
-        return PENDING
-
-    def send(self, peer: Peer, item: list[object]) -> bool:
-        """Send an item to a shard. If its link is down or full, drop it and return False."""
-        if peer not in self._peers.connected:
-            return False
-        if self._peers.pending_bytes(peer) <= PENDING_BYTES_MAX and self._peers.post(peer, item):
-            return True
-        self.dropped_total += 1
-        node, shard = peer
-        event = LogEvent("message dropped", peer=node, peer_shard=shard)
-        self._log.report(f"node {node} shard {shard}", "full", event)
-        return False
-
-    def _note_late(self) -> None:
-        self._late_until_seconds = self._now_seconds() + LATE_SECONDS
-
-
-def _reply(publish: tuple[Replies, int, int], counts: Answers) -> None:
-    slot, position, local_count = publish
-    deliver((slot,), (position,), (local_count + sum(counts.values()),))

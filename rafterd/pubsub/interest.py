@@ -8,7 +8,7 @@ wants, and drops it.
 from __future__ import annotations
 
 from binascii import crc_hqx
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final, TypeAlias
 
 from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN
@@ -44,13 +44,14 @@ class OwnInterest:
         """Whether a slot still has to be announced."""
         return bool(self._news)
 
-    def add(self, kind: int, name: bytes) -> None:
-        """Count a name that has its first subscriber."""
+    def add(self, kind: int, name: bytes) -> int:
+        """Count a name that has its first subscriber, and return its slot."""
         slot = _slot_of(kind, name)
         self._names[slot] = self._names.get(slot, 0) + 1
         self._idle.discard(slot)
         if slot not in self._announced:
             self._news[slot] = None
+        return slot
 
     def remove(self, kind: int, name: bytes) -> None:
         """Forget a name that has lost its last subscriber."""
@@ -58,6 +59,10 @@ class OwnInterest:
         self._names[slot] -= 1
         if not self._names[slot]:
             del self._names[slot]
+
+    def holds(self, slot: int) -> bool:
+        """Return whether a slot is announced, or about to be."""
+        return slot in self._announced or slot in self._news
 
     def take_news(self) -> list[int]:
         """Return the slots to announce, which count as announced from now on."""
@@ -75,6 +80,44 @@ class OwnInterest:
 
     def announced(self) -> list[int]:
         """Return all slots that are announced, or about to be."""
+        return sorted(self._announced)
+
+
+class NodeInterest:
+    """The hash slots of all shards of this node together, as a gateway announces them."""
+
+    def __init__(self, is_wanted: Callable[[int], bool]) -> None:
+        self._is_wanted = is_wanted
+        self._announced: set[int] = set()
+        self._news: set[int] = set()
+        self._doubted: set[int] = set()
+
+    @property
+    def has_news(self) -> bool:
+        """Whether a slot still has to be announced."""
+        return bool(self._news)
+
+    def change(self, added: Iterable[int], removed: Iterable[int]) -> None:
+        """Handle the slots that one shard has added and withdrawn."""
+        self._news.update(slot for slot in added if slot not in self._announced)
+        self._doubted.update(removed)
+
+    def take_news(self) -> list[int]:
+        """Return the slots to announce, which count as announced from now on."""
+        news, self._news = sorted(self._news), set()
+        self._announced.update(news)
+        return news
+
+    def take_idle(self) -> list[int]:
+        """Return the slots to withdraw."""
+        idle = sorted(slot for slot in self._doubted if not self._is_wanted(slot))
+        self._doubted.clear()
+        self._announced.difference_update(idle)
+        self._news.difference_update(idle)
+        return idle
+
+    def announced(self) -> list[int]:
+        """Return all slots that are announced."""
         return sorted(self._announced)
 
 
@@ -110,6 +153,14 @@ class OthersInterest:
         if kind != CHANNEL or ALL_CHANNELS not in self._peers:
             return peers
         return peers | self._peers[ALL_CHANNELS]
+
+    def slots_of(self, peer: Peer) -> set[int] | None:
+        """Return the slots of a shard; None if it has made no announcement."""
+        return self._slots.get(peer)
+
+    def has_slot(self, node: int, slot: int) -> bool:
+        """Return whether any shard of a node has announced a slot."""
+        return any(peer[0] == node for peer in self._peers.get(slot, _NOBODY))
 
     def subscribed(self) -> list[Peer]:
         """Return the shards that have announced anything."""

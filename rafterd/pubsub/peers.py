@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import IntEnum
-from typing import Final
+from typing import Final, Generic
 
+from rafter_core.features import GATEWAYS_LEVEL
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import Channel
 from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.pubsub.interest import Peer
+from rafterd.rpc import Answers, RpcTracker, State, TickTimers
 
 MESSAGES_VERSION: Final = 5
 """The first peer protocol version with the MESSAGES channel."""
 
 WAIT_SECONDS: Final = 1.0
 """How long a command waits for the answers of other shards."""
+GATEWAY_WAIT_SECONDS: Final = 0.8
+"""How long a gateway waits on behalf of another shard, which must get the answer in time."""
 
 
 class Item(IntEnum):
@@ -41,6 +45,30 @@ class Item(IntEnum):
     RENEWED = 9
     """group, token, the time of the RENEW"""
 
+    # Only for nodes that support GATEWAYS_LEVEL.
+    PROBE = 10
+    """nothing: asks for READY"""
+    READY = 11
+    """nothing: the sender can serve as a gateway"""
+    SPREAD = 12
+    """as MESSAGE, then the publisher's run and epoch: a message for the whole node"""
+    LATE = 13
+    """nothing: the next RECEIVERS lacks a shard that may still get the message"""
+    FENCE = 14
+    """number, whether to pass it on to the node's other shards: asks for RECEIVERS"""
+    NODE_QUERY = 15
+    """as QUERY, for the whole node"""
+    CHANGED = 16
+    """as FORGET, then a mark or b"": for one shard. A FORGET with such a copy has the mark too"""
+
+    # Only within a node.
+    PASSED_ON = 17
+    """as SPREAD, then the publisher's node and shard"""
+    FOLLOW = 18
+    """group, group, …: see `rafterd.pubsub.cache_relay`"""
+    LEASE = 19
+    """group, token, epoch of the relay's slot table, the time of its RENEW"""
+
 
 UNCOUNTED: Final = 0
 """The number for messages that need no receiver count."""
@@ -50,9 +78,21 @@ class Peers:
     """The shards that understand messages. `schedule` asks for a round, which flushes the links."""
 
     def __init__(
-        self, node: int, links: Exchanger, counts: ShardCounts, schedule: Callable[[], None]
+        self,
+        place: Peer,
+        links: Exchanger,
+        counts: ShardCounts,
+        level_of: Callable[[int], int | None],
+        schedule: Callable[[], None],
+        now_seconds: Callable[[], float],
     ) -> None:
-        self._node = node
+        """`level_of` returns the highest feature level that a node supports, if it is known."""
+        self.place = place
+        self._node = place[0]
+        self._level_of = level_of
+        self._now_seconds = now_seconds
+        self._heard_seconds: dict[Peer, float] = {}
+        self._silent: set[Peer] = set()
         self._links = links
         self._counts = counts
         self._schedule = schedule
@@ -62,11 +102,53 @@ class Peers:
     def link_changed(self, peer: Peer, is_up: bool) -> bool:
         """Record a link change; return whether the peer supports Pub/Sub."""
         node = peer[0]
+        self._silent.discard(peer)
+        self._heard_seconds.pop(peer, None)
         if is_up and (node == self._node or self._links.version_of(node) >= MESSAGES_VERSION):
             self.connected[peer] = None
             return True
         self.connected.pop(peer, None)
         return False
+
+    def heard(self, peer: Peer) -> None:
+        """Record that an item has come from a shard."""
+        self._heard_seconds[peer] = self._now_seconds()
+        self._silent.discard(peer)
+
+    def timed_out(self, peers: Iterable[Peer]) -> None:
+        """Mark shards as silent that have missed a deadline, unless they are only behind."""
+        oldest_seconds = self._now_seconds() - WAIT_SECONDS / 2
+        heard = self._heard_seconds
+        self._silent.update(each for each in peers if heard.get(each, 0.0) < oldest_seconds)
+
+    def responsive(self, peers: list[Peer]) -> list[Peer]:
+        """Return the shards whose answers are worth waiting for."""
+        return [each for each in peers if each not in self._silent] if self._silent else peers
+
+    def has_gateways(self, node: int) -> bool:
+        """Return whether messages to and from a node pass through gateways.
+
+        This depends on the versions of the two nodes, so nothing changes when the level rises.
+        """
+        level = min(self._level_of(node) or 0, self._level_of(self._node) or 0)
+        return node != self._node and level >= GATEWAYS_LEVEL
+
+    def shard_count(self, node: int) -> int:
+        """Return how many shards a node is known to have."""
+        return self._counts.shard_count(node) or 1
+
+    def partner(self, node: int) -> Peer:
+        """Return the shard of another node to which the transport always keeps a link."""
+        return node, self.place[1] % self.shard_count(node)
+
+    def is_partner_of(self, peer: Peer) -> bool:
+        """Return whether this shard is the usual gateway for a shard."""
+        is_partner = peer[1] % self.shard_count(self._node) == self.place[1]
+        return is_partner and self.has_gateways(peer[0])
+
+    def sisters(self, peers: Iterable[Peer]) -> list[Peer]:
+        """Return the shards that belong to this node."""
+        return [each for each in peers if each[0] == self._node]
 
     def reachable(self) -> list[Peer]:
         """Return the connected shards, and the other shards of their nodes."""
@@ -92,3 +174,37 @@ class Peers:
     def pending_bytes(self, peer: Peer) -> int:
         """Return the bytes that wait for a shard."""
         return self._links.pending_bytes(*peer)
+
+
+class Requests(Generic[State]):
+    """Requests in flight: this shard's `own`, and those that it has `relayed` as a gateway.
+
+    They share one sequence of numbers. The limits of the shards that ask bound the relayed ones.
+    """
+
+    def __init__(
+        self,
+        finish: Callable[[State, Answers], object],
+        peers: Peers,
+        now_seconds: Callable[[], float],
+    ) -> None:
+        self._timers = TickTimers(now_seconds), TickTimers(now_seconds)
+        self.own = RpcTracker(finish, WAIT_SECONDS, self._timers[0].call_later)
+        self.relayed = RpcTracker(finish, GATEWAY_WAIT_SECONDS, self._timers[1].call_later)
+        self.own.on_timeout = self.relayed.on_timeout = peers.timed_out
+        self.next_number = self.own.next_number
+
+    def answer(self, number: int, peer: Peer, value: object = None) -> None:
+        """Handle an answer to a request of either kind."""
+        self.own.answer(number, peer, value)
+        self.relayed.answer(number, peer, value)
+
+    def link_lost(self, peer: Peer) -> None:
+        """Stop waiting for a shard."""
+        self.own.link_lost(peer)
+        self.relayed.link_lost(peer)
+
+    def tick(self) -> None:
+        """Stop waiting for overdue answers."""
+        for timers in self._timers:
+            timers.tick()

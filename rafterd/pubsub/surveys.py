@@ -1,12 +1,14 @@
 """PUBSUB: asks the other shards for their names and subscribers, and joins the answers.
 
 A query is for the names of a kind that match a pattern, or for the number of subscribers of each
-of some names. Names come in pages, since there may be many.
+of some names. Names come in pages, since there may be many. A gateway answers for its node.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from rafter_core.sessions.completion import deliver
@@ -16,127 +18,114 @@ from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
 from rafter_kv.server.front_end.message_hub import MessageHub
 from rafter_transport.payload import PayloadError
 from rafterd.pubsub.interest import Peer
-from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers
-from rafterd.rpc import LOCAL, Answers, RpcTracker, TickTimers
+from rafterd.pubsub.peers import Item, Peers, Requests
+from rafterd.rpc import LOCAL, Answers, RpcTracker
 
 _TOO_MANY: Final = "-BUSY Too many PUBSUB requests in flight; retry later"
 
 Join = Callable[[dict[bytes, int]], Result]
 
 
+@dataclass(slots=True)
 class _Survey:
-    """`found` has a name's subscribers, or 1 for each name that was found."""
+    """`take` gets each page of names. `counts` is empty, or has the subscribers of each name."""
 
-    def __init__(self, slot: Replies, position: int, join: Join) -> None:
-        self.slot = slot
-        self.position = position
-        self.join = join
-        self.found: dict[bytes, int] = {}
-        self.names: list[bytes] = []
+    take: Callable[[list[bytes]], None]
+    finish: Callable[[list[int]], None]
+    counts: list[int]
 
     def reply(self, _answers: Answers) -> None:
-        deliver((self.slot,), (self.position,), (self.join(self.found),))
+        self.finish(self.counts)
 
 
 class Surveys:
     """Runs on the event loop of its shard."""
 
-    def __init__(self, hub: MessageHub, peers: Peers, slices: Slices, timers: TickTimers) -> None:
+    def __init__(
+        self, hub: MessageHub, peers: Peers, slices: Slices, now_seconds: Callable[[], float]
+    ) -> None:
         self._hub = hub
         self._peers = peers
         self._slices = slices
-        self.requests = RpcTracker(_Survey.reply, WAIT_SECONDS, timers.call_later)
+        self.requests = Requests(_Survey.reply, peers, now_seconds)
 
-    def find_names(
+    def ask(
         self,
         peers: Iterable[Peer],
         kind: int,
-        pattern: bytes,
+        about: bytes | list[bytes],
         join: Join,
         slot: Replies,
         position: int,
     ) -> Result:
-        """Reply with `join` of the matching names in this shard and in `peers`."""
-        if self.requests.is_full:
+        """Reply with `join` of what this shard and `peers` have.
+
+        For a pattern, `join` gets the matching names as keys; for names, their subscriber counts.
+        """
+        if self.requests.own.is_full:
             return _TOO_MANY
-        survey = _Survey(slot, position, join)
-        number = self._ask(survey, peers, kind, pattern)
-        self._slices.begin(
-            self._hub.search(
-                kind,
-                pattern,
-                lambda names: survey.found.update(dict.fromkeys(names, 1)),
-                lambda: self.requests.answer(number, LOCAL),
-            )
-        )
+        found: dict[bytes, int] = {}
+
+        def take(names: list[bytes]) -> None:
+            found.update(dict.fromkeys(names, 1))
+
+        def finish(counts: list[int]) -> None:
+            if isinstance(about, list):
+                found.update(zip(about, counts, strict=True))
+            deliver((slot,), (position,), (join(found),))
+
+        self._begin(self.requests.own, _Survey(take, finish, []), peers, kind, about)
         return PENDING
 
-    def count_subscribers(
-        self,
-        peers: Iterable[Peer],
-        kind: int,
-        names: list[bytes],
-        join: Join,
-        slot: Replies,
-        position: int,
-    ) -> Result:
-        """Reply with `join` of the subscriber counts in this shard and in `peers`."""
-        if self.requests.is_full:
-            return _TOO_MANY
-        survey = _Survey(slot, position, join)
-        survey.names = list(dict.fromkeys(names))
-        number = self._ask(survey, peers, kind, survey.names)
-        self._add(survey, self._counts(kind, survey.names))
-        self.requests.answer(number, LOCAL)
-        return PENDING
-
-    def query(self, peer: Peer, number: int, kind: int, about: object) -> None:
-        """Answer a query of another shard. Raises PayloadError."""
-        if type(about) is bytes:
-            work = self._hub.search(
-                kind,
-                about,
-                lambda names: self._reply(peer, number, False, names),
-                lambda: self._reply(peer, number, True, []),
-            )
-            self._slices.begin(work)
-        elif type(about) is list and all(type(name) is bytes for name in about):
-            self._reply(peer, number, True, self._counts(kind, about))
-        else:
+    def query(self, peer: Peer, number: int, kind: int, about: object, sisters: list[Peer]) -> None:
+        """Answer another shard's query for this one and `sisters`. Raises PayloadError."""
+        if not (
+            isinstance(about, bytes) or (isinstance(about, list) and {*map(type, about)} <= {bytes})
+        ):
             raise PayloadError("a PUBSUB request must have a pattern or names")
+        reply = partial(self._reply, peer, number)
+        survey = _Survey(partial(reply, 0), partial(reply, 1), [])
+        self._begin(self.requests.relayed, survey, sisters, kind, about)
 
     def answer(self, peer: Peer, number: int, is_last: bool, values: list[object]) -> None:
         """Handle a page of names, or the counts, from another shard. Raises PayloadError."""
-        survey = self.requests.awaiting(number, peer)
+        requests = self.requests
+        survey = requests.own.awaiting(number, peer) or requests.relayed.awaiting(number, peer)
         if survey is None:
             return
-        if survey.names:
+        if survey.counts:
             counts = [value for value in values if type(value) is int]
-            if len(counts) != len(survey.names):
+            if len(counts) != len(survey.counts):
                 raise PayloadError("a PUBSUB reply must have a count for each name")
-            self._add(survey, counts)
-        else:
+            survey.counts = [*map(sum, zip(survey.counts, counts, strict=True))]
+        elif values:
             names = [value for value in values if type(value) is bytes]
             if len(names) != len(values):
                 raise PayloadError("names of channels are bytes")
-            survey.found.update(dict.fromkeys(names, 1))
+            survey.take(names)
         if is_last:
-            self.requests.answer(number, peer)
+            requests.answer(number, peer)
 
-    def _ask(self, survey: _Survey, peers: Iterable[Peer], kind: int, about: object) -> int:
-        number, connected = self.requests.next_number(), self._peers.connected
-        query = [Item.QUERY, number, kind, about]
-        asked = [peer for peer in peers if peer in connected and self._peers.post(peer, query)]
-        self.requests.begin(number, [*asked, LOCAL], survey)
-        return number
+    def _begin(
+        self,
+        tracker: RpcTracker[_Survey],
+        survey: _Survey,
+        peers: Iterable[Peer],
+        kind: int,
+        about: bytes | list[bytes],
+    ) -> None:
+        number, asked = self.requests.next_number(), []
+        for peer in peers:
+            tag = Item.NODE_QUERY if self._peers.has_gateways(peer[0]) else Item.QUERY
+            if peer in self._peers.connected and self._peers.post(peer, [tag, number, kind, about]):
+                asked.append(peer)
+        tracker.begin(number, [*self._peers.responsive(asked), LOCAL], survey)
+        done = partial(tracker.answer, number, LOCAL)
+        if isinstance(about, bytes):
+            self._slices.begin(self._hub.search(kind, about, survey.take, done))
+        else:
+            survey.counts = [self._hub.subscriptions.subscriber_count(kind, name) for name in about]
+            done()
 
-    def _counts(self, kind: int, names: list[bytes]) -> list[int]:
-        return [self._hub.subscriptions.subscriber_count(kind, name) for name in names]
-
-    def _add(self, survey: _Survey, counts: list[int]) -> None:
-        found = survey.found
-        for name, count in zip(survey.names, counts, strict=True):
-            found[name] = found.get(name, 0) + count
-
-    def _reply(self, peer: Peer, number: int, is_last: bool, values: object) -> None:
-        self._peers.post(peer, [Item.ANSWER, number, int(is_last), values])
+    def _reply(self, peer: Peer, number: int, is_last: int, values: object) -> None:
+        self._peers.post(peer, [Item.ANSWER, number, is_last, values])

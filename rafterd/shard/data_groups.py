@@ -86,11 +86,12 @@ class DataGroups:
         machine.value_bytes_max = self.config.client.value_bytes_max
         machine.slices = self.host.engine.slices
         machine.has_new_formats = self._has_new_formats
-        self._watches[group] = KeyWatch(self._events, self.messages.caches.owners_of(group))
+        owners = self.messages.caches.owners_of(group, partial(self._origins, group))
+        self._watches[group] = KeyWatch(self._events, owners)
         machine.watch_with(self._watches[group])
         count = self.config.cluster.groups
         machine.feature_level = partial(getattr, self.shared, "feature_level")  # no Python frame
-        connect_scripts(machine.scripts, group, count, self.messages.tell)
+        connect_scripts(machine.scripts, group, count, self.messages.tell_before_reply)
         machine.publish = self._publish
         machine.mark_with(partial(self.on_mark, group))
         machine.keep_images_with(partial(self._keep_image, group, machine))
@@ -108,9 +109,15 @@ class DataGroups:
         owns_slot = owned_slots(replica.group, self.config.cluster.groups)
         return ScriptService(service, replica, self.scripts, owns_slot, engine, engine.slices)
 
+    def _origins(self, group: int) -> set[tuple[int, int]]:
+        """Return the other shards that have writes in the group's oldest unanswered entry."""
+        service = self.host.services.get(group)
+        writes = service.in_flight[0].writes if service is not None and service.in_flight else []
+        return {request.origin for request in writes if request.origin is not None}
+
     def _publish(self, command: Arguments) -> None:
         kind = CHANNEL_KINDS[command[0]]
-        self.messages.tell(command[1], command[2], kind)
+        self.messages.tell_before_reply(command[1], command[2], kind)
 
     def _keep_image(self, group: int, machine: KeyValueMachine, name: bytes) -> None:
         """Keep a snapshot for a backup, if this node proposed the entry that requests it.

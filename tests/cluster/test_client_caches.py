@@ -76,3 +76,14 @@ def test_a_cache_never_keeps_an_old_value(cluster: Cluster) -> None:
         wait_for(partial(is_right, reader), "the cache has the last values")
         assert reader.hits
         reader.connection.socket.close()
+
+
+def test_a_client_does_not_read_its_own_old_value_from_its_cache(three_nodes: Cluster) -> None:
+    port = three_nodes[1].client_port
+    with redis.Redis(HOST, port, protocol=3, cache_config=CacheConfig()) as caching:
+        for value in (b"1", b"2", b"3"):
+            for key in KEYS:
+                caching.set(key, value)
+                caching.ping()  # the invalidation may be in the packet after the reply
+                assert caching.get(key) == value
+        caching.delete(*KEYS)

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
+import signal
+import socket
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
@@ -14,7 +17,9 @@ import redis.asyncio
 from redis.client import PubSub
 from redis.cluster import ClusterPubSub, RedisCluster
 
+from bench.footprint_links import count_connections
 from tests.cluster.kit import HOST, Cluster, running_cluster
+from tests.cluster.releases import RELEASES, packages_of
 from tests.cluster.status import wait_until_connected
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
@@ -164,3 +169,87 @@ def test_keyspace_events_reach_every_node_once(tmp_path: Path) -> None:
                 told = [each["data"] for each in heard if each["channel"].endswith(event)]
                 assert sorted(told) == sorted(keys)
             assert subscriber.get_message(timeout=0.01) is None
+
+
+def subscribe(stack: ExitStack, port: int, channel: str) -> PubSub:
+    """Return a subscriber whose subscription is confirmed."""
+    client = stack.enter_context(closing(connect(port)))
+    subscriber: PubSub = stack.enter_context(closing(client.pubsub()))
+    subscriber.subscribe(channel)
+    assert take(subscriber)["type"] == "subscribe"
+    return subscriber
+
+
+def test_publish_in_a_script_counts_a_listener_on_any_shard(cluster: Cluster) -> None:
+    script = "return redis.call('publish', ARGV[1], KEYS[1])"
+    with ExitStack() as stack:
+        client: Any = stack.enter_context(closing(connect(cluster[1].client_port)))
+
+        def counts(channel: str) -> set[int]:
+            return {client.eval(script, 1, key, channel) for key in "abcdef"}
+
+        wait_for(lambda: counts("nobody's") == {0}, "earlier patterns are withdrawn")
+        for port in shard_ports(cluster):
+            subscriber = subscribe(stack, port, f"at {port}")
+            assert counts(f"at {port}") == {1}
+            assert {take(subscriber)["data"].decode() for _ in range(6)} == {*"abcdef"}
+
+
+def wait_until_all_hear(ports: list[int], count: int) -> None:
+    def all_hear(port: int) -> bool:
+        with connect(port) as client:
+            return bool(client.publish("news", "x") == count)
+
+    wait_for(lambda: all(map(all_hear, ports)), f"each shard reaches {count} subscribers")
+
+
+@pytest.mark.slow
+def test_subscribers_add_no_connections_between_nodes(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, shards=4, groups=1) as cluster, ExitStack() as stack:
+        ports = shard_ports(cluster)
+        for port in ports:
+            subscribe(stack, port, "news")
+        wait_until_all_hear(ports, len(ports))
+        assert count_connections(cluster) <= 2 * (3 * 4 - 2)
+        os.kill(cluster[2].shard_pids()[-1], signal.SIGKILL)
+        wait_until_all_hear(ports[:4], len(ports) - 1)
+
+
+@pytest.mark.long
+def test_messages_and_invalidations_arrive_throughout_an_upgrade(tmp_path: Path) -> None:
+    old = packages_of(RELEASES[5], tmp_path / "old")
+    cluster = Cluster(tmp_path, 3, shards=2, groups=3, shards_of_node={2: 3})
+    with ExitStack() as stack:
+        stack.callback(cluster.stop)
+        cluster.start(old)
+        ports = shard_ports(cluster)
+        for port in ports:
+            subscribe(stack, port, "news")
+        for node in cluster:
+            node.terminate()
+            node.start()
+            node.wait_ready()
+            for port in ports:
+                if node.client_port < port < node.peer_port:
+                    subscribe(stack, port, "news")
+            wait_until_all_hear(ports, len(ports))
+            for port in ports:
+                check_invalidations(port, node.client_port)
+        wait_for(lambda: all(node.has_all_commands() for node in cluster), "the level rises")
+        wait_until_all_hear(ports, len(ports))
+
+
+def check_invalidations(port: int, writer_port: int) -> None:
+    """A broadcast client is told of a key of each group by name."""
+    with connect(writer_port) as writer, socket.create_connection((HOST, port), 10) as cache:
+        cache.sendall(b"HELLO 3\r\nCLIENT TRACKING ON BCAST\r\n")
+        lines: set[bytes] = set()
+
+        def has_all_keys() -> bool:
+            for key in "abc":
+                writer.set(key, 1)
+            cache.sendall(b"PING\r\n")
+            lines.update(cache.recv(1 << 16).split())
+            return lines >= {b"a", b"b", b"c"}
+
+        wait_for(has_all_keys, f"port {port} gets invalidations")

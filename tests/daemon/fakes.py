@@ -115,6 +115,7 @@ def script_environment(
     front_end: Any = SimpleNamespace(
         clients=ClientRegistry(1),
         lanes=lanes,
+        messages=lone_hub(),
         slices=slices,
         feature_level=FEATURE_LEVEL,
         groups=range(1, groups + 1),

@@ -125,6 +125,13 @@ class MessageHub:
     def name_removed(self, kind: int, name: bytes) -> None:
         """Handle a name that lost its last subscriber."""
 
+    def subscriber_counted(self, kind: int, name: bytes, change: int) -> None:
+        """Handle a subscription that was added (1) or removed (-1)."""
+
+    def known_receivers(self, kind: int, channel: bytes) -> int:
+        """Estimate the receivers of a message without waiting. Never 0 if there is one."""
+        return self.subscriptions.receivers(kind, channel)
+
     def subscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
         """Subscribe a connection to a name. Idempotent."""
         own = connection.subscriptions
@@ -134,6 +141,8 @@ class MessageHub:
             return
         own.names[kind][name] = None
         own.size_bytes += subscription_bytes(kind, 1, len(name))
+        if not self.subscriptions.has(kind, name, connection):  # `_forget` may be behind
+            self.subscriber_counted(kind, name, 1)
         if self.subscriptions.add(kind, name, connection):
             self.name_added(kind, name)
 
@@ -262,6 +271,8 @@ class MessageHub:
                     steps = 0
 
     def _remove(self, connection: Subscriber, kind: int, name: bytes) -> None:
+        if self.subscriptions.has(kind, name, connection):
+            self.subscriber_counted(kind, name, -1)
         if self.subscriptions.remove(kind, name, connection):
             self.name_removed(kind, name)
 
@@ -343,6 +354,11 @@ class Subscriptions:
         """Whether there is no subscription of any kind."""
         return not any(self._clients)
 
+    def has(self, kind: int, name: bytes, connection: Subscriber) -> bool:
+        """Return whether a connection is entered for a name."""
+        clients = self._clients[kind].get(name)
+        return clients is not None and connection in clients
+
     def add(self, kind: int, name: bytes, connection: Subscriber) -> bool:
         """Enter a connection; return whether the name had no subscriber before."""
         clients = self._clients[kind].get(name)
@@ -377,6 +393,17 @@ class Subscriptions:
             for pattern, matches in self._matchers.items():
                 if matches(channel):
                     count += self._to_pattern(pattern, channel, message)
+        return count
+
+    def receivers(self, kind: int, channel: bytes) -> int:
+        """Return what `deliver` would. Patterns that would take long to match count as one."""
+        count = self.subscriber_count(kind, channel)
+        if self.is_long(kind, channel):
+            return count + 1
+        if kind == CHANNEL:
+            for pattern, matches in self._matchers.items():
+                if matches(channel):
+                    count += self.subscriber_count(PATTERN, pattern)
         return count
 
     def is_long(self, kind: int, channel: bytes) -> bool:

@@ -50,6 +50,7 @@ from rafter_kv.server.commands.replication import wait_for_replicas
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.front_end.acl.user import User
 from rafter_kv.server.front_end.caching.tracked_keys import READ_KEYS_MAX
+from rafter_kv.server.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.server.front_end.monitoring.key_sampler import Sample
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.overlay import COMMAND_COST, size_of
@@ -519,7 +520,8 @@ class ScriptRun(ScriptCalls):
         if name in MESSAGES:
             self._count_write(command)
             self._data.publish(command)
-            return 0
+            hub = self._environment.front_end.messages
+            return hub.known_receivers(CHANNEL_KINDS[name], command[1])
         if name == b"TIME":
             seconds, milliseconds = divmod(self._data.wall_ms(), 1000)
             return [b"%d" % seconds, b"%d" % (1000 * milliseconds)]

@@ -7,6 +7,8 @@ Posting copies an item, so a long reply posts only one item per round.
 """
 
 from collections import deque
+from collections.abc import Callable
+from functools import partial
 from typing import Final, Protocol
 
 from rafter_transport.payload import Channel
@@ -31,6 +33,15 @@ class ReplyLinks(PeerLinks, Protocol):
         """Whether items wait to leave for this shard: there will be more space than now."""
 
 
+class _Hold:
+    """The replies to a node between one `hold` and the next, with their shards."""
+
+    def __init__(self, free_shard: int) -> None:
+        self.free_shard = free_shard
+        self.is_released = False
+        self.replies: list[tuple[int, Reply]] = []
+
+
 class ReplySender(ReplyWriter):
     """Delivers replies to local and remote routers. Use it only on the shard's loop."""
 
@@ -39,6 +50,7 @@ class ReplySender(ReplyWriter):
         self._router = router
         self._scheduler = scheduler
         self._waiting: dict[tuple[int, int], deque[Reply]] = {}
+        self._holds: dict[int, deque[_Hold]] = {}
 
     def write(self, request: Request, reply: Reply) -> None:
         """Hand a reply to this shard's router, or post it for the next round to flush."""
@@ -46,8 +58,33 @@ class ReplySender(ReplyWriter):
         if origin is None:
             self._router.receive_reply(reply)
             return
+        holds = self._holds.get(origin[0]) if self._holds else None
+        if holds is not None and holds[-1].free_shard != origin[1]:
+            holds[-1].replies.append((origin[1], reply))
+            return
         self._send(origin[0], origin[1], reply)
         self._scheduler.schedule_flush()
+
+    def hold(self, node: int, free_shard: int) -> Callable[[], None]:
+        """Delay the replies to another node until the result is called, which must happen soon.
+
+        Those to `free_shard` need not wait. The replies to each shard keep their order.
+        """
+        holds = self._holds.setdefault(node, deque())
+        is_free = not holds or holds[-1].free_shard == free_shard
+        hold = _Hold(free_shard if is_free else -1)
+        holds.append(hold)
+        return partial(self._release, node, hold)
+
+    def _release(self, node: int, hold: _Hold) -> None:
+        hold.is_released = True
+        holds = self._holds[node]
+        while holds and holds[0].is_released:
+            for shard, reply in holds.popleft().replies:
+                self._send(node, shard, reply)
+                self._scheduler.schedule_flush()
+        if not holds:
+            del self._holds[node]
 
     def _send(self, node: int, shard: int, reply: Reply) -> None:
         """Post a reply, or keep it until the link to that shard is up and has space."""
@@ -101,3 +138,6 @@ class ReplySender(ReplyWriter):
             self.send_waiting()
         else:
             self._waiting.pop((node, shard), None)
+            if node in self._holds:
+                for hold in self._holds[node]:
+                    hold.replies = [each for each in hold.replies if each[0] != shard]

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, cast
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.slices import Slices
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
@@ -54,11 +55,13 @@ class Links:
         self.versions = versions
         self.full: dict[Peer, int] = {}
         self.refusals = 0  # of the next posts
+        self.posted: list[tuple[Peer, Any]] = []
 
     def post(self, node: int, shard: int, channel: Channel, item: object) -> bool:
         if self.refusals:
             self.refusals -= 1
             return False
+        self.posted.append(((node, shard), item))
         return self.endpoint.post(node, shard, channel, item)
 
     def version_of(self, node: int) -> int:
@@ -73,6 +76,8 @@ class Shard:
 
     def __init__(self, world: World, place: Peer) -> None:
         self.place = place
+        self.table: SlotTable | None = None  # if it differs from that of its node
+        self.holds: list[Peer] = []
         endpoint = world.fabric.attach(place)
         self.links = Links(endpoint, world.versions)
         self.hub = MessageExchange(
@@ -81,7 +86,9 @@ class Shard:
             shared=world.shared[place[0]],
             links=cast("Any", self.links),
             shard_counts=endpoint,
-            table=lambda: world.tables[place[0]],
+            level_of=lambda node: world.levels.get(node, FEATURE_LEVEL),
+            hold_replies=self._hold,
+            table=lambda: self.table or world.tables[place[0]],
             slices=Slices(world.call_soon, world.errors.append),
             schedule=lambda: None,
             call_soon=world.call_soon,
@@ -89,6 +96,10 @@ class Shard:
         )
         endpoint.handlers = {Channel.MESSAGES: self.hub.receive}
         endpoint.on_link_state = self.hub.link_changed
+
+    def _hold(self, node: int, shard: int) -> Callable[[], None]:
+        self.holds.append((node, shard))
+        return lambda: self.holds.remove((node, shard))
 
     def subscribe(self, client: Listener, name: bytes, kind: int = CHANNEL) -> Callable[[], Result]:
         self.hub.subscribe(client, kind, name)
@@ -114,7 +125,10 @@ def _later(slot: ReplySlot, result: Result) -> Callable[[], Result]:
 class World:
     """Shards of several nodes, all links up."""
 
-    def __init__(self, shards: dict[int, int], seed: int = 1) -> None:
+    def __init__(
+        self, shards: dict[int, int], seed: int = 1, levels: dict[int, int] | None = None
+    ) -> None:
+        self.levels = levels or {}
         self.fabric = Fabric(shards, random.Random(seed))
         self.versions: dict[int, int] = {}
         self.errors: list[BaseException] = []
@@ -128,6 +142,40 @@ class World:
 
     def call_soon(self, action: Callable[[], None]) -> None:
         self._soon.append(action)
+
+    def subscribe_all(self, name: bytes) -> dict[Peer, Listener]:
+        """Return a confirmed subscriber of each shard."""
+        clients = {place: Listener() for place in self.shards}
+        for place, client in clients.items():
+            self.result(self.shards[place].subscribe(client, name))
+        return clients
+
+    def stop(self, place: Peer) -> None:
+        self.fabric.detach(place)
+        del self.shards[place]
+
+    def start(self, place: Peer) -> None:
+        self.shards[place] = Shard(self, place)
+
+    def freeze(self, place: Peer) -> Callable[[], None]:
+        """Keep a shard from running, with its links up, until the result is called."""
+        shard, unread = self.shards.pop(place), list[Any]()
+        shard.links.endpoint.handlers = {Channel.MESSAGES: lambda *frame: unread.append(frame)}
+
+        def thaw() -> None:
+            self.shards[place] = shard
+            shard.links.endpoint.handlers = {Channel.MESSAGES: shard.hub.receive}
+            for frame in unread:
+                shard.hub.receive(*frame)
+
+        return thaw
+
+    def take_posted(self) -> list[tuple[Peer, Peer, Any]]:
+        """Return the sender, the receiver and each item that was posted since the last call."""
+        posted = [(at, *each) for at, shard in self.shards.items() for each in shard.links.posted]
+        for shard in self.shards.values():
+            shard.links.posted.clear()
+        return posted
 
     def is_connected(self) -> bool:
         return len(self.fabric.up) == len(self.shards) * (len(self.shards) - 1)

@@ -1,10 +1,13 @@
 """Leaders invalidate the caches of all nodes; a shard that may miss a change flushes its own."""
 
+import random
+
 import pytest
 
 from rafter_kv.server.front_end.caching.client_tracking import ClientTracking
 from rafter_kv.slot_table import SlotTable
 from rafterd.multiraft.counters import Condition, Counter, GroupCounter, GroupState
+from rafterd.pubsub.peers import Item
 from tests.daemon.pubsub.kit import NODES, STEPS_PER_SECOND, Listener, World
 
 FORGET_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
@@ -17,21 +20,22 @@ def forget(key: bytes) -> bytes:
 class Bench:
     """Shard (1, 1) leads the only group."""
 
-    def __init__(self, level=3):
-        self.world = World(NODES)
+    def __init__(self, level=3, nodes=NODES, seed=1):
+        self.world = World(nodes, seed)
         for shared in self.world.shared.values():
             shared.set_feature_level(level)
             shared.set_route(1, 1, 1)
         self.world.shared[1].set_group(1, GroupCounter.STATE, GroupState.SERVING)
         self.leader = self.world.shards[1, 1]
-        self.owners = self.leader.hub.caches.owners_of(1)
+        self.origins = []
+        self.owners = self.leader.hub.caches.owners_of(1, lambda: self.origins)
 
-    def cache(self, place):
+    def cache(self, place, is_broadcast=False):
         client, keys, ready = Listener(), self.world.shards[place].hub.tracked_keys, []
         client.protocol = 3
         if not keys.subscribe(lambda: ready.append(1)):
             self.world.run(until=lambda: ready)
-        keys.begin(7, client, ClientTracking("", is_broadcast=False, is_noloop=False))
+        keys.begin(7, client, ClientTracking("", is_broadcast=is_broadcast, is_noloop=False))
         keys.remember(7, [b"a", b"b"])
         return client
 
@@ -96,3 +100,74 @@ def test_without_a_leader_that_answers_caches_are_flushed_every_second(cause):
         client.pushed.clear()
         bench.wait(seconds)
         assert {*client.pushed} == {FORGET_ALL}
+
+
+LARGE = {1: 4, 2: 6, 3: 3}
+
+
+def test_a_change_crosses_to_a_node_once_and_wakes_only_shards_that_track_the_key():
+    bench = Bench(nodes=LARGE)
+    world = bench.world
+    clients = {place: bench.cache(place) for place in world.shards}
+    world.shards[2, 4].hub.tracked_keys.remember(7, [b"rare"])
+    for woken in ([(2, 4)], []):
+        world.take_posted()
+        bench.owners.forget([b"untracked", b"rare"])
+        bench.wait(1)
+        sent = [to for _, to, item in world.take_posted() if item[0] in (Item.FORGET, Item.CHANGED)]
+        assert sent == [(2, 1), (3, 1), *woken]
+    assert clients.pop((2, 4)).pushed == [forget(b"rare")]
+    assert not any(client.pushed for client in clients.values())
+
+
+def test_broadcast_clients_and_running_scripts_get_untracked_keys():
+    bench = Bench(nodes=LARGE)
+    broadcast, scripted = bench.cache((2, 0), is_broadcast=True), bench.cache((2, 2))
+    keys = bench.world.shards[2, 2].hub.tracked_keys
+    keys.begin_read(7)
+    bench.wait(1)
+    bench.owners.forget([b"c"])
+    bench.wait(1)
+    keys.end_read(7, [b"c"])
+    assert broadcast.pushed == scripted.pushed == [forget(b"c")]
+
+
+def test_the_shard_of_a_writer_gets_a_change_once_and_does_not_wait_for_the_relay():
+    bench = Bench()
+    client = bench.cache((2, 0), is_broadcast=True)
+    bench.origins.append((2, 0))
+    thaw = bench.world.freeze((2, 1))
+    bench.owners.forget([b"c"])
+    bench.wait(0.1)
+    assert client.pushed == [forget(b"c")]
+    thaw()
+    bench.wait(1)
+    assert client.pushed == [forget(b"c")]
+
+
+@pytest.mark.parametrize("fault", ["full ring", "restart", "frozen", "broken link", "old table"])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_fault_of_the_relay_leaves_no_old_value_in_a_cache(fault, seed):
+    bench = Bench(seed=seed)
+    client, world = bench.cache((2, 0)), bench.world
+    bench.wait(random.Random(seed).random())
+    if fault == "old table":  # the key has moved to a group that only the client's shard lacks
+        old = world.tables[2]
+        world.tables = dict.fromkeys(NODES, SlotTable(2, old.ranges))
+        world.shards[2, 0].table = old
+    else:
+        bench.owners.forget([b"a"])
+        {
+            "full ring": lambda: setattr(world.shards[2, 1].links, "refusals", 2),
+            "restart": lambda: (world.stop((2, 1)), world.start((2, 1))),
+            "frozen": lambda: world.freeze((2, 1)),
+            "broken link": lambda: world.fabric.break_link(((1, 1), (2, 1))),
+        }[fault]()
+    bench.wait(2.05)
+    assert {*client.pushed} == {FORGET_ALL}
+    if fault not in ("frozen", "old table"):
+        client.pushed.clear()
+        world.shards[2, 0].hub.tracked_keys.remember(7, [b"a"])
+        bench.owners.forget([b"a"])
+        bench.wait(3)
+        assert client.pushed == [forget(b"a")]

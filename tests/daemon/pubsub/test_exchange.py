@@ -7,11 +7,11 @@ from itertools import count
 import pytest
 
 from rafter_core.slices import Slices
-from rafter_kv.server.front_end.message_hub import PATTERN, SHARD_CHANNEL, Backlog
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, Backlog
 from rafter_kv.server.front_end.turns import Turns
 from rafter_transport.payload import PayloadError
-from rafterd.pubsub.exchange import LATE_SECONDS, PENDING_BYTES_MAX
 from rafterd.pubsub.peers import WAIT_SECONDS, Item
+from rafterd.pubsub.publications import LATE_SECONDS, PENDING_BYTES_MAX
 from tests.daemon.pubsub.kit import NODES, STEPS_PER_SECOND, Listener, World, message
 
 
@@ -70,6 +70,12 @@ def test_patterns_work_across_nodes_and_shard_channels_are_separate() -> None:
         [Item.QUERY, 1, 0, 5],
         [Item.QUERY, 1, 0, [5]],
         [Item.ANSWER, 1, 1, b"names"],
+        [Item.SPREAD, 1, 0, b"channel", b"message"],
+        [Item.PASSED_ON, 1, 0, b"channel", b"message", 1, 1, [], 0],
+        [Item.FENCE, 1],
+        [Item.NODE_QUERY, 1, 0, [5]],
+        [Item.FOLLOW, b"1"],
+        [Item.CHANGED, [1], b"", b""],
         [99, 1],
     ],
 )
@@ -92,9 +98,9 @@ def test_messages_of_one_publisher_keep_their_order() -> None:
 def test_only_shards_that_want_a_message_get_it() -> None:
     world = World(NODES)
     world.result(world.shards[2, 1].subscribe(Listener(), b"news"))
-    posted = world.fabric.posted = []
+    world.take_posted()
     assert world.shards[1, 0].publish(b"others", b"x")() == 0
-    assert not posted
+    assert not world.take_posted()
     assert world.result(world.shards[1, 0].publish(b"news", b"x")) == 1
 
 
@@ -151,3 +157,53 @@ def test_a_full_link_drops_messages_and_counts_them() -> None:
     assert publisher.hub.dropped_total == 2
     assert world.result(publisher.publish(b"news", b"heard")) == 1
     assert client.pushed == [message(b"news", b"heard")]
+
+
+@pytest.mark.parametrize("frozen", [[(2, 0), (2, 1)], [(2, 1)], [(1, 1)]])
+def test_only_the_first_message_waits_for_frozen_shards(frozen: list[tuple[int, int]]) -> None:
+    world = World(NODES)
+    clients, publisher = world.subscribe_all(b"news"), world.shards[1, 0]
+    thaws = [*map(world.freeze, frozen)]
+    assert world.result(publisher.publish(b"news", b"0")) == len(clients) - len(frozen)
+    began = world.fabric.now
+    assert world.result(publisher.publish(b"news", b"1")) == len(clients) - len(frozen)
+    assert world.fabric.now - began < 10
+    assert publisher.hub.is_delivering()
+    for thaw in thaws:
+        thaw()
+    world.run(steps=10)
+    assert world.result(publisher.publish(b"news", b"2")) == len(clients)
+    for client in clients.values():
+        assert client.pushed == [message(b"news", b"%d" % number) for number in range(3)]
+
+
+def test_a_shard_knows_the_receivers_on_its_node_and_the_other_nodes_with_any() -> None:
+    world = World(NODES)
+    hub, near = world.shards[1, 0].hub, Listener()
+    world.result(world.shards[1, 1].subscribe(near, b"news"))
+    for place in ((1, 0), (1, 1), (2, 1)):
+        world.result(world.shards[place].subscribe(Listener(), b"news"))
+    assert [hub.known_receivers(CHANNEL, name) for name in (b"news", b"other")] == [4, 0]
+    world.shards[1, 1].hub.unsubscribe(near, CHANNEL, b"news")
+    assert hub.known_receivers(CHANNEL, b"news") == 3
+    world.stop((1, 1))
+    world.start((1, 1))
+    world.run(steps=30)
+    world.result(world.shards[1, 1].subscribe(near, b"news"))
+    assert hub.known_receivers(CHANNEL, b"news") == 3
+    for known, place in enumerate(((1, 0), (1, 1), (3, 0)), 1):
+        world.result(world.shards[place].subscribe(Listener(), b"o*", PATTERN))
+        assert hub.known_receivers(CHANNEL, b"other") == known
+
+
+def test_replies_to_a_node_wait_until_its_gateway_has_the_messages_of_a_script() -> None:
+    world = World(NODES)
+    world.subscribe_all(b"news")
+    leader, thaw = world.shards[1, 0], world.freeze((2, 0))
+    for channel in (b"other", b"news", b"news"):
+        leader.hub.tell_before_reply(channel, b"x")
+    world.run(steps=10)
+    assert leader.holds == [(2, 0)]
+    thaw()
+    world.run(steps=2)
+    assert not leader.holds

@@ -62,11 +62,14 @@ class TrackedKeys:
         "_recent",
         "_recent_after",
         "_retired",
+        "_wants_all_sweeps",
         "bytes_max",
+        "count_key",
         "item_count",
         "keys_max",
         "size_bytes",
         "subscribe",
+        "want_all_keys",
     )
 
     def __init__(self, on_count: Callable[[int], None]) -> None:
@@ -80,6 +83,11 @@ class TrackedKeys:
         self.subscribe: Callable[[Callable[[], None] | None], bool] = _is_subscribed
         """Asks for the changes of all groups, and returns whether they arrive already. If not,
         its argument is called when they do, or after a short time."""
+        self.count_key: Callable[[bytes, int], None] | None = None
+        """Called with 1 when a key becomes tracked, and with -1 when that ends."""
+        self.want_all_keys: Callable[[bool], None] | None = None
+        """Is told whether `changed` needs the untracked keys too."""
+        self._wants_all_sweeps = 0
         self._by_key: OrderedDict[bytes, dict[_Cache, None]] = OrderedDict()
         self._caches: dict[int, _Cache] = {}
         self._broadcast: dict[int, Subscriber] = {}
@@ -110,6 +118,7 @@ class TrackedKeys:
             self._caches[client_id] = _Cache(client)
         if tracking.is_broadcast:
             self._broadcast[client_id] = client
+            self._want_all()
         self._on_count(len(self._caches))
 
     def end(self, client_id: int, client: Subscriber) -> None:
@@ -125,6 +134,12 @@ class TrackedKeys:
 
     def sweep(self) -> None:
         """Free some keys that are no longer tracked, or beyond a limit. Call it on each tick."""
+        if self._broadcast or self._open_reads:
+            self._want_all()
+        elif self._wants_all_sweeps:
+            self._wants_all_sweeps -= 1
+            if not self._wants_all_sweeps and self.want_all_keys is not None:
+                self.want_all_keys(False)
         retired = self._retired
         for _ in range(_SWEPT_KEYS_MAX):
             if not retired:
@@ -141,7 +156,15 @@ class TrackedKeys:
             if not caches:
                 del self._by_key[key]
 
+    def _want_all(self) -> None:
+        if not self._wants_all_sweeps and self.want_all_keys is not None:
+            self.want_all_keys(True)
+        # A whole tick longer than needed, so that other processes see the keys of a read first.
+        self._wants_all_sweeps = 2
+
     def _count(self, key: bytes, keys: int, items: int) -> None:
+        if keys and self.count_key is not None:
+            self.count_key(key, keys)
         self.item_count += items
         self.size_bytes += keys * _KEY_BYTES + items * (_ITEM_BYTES + len(key))
 
@@ -188,6 +211,7 @@ class TrackedKeys:
     def begin_read(self, client_id: int) -> None:
         """Record changes until `end_read`, for a read whose keys or time are not known yet."""
         self._open_reads[client_id] = self._changes
+        self._want_all()
 
     def end_read(self, client_id: int, keys: Sequence[bytes] | None) -> None:
         """Track the keys that were read, and invalidate those that have changed meanwhile."""
@@ -248,7 +272,6 @@ class TrackedKeys:
 
     def _invalidate(self, key: bytes, writer: bytes) -> None:
         caches = self._by_key.pop(key)
-        self._count(key, -1, -len(caches))
         for cache in caches:
             if _is_own(cache.client, writer):
                 self._by_key[key] = {cache: None}  # it may have read the key again since
@@ -256,6 +279,7 @@ class TrackedKeys:
             else:
                 cache.discard(key)
                 _send(cache.client, [key])
+        self._count(key, -1, -len(caches))  # last, so that a key that stays is never uncounted
 
 
 def _is_own(client: Subscriber | None, writer: bytes) -> bool:

@@ -156,3 +156,21 @@ def test_a_reply_of_many_items_waits_as_one() -> None:
     links.up.add((2, 1))
     assert [answers.send_waiting() for _ in range(4)] == [True, True, True, False]
     assert [reply.is_last for _, _, reply in links.posted[-3:]] == [False, False, True]
+
+
+def test_held_replies_keep_their_order_and_are_lost_with_their_link() -> None:
+    links = Links()
+    links.up.add((2, 1))
+    answers = reply_sender(links)
+    releases = []
+    for ticket, free_shard in enumerate((1, 0, 1)):
+        releases.append(answers.hold(2, free_shard))
+        answers.write(REQUEST, _reply(ticket, []))
+    for release in reversed(releases):
+        assert len(links.posted) == 1
+        release()
+    release = answers.hold(2, 0)
+    answers.write(REQUEST, _reply(3, []))
+    answers.link_changed(2, 1, is_up=False)
+    release()
+    assert [reply.ticket for *_, reply in links.posted] == [0, 1, 2]
