@@ -6,6 +6,8 @@ from rafter_transport.framing import LENGTH_MAX
 
 HANDSHAKE_BYTES_MAX = 4096
 """The longest frame of a handshake; not configurable."""
+SPARE_CONNECTIONS = 1024
+"""For snapshot transfers, handshakes, and nodes whose shards are not known yet."""
 
 
 class Limits(NamedTuple):
@@ -15,7 +17,8 @@ class Limits(NamedTuple):
     socket has not taken yet. `node_bytes_max` limits what waits for all shards of one node
     together, and separately what the unfinished frames on the node's connections hold.
     `connections_max` limits accepted connections, `handshaking_max` those of them that have not
-    finished their handshake.
+    finished their handshake. None allows one for each shard of the other nodes, and
+    `SPARE_CONNECTIONS` more.
 
     The exchanger closes a connection with another node when nothing has come for `idle_seconds`;
     both ends send a keepalive every second, or three times in their `idle_seconds` if that is more
@@ -26,7 +29,7 @@ class Limits(NamedTuple):
     frame_bytes_max: int = 16 << 20
     pending_bytes_max: int = 64 << 20
     node_bytes_max: int = 256 << 20
-    connections_max: int = 1024
+    connections_max: int | None = None
     handshaking_max: int = 256
     connect_seconds: float = 5.0
     handshake_seconds: float = 5.0
@@ -56,7 +59,7 @@ class Limits(NamedTuple):
                 f"must be at least pending_bytes_max ({self.pending_bytes_max})"
             )
         for name in ("connections_max", "handshaking_max"):
-            if getattr(self, name) < 1:
+            if getattr(self, name) is not None and getattr(self, name) < 1:
                 raise ValueError(f"{name} = {getattr(self, name)}: must be at least 1")
         for name in self._fields:
             if name.endswith("_seconds") and getattr(self, name) <= 0:

@@ -21,7 +21,7 @@ from rafter_transport.handshake import (
     encode_accepted,
     encode_refused,
 )
-from rafter_transport.limits import HANDSHAKE_BYTES_MAX, Limits
+from rafter_transport.limits import HANDSHAKE_BYTES_MAX, SPARE_CONNECTIONS, Limits
 from rafter_transport.link import SocketLink
 from rafter_transport.liveness import IdleError, Liveness
 from rafter_transport.peer_log import PeerLog
@@ -170,13 +170,18 @@ class Listener:
         if self._is_closed:
             # The loop may have accepted the connection before the server was closed.
             return "this shard is closing"
-        if len(self._connections) >= limits.connections_max:
-            return f"{limits.connections_max} connections are open"
+        connections_max = limits.connections_max or SPARE_CONNECTIONS + self._remote_shards()
+        if len(self._connections) >= connections_max:
+            return f"{connections_max} connections are open"
         handshaken = len(self._by_peer) + len(self._lane_connections)
         if len(self._connections) - handshaken >= limits.handshaking_max:
             return f"{limits.handshaking_max} connections have not finished their handshake"
         self._connections.add(accepted)
         return None
+
+    def _remote_shards(self) -> int:
+        others = (node for node in self.registry.nodes() if node != self.hello.node_id)
+        return sum(self.registry.shard_count(node) or 0 for node in others)
 
     def register(self, accepted: "AcceptedConnection", remote: Hello) -> None:
         """Add a connection after its handshake. The exchanger's lane has one for each peer."""

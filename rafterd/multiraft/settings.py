@@ -17,7 +17,6 @@ from rafterd.multiraft.declarations import (
     MEMBER,
     Bytes,
     Change,
-    Count,
     File,
     Flag,
     Host,
@@ -152,8 +151,8 @@ class PeerSection(TlsListener, Section, frozen=True):
     """Send buffer limit for one remote shard; at least `frame_bytes_max`."""
     node_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 34)] = 512 << 20
     """Buffer limit for one remote node in each direction; at least `pending_bytes_max`."""
-    connections_max: Count = 1024
-    """Maximum number of connections from other nodes."""
+    connections_max: Annotated[int, Meta(ge=0, le=1 << 20)] = 0
+    """Limit per shard for connections from other nodes; 0 allows one per remote shard plus 1024."""
     handshake_seconds: Seconds = 5.0
     """Handshake timeout."""
     idle_seconds: Annotated[float, Meta(ge=3, le=86400)] = 10.0

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from rafter_transport.limits import SPARE_CONNECTIONS
 from rafterd.config.loading import load_config
 from rafterd.main import main
 from rafterd.multiraft.settings import SHARDS_MAX
@@ -107,7 +108,8 @@ def test_the_unit_has_room_for_the_largest_node() -> None:
         end.close()
     links = config.node.shards * (config.node.shards - 1) // 2
     assert bound("LimitNOFILE") >= 2 * links * descriptors
-    assert bound("LimitNOFILE") >= 2 * (config.client.connections_max + config.peer.connections_max)
+    peers = SPARE_CONNECTIONS + 29 * config.node.shards  # of 30 such nodes
+    assert bound("LimitNOFILE") >= 2 * (config.client.connections_max + peers)
 
 
 def test_output_without_a_priority_is_logged_as_an_error() -> None:

@@ -256,6 +256,7 @@ def test_unfinished_handshakes_are_limited(loop_kind: str, edge: int) -> None:
 def test_the_total_of_connections_is_limited(loop_kind: str, edge: int) -> None:
     async def main() -> None:
         async with one(SMALL) as peer:
+            assert SMALL.connections_max
             count = SMALL.connections_max + edge
             raws = [await shake_hands(peer, shard=shard) for shard in range(min(count, 10))]
             assert peer.exchanger._listener.connection_count == min(count, 10)

@@ -198,6 +198,23 @@ def test_connections_that_have_not_shaken_hands_are_bounded(loop_kind: str) -> N
 
 
 @every_loop
+def test_the_default_bound_of_connections_grows_with_the_shards_of_other_nodes(
+    loop_kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        with LogRecorder() as log:
+            async with Peer(make_hello(1), addresses(1, 2), limits=QUICK) as peer:
+                kept = [await shake_hands(peer, shard=shard, shards=3) for shard in range(3)]
+                kept += [await RawPeer.dial(peer.port) for _ in range(2)]
+                assert await log.until('reason="4 connections are open')
+                for raw in kept:
+                    await raw.close()
+
+    monkeypatch.setattr("rafter_transport.listener.SPARE_CONNECTIONS", 1)
+    run(loop_kind, main())
+
+
+@every_loop
 def test_connections_are_bounded_in_total(loop_kind: str) -> None:
     async def main() -> None:
         limits = QUICK._replace(connections_max=2)

@@ -16,7 +16,7 @@ def link_limits(config: HostConfig) -> Limits:
         frame_bytes_max=peer.frame_bytes_max,
         pending_bytes_max=peer.pending_bytes_max,
         node_bytes_max=peer.node_bytes_max,
-        connections_max=peer.connections_max,
+        connections_max=peer.connections_max or None,
         handshake_seconds=peer.handshake_seconds,
         idle_seconds=peer.idle_seconds,
         reconnect_cap_seconds=peer.reconnect_seconds_max,
