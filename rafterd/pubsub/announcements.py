@@ -62,6 +62,7 @@ class Announcements:
 
     def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
         """Return the reply if all subscriptions are acknowledged, otherwise PENDING."""
+        awaited: int
 
         def heard() -> None:
             nonlocal awaited
@@ -69,7 +70,7 @@ class Announcements:
             if not awaited:
                 deliver((slot,), (position,), (reply,))
 
-        awaited: int = self._direct.wait(heard) + self._partners.wait(heard)
+        awaited = self._direct.wait(heard) + self._partners.wait(heard)
         return PENDING if awaited else reply
 
     def receive(

@@ -20,7 +20,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
 from itertools import count
 from math import inf
-from typing import Final
+from typing import Final, TypeGuard
 
 from rafter_core.features import TRACKING_LEVEL
 from rafter_kv.data.machine.key_watch import CacheOwners
@@ -70,7 +70,7 @@ class _Subscribers(CacheOwners):
                     self.by_peer.pop(peer, None)
 
 
-def _are_keys(keys: object) -> bool:
+def _are_keys(keys: object) -> TypeGuard[list[bytes] | None]:
     return keys is None or (isinstance(keys, list) and {*map(type, keys)} <= {bytes})
 
 
@@ -137,9 +137,9 @@ class Invalidations:
                 self._answer(peer, group, epoch, sent_ms)
             case [Item.RENEWED, int(group), int(token), int(sent_ms)]:
                 self._relay.renewed(group, Subscription(peer, token, sent_ms / 1000))
-            case [Item.FOLLOW, *groups] if peer[0] == self._place[0] and {*map(type, groups)} <= {
-                int
-            }:
+            case [Item.FOLLOW, list(groups)] if peer[0] == self._place[0] and all(
+                type(group) is int for group in groups
+            ):
                 self._relay.follow(peer, groups)
             case [Item.LEASE, int(group), int(token), int(epoch), int(sent_ms)]:
                 self._renewed(group, epoch, Subscription(peer, token, sent_ms / 1000))
@@ -252,13 +252,13 @@ class Invalidations:
         if passed_seconds >= IDLE_SECONDS:  # the relays may have ended the subscriptions
             self._drop_sources([*self._sources])
         self._followed_seconds = self._now_seconds()
-        by_relay: dict[Peer, list[object]] = {}
+        by_relay: dict[Peer, list[int]] = {}
         for group in groups:
             relay = self._peers.owner_of(group, self._place[0])
             if relay is not None:
-                by_relay.setdefault(relay, [Item.FOLLOW]).append(group)
-        for relay, item in by_relay.items():
-            self._send(relay, item)
+                by_relay.setdefault(relay, []).append(group)
+        for relay, followed in by_relay.items():
+            self._send(relay, [Item.FOLLOW, followed])
 
     def _renewed(self, group: int, epoch: int, source: Subscription) -> None:
         table = self._table()

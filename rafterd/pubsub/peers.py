@@ -65,7 +65,7 @@ class Item(IntEnum):
     PASSED_ON = 17
     """as SPREAD, then the publisher's node and shard"""
     FOLLOW = 18
-    """group, group, …: see `rafterd.pubsub.cache_relay`"""
+    """groups: see `rafterd.pubsub.cache_relay`"""
     LEASE = 19
     """group, token, epoch of the relay's slot table, the time of its RENEW"""
 
