@@ -305,6 +305,11 @@ class RemoteLinks:
         if self.is_closed:
             return False
         node = remote.node_id
+        if self.registry.feature_level_of(node) not in (None, remote.feature_level):
+            # The former version may have needed more links. A post dials them again.
+            for key, (link, _) in [*self._peer_links.items()]:
+                if key[0] == node and key[1] and link.socket_link is None:
+                    self._end(key)
         has_moved = self.registry.learn(remote)
         gone = [key for key in self._peer_links if key[0] == node and key[1] >= remote.shards]
         for key in gone:

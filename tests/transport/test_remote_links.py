@@ -277,3 +277,22 @@ def test_links_to_shards_that_a_node_no_longer_has_are_given_up(loop_kind: str) 
                 await peer.exchanger.close()
 
     run(loop_kind, main())
+
+
+@every_loop
+def test_an_upgraded_node_is_dialled_only_at_the_shards_that_are_needed(loop_kind: str) -> None:
+    async def main() -> None:
+        nodes = addresses(1, 2, shards=2)
+        async with Peer(make_hello(1), nodes) as first:
+            async with Peer(make_hello(2, 0, 2, feature_level=5), nodes):
+                await first.until_up(2)
+                first.exchanger.pulse(2, 1)
+            await first.until_down(2)
+            async with Peer(make_hello(2, 0, 2, feature_level=6), nodes):
+                await first.until_up(2)
+                assert [*first.exchanger._remote_links._peer_links] == [(2, 0)]
+                async with Peer(make_hello(2, 1, 2, feature_level=6), nodes):
+                    first.exchanger.pulse(2, 1)
+                    await first.until_up(2, 1)
+
+    run(loop_kind, main())
