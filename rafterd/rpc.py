@@ -66,7 +66,9 @@ class RpcTracker(Generic[State]):
         request = self._requests.get(number)
         if request is not None and peer in request[1]:
             request[2][peer] = value
-            self._stop_waiting(number, (peer,))
+            request[1].remove(peer)
+            if not request[1]:
+                self._stop_waiting(number, ())
 
     def link_lost(self, peer: Hashable) -> None:
         """Stop waiting for a peer."""

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
+from typing import Any, Final
 
 from rafter_core.slices import Work
 from rafter_kv.server.front_end.message_hub import KINDS, MessageHub
@@ -11,6 +13,14 @@ from rafter_transport.payload import PayloadError
 from rafterd.pubsub.interest import OthersInterest, Peer
 from rafterd.pubsub.peers import UNCOUNTED, Item, Peers
 from rafterd.pubsub.publications import Message, Publications
+
+_MESSAGE_TYPES: Final[list[type]] = [int, int, int, bytes, bytes]
+_TYPES_BY_TAG: Final[dict[int, list[type]]] = {
+    Item.MESSAGE: _MESSAGE_TYPES,
+    Item.SPREAD: [*_MESSAGE_TYPES, int, int],
+    Item.PASSED_ON: [*_MESSAGE_TYPES, int, int, int, int],
+}
+"""Messages are checked against these, since `match` would cost more than their delivery."""
 
 
 class Arrivals:
@@ -24,17 +34,16 @@ class Arrivals:
         self._others = others
         self._publications = publications
         self._epochs: dict[Peer, tuple[int, int]] = {}  # by publisher: its run and newest epoch
-        self._counts: dict[Peer, list[object]] = {}
+        self._counts: dict[Peer, list[object]] = defaultdict(lambda: [Item.RECEIVERS])
 
     def receive(self, peer: Peer, item: object) -> bool:
         """Handle a message, a fence or counts; return False for others. Raises PayloadError."""
+        if type(item) is list and item and type(item[0]) is int and item[0] in _TYPES_BY_TAG:
+            self._receive_message(peer, item)
+            return True
         match item:
             case [Item.RECEIVERS, *numbers]:
                 self._receive_counts(peer, numbers)
-            case [tag, int(number), int(kind), bytes(channel), bytes(text), *origin] if (
-                0 <= kind < KINDS
-            ):
-                self._receive_message(peer, [tag, *origin], number, (kind, channel, text))
             case [Item.FENCE, int(number), int(is_deep)]:
                 sisters = self._peers.sisters(self._others.subscribed()) if is_deep else []
                 answer = partial(self._answer, peer, number)
@@ -50,30 +59,28 @@ class Arrivals:
         while self._counts:
             self._peers.post(*self._counts.popitem())
 
-    def _receive_message(
-        self, peer: Peer, envelope: list[object], number: int, message: Message
-    ) -> None:
+    def _receive_message(self, peer: Peer, item: list[Any]) -> None:
+        if [*map(type, item)] != _TYPES_BY_TAG[item[0]] or not 0 <= item[2] < KINDS:
+            raise PayloadError("a Pub/Sub message has fields of the wrong number or type")
+        _, number, kind, channel, text, *route = item
         answer: Callable[[int], None] = partial(self._answer, peer, number)
-        match envelope:
-            case [Item.MESSAGE]:
-                is_overtaken = False
-            case [Item.SPREAD, int(run), int(epoch)]:
-                is_overtaken = self._is_overtaken(peer, run, epoch)
-                sisters = self._peers.sisters(self._others.listeners(message[0], message[1]))
-                if sisters:
-                    then = None if number == UNCOUNTED else partial(self._answer, peer, number)
-                    fields: list[object] = [*message, run, epoch, *peer]
-                    answer = self._publications.spread(sisters, Item.PASSED_ON, fields, then)
-            case [Item.PASSED_ON, int(run), int(epoch), int(node), int(shard)]:
-                is_overtaken = self._is_overtaken((node, shard), run, epoch)
-            case _:
-                raise PayloadError("not a Pub/Sub message")
-        hub, (kind, channel, text) = self._hub, message
+        hub, is_overtaken = self._hub, False
+        if len(route) > 2:
+            is_overtaken = self._is_overtaken((route[2], route[3]), route[0], route[1])
+        elif route:
+            is_overtaken = self._is_overtaken(peer, route[0], route[1])
+            if sisters := self._peers.sisters(self._others.listeners(kind, channel)):
+                then = None if number == UNCOUNTED else partial(self._answer, peer, number)
+                answer = self._publications.spread(
+                    sisters, Item.PASSED_ON, [*item[2:], *peer], then
+                )
         if is_overtaken or hub.backlog.is_full:
             self._publications.dropped_total += 1
             answer(0)
         elif hub.must_wait(kind, channel):
-            hub.backlog.add(self._delivering(message, answer), len(channel) + len(text))
+            hub.backlog.add(
+                self._delivering((kind, channel, text), answer), len(channel) + len(text)
+            )
         else:
             answer(hub.subscriptions.deliver(kind, channel, text))
 
@@ -92,7 +99,7 @@ class Arrivals:
         if is_late:
             self._peers.post(peer, [Item.LATE])
         if number != UNCOUNTED:
-            self._counts.setdefault(peer, [Item.RECEIVERS]).extend((number, count))
+            self._counts[peer] += number, count
 
     def _receive_counts(self, peer: Peer, numbers: list[object]) -> None:
         if len(numbers) % 2:

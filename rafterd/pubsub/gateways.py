@@ -6,7 +6,7 @@ partner is unreachable, another shard of that node stands in, and gets all messa
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection
 
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import Item, Peers
@@ -24,8 +24,10 @@ class Gateways:
         self.by_node: dict[int, Peer | None] = {}
         """For the nodes that have gateways: the present one, or None if none is reachable."""
 
-    def select(self, interested: Iterable[Peer]) -> list[Peer]:
+    def select(self, interested: Collection[Peer]) -> list[Peer]:
         """Return the connected shards to send to, given those that have announced interest."""
+        if not interested:
+            return [*self._stand_ins.values()]
         by_node, connected = self.by_node, self._peers.connected
         found = [
             each for each in interested if each in connected and by_node.get(each[0], each) == each

@@ -108,7 +108,10 @@ class Publications:
     def _finish(self, request: _Request, counts: Answers) -> None:
         then, sent = request
         connected = self._peers.connected
-        then(sum(counts.values()), any(each not in counts and each in connected for each in sent))
+        is_late = len(counts) - (LOCAL in counts) < len(sent) and any(
+            each not in counts and each in connected for each in sent
+        )
+        then(sum(counts.values()), is_late)
 
     def _gateway_changed(self, node: int, before: Peer | None) -> None:
         self._epoch += 1

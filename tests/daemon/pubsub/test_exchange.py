@@ -9,7 +9,7 @@ import pytest
 from rafter_core.slices import Slices
 from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, Backlog
 from rafter_kv.server.front_end.turns import Turns
-from rafter_transport.payload import PayloadError
+from rafter_transport.payload import PayloadError, pack_item, unpack
 from rafterd.pubsub.peers import WAIT_SECONDS, Item
 from rafterd.pubsub.publications import LATE_SECONDS, PENDING_BYTES_MAX
 from tests.daemon.pubsub.kit import NODES, STEPS_PER_SECOND, Listener, World, message
@@ -82,7 +82,7 @@ def test_patterns_work_across_nodes_and_shard_channels_are_separate() -> None:
 def test_malformed_items_are_refused(item: object) -> None:
     world = World({1: 2})
     with pytest.raises(PayloadError):
-        world.shards[1, 0].hub.receive(1, 1, [item])
+        world.shards[1, 0].hub.receive(1, 1, [unpack(pack_item(item))])
 
 
 def test_messages_of_one_publisher_keep_their_order() -> None:
