@@ -79,8 +79,10 @@ EXTENSION_SECONDS = 60.0
 
 def _import_shard() -> RunShard:
     """Import the code of the shards before the first fork, so that they share its memory."""
+    from rafter_kv.data.rdb.checksum import crc64
     from rafterd.shard.main import run_shard
 
+    crc64(b"")  # imports its library
     return run_shard
 
 
