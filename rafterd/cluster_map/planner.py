@@ -153,8 +153,8 @@ class Planner:
         unmeasured = {*used} - room.sizes.keys() if is_limited else set()
         fixed |= unmeasured
         keeps_replicas = not basis.lost and is_as_founded(state)
-        parts = (used, self._loads(basis.zones), shards_of_nodes(state)), (sorted(unused), {}, {})
-        for groups, loads, shards in parts:
+        for groups, loads in ((used, self._loads(basis.zones)), (sorted(unused), {})):
+            shards = shards_of_nodes(state) if groups is used else None
             yield from planned_moves(
                 _members(state, groups, basis.lost, fixed),
                 basis.zones, basis.replication, fixed, loads, basis.leader_zones, room, unplaced,

@@ -1,14 +1,18 @@
 """Nodes with many cores, under limits that are ample for Redis."""
 
+import json
 import os
 import signal
 from contextlib import closing
 from pathlib import Path
 
-from tests.cluster.kit import Node
+import pytest
+
+from tests.cluster.kit import Node, running_cluster
 from tests.cluster.large_machine import Machine, NodeOnMachine, running_on
 from tests.cluster.resident import MIB
 from tests.cluster.workload import connect
+from tests.support import warm
 from tests.support.waiting import wait_for
 
 SMALL_SEGMENTS = "storage.segment_bytes=8mb"
@@ -39,7 +43,7 @@ def test_idle_shards_take_little_and_their_shared_pages_count_once(tmp_path: Pat
         with closing(connect(node.client_port)) as client:
 
             def ratio() -> float:
-                return client.info("memory")["used_memory_rss"] / node.footprint().memory_bytes
+                return int(client.info("memory")["used_memory_rss"]) / node.footprint().memory_bytes
 
             wait_for(lambda: 0.9 < ratio() < 1.1, "used_memory_rss is what the kernel says", 60)
         _, disk_bytes, memory_bytes = node.footprint()
@@ -57,3 +61,21 @@ def test_too_many_shards_for_the_descriptors_end_with_advice(tmp_path: Path) -> 
         node.kill()
     assert "lower node.shards" in node.log()
     assert "Traceback" not in node.log()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("initial_groups", [1, 9])
+def test_nine_groups_are_led_by_all_nine_shards(tmp_path: Path, initial_groups: int) -> None:
+    with running_cluster(tmp_path, 3, shards=3, groups=initial_groups) as cluster:
+
+        def run(*words: str) -> bytes:
+            done = warm.run("rafter_kv.tools.cli", "--endpoints", cluster.endpoints, *words)
+            assert done.returncode == 0, done.stderr
+            return done.stdout
+
+        def leading_shards() -> set[tuple[int, int]]:
+            groups = json.loads(run("-o", "json", "leader", "list"))
+            return {(each["leader"], each["group"] % 3) for each in groups if each["leader"]}
+
+        run("reshard", "9")
+        wait_for(lambda: len(leading_shards()) == 9, "each shard leads a group", 60)

@@ -33,7 +33,7 @@ def idle(manager: SegmentManager, seconds: int = DORMANT_AFTER_SECONDS + 3) -> N
 @pytest.mark.parametrize("is_direct", [False, True])
 def test_a_log_shrinks_without_groups_and_grows_with_the_next(is_direct: bool) -> None:
     options = {"segment_bytes": FULL_BYTES, "is_direct": is_direct}
-    files, manager = on_fake_disk(**options)
+    files, manager = on_fake_disk(None, **options)
     append(manager, 1, [], HardState(1, 1, 0))
     idle(manager)
     assert sizes(files) == [FULL_BYTES] * 2, "a vote is enough to keep the space"

@@ -3,6 +3,7 @@
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from rafterd.cluster_map.layout import GroupSettled, LabelNode
 from rafterd.cluster_map.records import Command, MapState, ReplaceNode
@@ -61,6 +62,13 @@ def test_groups_are_created_once_with_their_leaders_spread_and_are_reused() -> N
         assert is_even(table_of(state), count)
         assert not state.sharding.is_running
         assert [record.members[0] for record in state.groups.values()] == [2, 3, 1] * 2
+
+
+def test_nine_groups_on_three_nodes_of_three_shards_prefer_nine_shards() -> None:
+    state = founded()
+    nodes = {node: replace(record, shards=3) for node, record in state.nodes.items()}
+    groups = Bench(state._replace(nodes=nodes)).run(SpreadSlots(9)).groups
+    assert len({(record.members[0], group % 3) for group, record in groups.items()}) == 9
 
 
 def test_an_explicit_move_takes_slots_from_all_their_owners() -> None:

@@ -1,3 +1,4 @@
+import errno
 import os
 import random
 import signal
@@ -123,6 +124,24 @@ def test_messages_wait_while_the_shard_does_not_read(
         shard.flush()
     assert not shard.has_unsent
     assert receive(ends[1]).name == "tls"
+
+
+def test_a_link_waits_while_too_many_descriptors_are_in_transit(
+    ends: Ends, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(errno.ETOOMANYREFS, "too many references")
+
+    shard = make_shard()
+    shard.on_started(4, ends[0], 0.0)
+    shard.queue_link(1, socket.socket(socket.AF_UNIX))
+    with monkeypatch.context() as patch:
+        patch.setattr(socket, "send_fds", refuse)
+        shard.flush()
+    assert (shard.is_congested, shard.unsent_links) == (True, 1)
+    shard.flush()
+    assert not shard.is_congested
+    os.close(*receive(ends[1]).descriptors)
 
 
 def test_messages_to_a_dead_shard_are_dropped(ends: Ends) -> None:
