@@ -1,6 +1,7 @@
 """Gives the search indexes of a replica the shard's memory limit, clock and log."""
 
 import logging
+import time
 from dataclasses import dataclass
 
 from rafter_core.log_event import LogEvent
@@ -32,6 +33,9 @@ class IndexHost(Host):
 
     def now_seconds(self) -> float:
         return self.engine.slices.now_seconds()
+
+    def unix_seconds(self) -> float:
+        return time.time()
 
     def report(self, name: bytes, reason: str, error: Exception | None, /) -> None:
         event = LogEvent("index failed", group=self.group, index=printable(name), reason=reason)

@@ -25,6 +25,10 @@ class Host:
         """Return a monotonic time."""
         return 0.0
 
+    def unix_seconds(self) -> float:
+        """Return a time by which the indexing failures of several nodes can be ordered."""
+        return self.now_seconds()
+
     def report(self, _name: bytes, _reason: str, _error: Exception | None, /) -> None:
         """Tell the operator that an index, or a search of it, has failed."""
 

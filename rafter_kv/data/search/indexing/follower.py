@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from time import perf_counter
 from typing import Any, Final
 
 from rafter_kv.costs import Incremental
@@ -46,7 +45,7 @@ class Follower:
     def __init__(self, name: bytes, schema: Schema, scan: Scan, account: Account) -> None:
         self.name = name
         self.schema = schema
-        self.index = Index(schema)
+        self.index = Index(schema, lambda: account.host.unix_seconds())  # noqa: PLW0108 - it changes
         self.history = History()
         self.stale: dict[bytes, None] = {}
         """The keys with the prefix that have changed since they were read."""
@@ -101,6 +100,7 @@ class Follower:
         It stops early while there are `readers`, or the scan waits for memory. It never raises,
         but may set `failure`.
         """
+        now_seconds = self._account.host.now_seconds
         try:
             while not (self.readers or self.is_released):
                 work = self._work = self._work or self._next_work(keyspace, is_thorough, stale_max)
@@ -109,9 +109,9 @@ class Follower:
                     if self.is_built:
                         return
                     break
-                began = perf_counter()
+                began = now_seconds()
                 cost = next(work, None)
-                self.index.indexing_seconds += perf_counter() - began
+                self.index.indexing_seconds += now_seconds() - began
                 if cost is None:
                     self._work = None
                     continue

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter, defaultdict
+from collections.abc import Callable
 from typing import Final, TypeAlias
 
 import numpy as np
@@ -44,7 +44,8 @@ def _column(field: Field, schema: Schema) -> Column:
 class Index:
     """While `putting` or `posting` is suspended, nothing else may use it. Numbers are reused."""
 
-    def __init__(self, schema: Schema) -> None:
+    def __init__(self, schema: Schema, unix_seconds: Callable[[], float] = lambda: 0.0) -> None:
+        self._unix_seconds = unix_seconds
         self.schema = schema
         self.columns = [_column(field, schema) for field in schema.fields.values()]
         self.codes = {
@@ -125,7 +126,7 @@ class Index:
             self.failed.add(number)
             position, reason = extract.fault
             self.failed_by_field[position].add(number)
-            self.last_failures[position] = Failure(time.time(), position, key, reason)
+            self.last_failures[position] = Failure(self._unix_seconds(), position, key, reason)
             yield _DOCUMENT_COST
             return
         length = values = 0

@@ -1,5 +1,6 @@
 """State machines that hold the keys of one database between them, and searches on these."""
 
+import itertools
 import shlex
 import struct
 from collections.abc import Callable
@@ -36,6 +37,16 @@ def as_client_sees(result: Result, protocol: int = 2) -> Any:
     return f"-{reply}" if isinstance(reply, Exception) else reply
 
 
+class _Creeping(Host):
+    """Its clock advances, but too slowly to suspend a search."""
+
+    def __init__(self) -> None:
+        self._seconds = itertools.count(0.0, 1e-9)
+
+    def now_seconds(self) -> float:
+        return next(self._seconds)
+
+
 class Store(Groups):
     """Several groups search with tickets. `between` is called after each round of requests."""
 
@@ -43,6 +54,9 @@ class Store(Groups):
         LIBRARIES.load()
         self.groups = groups or [Group() for _ in range(count)]
         super().__init__(len(self.groups), False)
+        host = _Creeping()
+        for group in self.groups:
+            group.machine.index_builder.host = host
         self.between: Callable[[], object] = lambda: None
         self.costs: list[int] = []
         """What the last search has yielded."""
