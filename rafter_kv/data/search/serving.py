@@ -75,13 +75,17 @@ def serving(
         LIBRARIES.start()
         return LOADING
     yield from LIBRARIES.loading()
-    keyspace = sources[-1].keyspace
-    sources = [source for source in sources if source.keyspace.key_count] or sources[:1]
-    search = partial(_answering, sources, name, definition, request, now_ms)
-    if step.startswith(IN_PORTIONS):
+    *above, (keyspace, shadowed) = sources
+    has_changes = bool(shadowed) or any(
+        each.key_count or INDEXES.of(each) != INDEXES.of(keyspace) for each, _ in above
+    )
+    # A suspended search would outlive an overlay.
+    if step.startswith(IN_PORTIONS) and keyspace.on_miss is None and not has_changes:
+        search = partial(_answering, [Source(keyspace)], name, definition, request, now_ms)
         portions = index_set_of(keyspace).portions
         return _result((yield from portions.beginning(search, keyspace.entry)))
-    return _result((yield from search(Reading())))
+    sources = [source for source in sources if source.keyspace.key_count] or sources[:1]
+    return _result((yield from _answering(sources, name, definition, request, now_ms, Reading())))
 
 
 def _result(answer: list[bytes] | str) -> Result:

@@ -311,7 +311,7 @@ class _InteractiveCommit:
         except ScriptStopped as stop:
             raise Failure(RequestOutcome(Status.REFUSED, stop.line)) from None
         for member in members:
-            if member.results is not None:
+            if member.results is not None and not member.transaction.gathers:
                 pairs = zip(member.transaction.steps, member.results, strict=True)
                 member.results = [self._reply(step, result) for step, result in pairs]
 

@@ -76,6 +76,8 @@ def may_relocate(members: list[Member]) -> bool:
     """Tell whether a commit has scripts, is small, and has nothing that only this shard can do."""
     size_bytes, has_scripts = 0, False
     for member in members:
+        if member.transaction.gathers:
+            return False
         for step in member.transaction.steps:
             name = step.command[0]
             size_bytes += size_of(step.command) if len(step.command) < BYTES_MAX >> 4 else BYTES_MAX

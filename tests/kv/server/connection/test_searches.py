@@ -10,6 +10,7 @@ from rafter_kv.data.search.indexing.follower import Follower
 from rafter_kv.data.search.libraries import LIBRARIES
 from rafter_kv.data.search.protocol import BUILDING, PENDING
 from rafter_kv.data.search.serving import SCANNED_INLINE_MAX
+from rafter_kv.results import PAGE_VALUES
 from rafter_kv.server.connection import searches
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.server.transactions.kit import Client
@@ -46,6 +47,16 @@ def test_a_suspended_search_is_resumed_without_locks(served, monkeypatch, locks:
     assert server.front_end.clients.searches_locked_total == 2 * locks
     monkeypatch.setattr(portions.Portions, "_keep", lambda *_: PENDING + "forgotten")
     assert "TRYAGAIN" in str(client.pipeline(SEARCH))
+
+
+def test_a_search_that_locks_may_gather_many_pages(served, monkeypatch) -> None:
+    _, client = served
+    monkeypatch.setattr(Follower, "redeem", lambda *_: None)
+    monkeypatch.setattr("rafter_kv.data.search.evaluation.paging.PAGE_ROWS", 1)
+    count = 4 * PAGE_VALUES
+    client.pipeline(SEARCH, *[f"HSET {{a}}{number} t y" for number in range(count)])
+    (reply,) = client.pipeline("FT.AGGREGATE i @t:{y} GROUPBY 0 REDUCE COUNT 0 AS n")
+    assert reply == [1, [b"n", b"%d" % count]]
 
 
 def test_a_search_gives_up_on_an_index_that_is_not_built(served, monkeypatch) -> None:
