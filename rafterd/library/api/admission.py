@@ -10,6 +10,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from rafter_core.log_event import LogEvent
+from rafterd.library.api.founding import Foundings
 from rafterd.library.api.replicas import CHANGES_MAX, Replicas
 from rafterd.library.api.targets import DELETED
 from rafterd.library.catalog.conflicts import deletion_for, informed, is_revived, prevailing
@@ -52,6 +53,7 @@ class Admission:
     ) -> None:
         self.waiting: dict[int, str] = {}
         """By group: why its new replica takes no part yet."""
+        self.foundings = Foundings(self._is_forming)
         self._host = host
         self._node = host.registry.local_node
         self._gossip = gossip
@@ -190,6 +192,12 @@ class Admission:
             if not reason.endswith(TO_OPEN):
                 self._obstacles = None  # it may be gone again before the next poll
             return
+        is_founding = (
+            not (before or record.is_started) and record.replica == record.identity.founder
+        )
+        if is_founding and not self.foundings.take_turn(group):
+            self.waiting[group] = "waiting for other groups to be created first"
+            return
         found = {node: each.replica for node, each in same.items() if not each.is_absent}
         if not record.identity.token:
             found |= {node: node for node in gossip.older_nodes()}
@@ -202,6 +210,8 @@ class Admission:
             replica.admitted.add(record.replica)
             if record.replica not in before:
                 self._host.engine.mark(replica)
+                if is_founding:  # the only voter has no leader to wait for
+                    replica.node.campaign()
         if replica.is_leader:
             for each in sorted((replica.admitted - before) & {*replica.node.membership.nodes}):
                 replica.node.report_return(each)
@@ -214,6 +224,14 @@ class Admission:
             self._host.groups.publish_leader(replica)
         else:
             self._replicas.targets.ask_others(group, record)
+
+    def _is_forming(self, group: int) -> bool:
+        """Tell whether a replica has yet to see a connected initial member become a voter."""
+        replica = self._host.engine.replicas.get(group)
+        if replica is None or not replica.admitted:
+            return False
+        missing = {*self._gossip.catalog.groups[group].identity.members} - {*replica.voters}
+        return not missing.isdisjoint(self.running_replicas(group))
 
     def _obstacle(self, group: int, record: GroupRecord, same: Collection[int]) -> str:
         """Return why a replica must not begin its group yet, or an empty string."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable
@@ -19,7 +20,7 @@ from rafterd.library.api.admission import listed, other_members
 from rafterd.library.api.calls import PATIENCE_SECONDS_MAX, ByteBudget, Call, value_of
 from rafterd.library.api.errors import GroupFailed, NotExecuted, OutcomeUnknown
 from rafterd.library.api.replicas import NOT_OPEN, Opening
-from rafterd.library.api.runtime import Runtime
+from rafterd.library.api.runtime import Runtime, spread_leader
 from rafterd.library.api.session_machine import ROLE, WANT, WANTED
 from rafterd.library.api.status import by_node, unpack_members
 from rafterd.library.api.targets import DELETED, Life
@@ -32,7 +33,7 @@ from rafterd.library.catalog.records import (
     View,
     founded_record,
 )
-from rafterd.multiraft.placement import nodes_of, replica_on
+from rafterd.multiraft.placement import node_of, nodes_of, replica_on
 from rafterd.multiraft.reconciler import NOTHING, VOTER, has_role
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -95,15 +96,32 @@ class Operations:
                 record = replace(await begin(deleted), is_discarding=known is not None)
             else:
                 record = self._stored(known, opening.members)
+            members = record.identity.members
+            is_founder = record.is_new and record.replica == record.identity.founder
             try:
+                if is_founder and spread_leader(group, members) != self._node:
+                    # In a burst, each node first founds the groups that it is going to lead.
+                    await asyncio.sleep(0)
                 async with replicas.turns:
                     runtime.check_open()
+                    if is_founder and self.record is None:
+                        record = self._same_creation(record) or record
                     await replicas.start(group, record)
             finally:
                 runtime.check_open()
         runtime.review([group])
         await runtime.upkeep.wait_verified(group)
         return not record.is_started
+
+    def _same_creation(self, own: GroupRecord) -> GroupRecord | None:
+        """Return a record to join a peer that is founding the same group, so neither gives way."""
+        best = best_to_join(self._gossip.records(self._group).values())
+        if best is None or best.is_started:
+            return None
+        identity, founder = best.identity, node_of(best.replica)
+        is_open = self._gossip.is_up(founder) and self._gossip.reports(self._group)[founder].is_open
+        is_same = (identity.members, identity.epoch) == (own.identity.members, own.identity.epoch)
+        return self._replicas.successor(best) if is_open and is_same else None
 
     def _is_ended(self) -> bool:
         record = self.record
@@ -201,9 +219,7 @@ class Operations:
                     members -= {node for node in awaited if await self.role_of(node) != VOTER}
                     has_news = True
                     continue
-            has_news = await runtime.next_news(
-                group, seconds if record.has_run else ASK_SECONDS_MAX
-            )
+            has_news = await runtime.next_news(group, seconds if record.has_run else None)
 
     # Members ----------------------------------------------------------------------------------
 

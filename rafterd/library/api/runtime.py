@@ -50,6 +50,13 @@ POLL_TICKS = 2
 HOUSEKEEP_SECONDS = 1.0
 TICKS_BEHIND_MAX = 2
 """After a longer pause, the missed ticks are skipped."""
+PAUSE_FACTOR = 4
+PAUSE_TICKS_MAX = 3
+"""A tick is followed by a pause of some times its duration, for the messages that it causes.
+
+Otherwise an overloaded node sends heartbeats faster than it reads the responses, and no group
+falls asleep again. The limit keeps heartbeats well within the election timeout.
+"""
 HANDOVER_SECONDS = 2.0
 """How long a closing node waits for others to take over its leaderships."""
 ITEMS_VERSION = 4
@@ -235,7 +242,7 @@ class Runtime:
         await self.host.groups.next_look()
         self.check_open()
 
-    async def next_news(self, group: int, seconds: float) -> bool:
+    async def next_news(self, group: int, seconds: float | None) -> bool:
         """Wait for the next review of a group; False after `seconds`. Raises NodeClosed."""
         self.check_open()
         if group not in self._news:
@@ -357,10 +364,8 @@ class Runtime:
     may_lead = is_welcome = takes_part
 
     def preferred_leader(self, group: int) -> int:
-        """Choose a voter by the number of the group, so that leaders spread."""
         replica = self.host.engine.replicas.get(group)
-        voters = () if replica is None else replica.voters
-        return voters[group % len(voters)] if voters else 0
+        return spread_leader(group, () if replica is None else replica.voters)
 
     def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
         """Ignore the items: only servers have a cluster map."""
@@ -394,11 +399,15 @@ class Runtime:
     def _tick(self) -> None:
         now_seconds = self.loop.time()
         try:
+            is_late = now_seconds > self._next_tick_seconds + self.config.tick_seconds / 2
+            self.review(self.admission.foundings.tick(is_late=is_late))
             self.admission.poll()
             self.host.tick()
             self._ticks += 1
             if self._ticks % POLL_TICKS == 0:
                 self._poll()
+            else:
+                self._settler.advance(self.admission.foundings.running)
             if now_seconds >= self._next_housekeeping_seconds:
                 self._next_housekeeping_seconds = now_seconds + HOUSEKEEP_SECONDS
                 self.host.housekeep()
@@ -414,8 +423,12 @@ class Runtime:
         tick_seconds = self.config.tick_seconds
         if now_seconds - self._next_tick_seconds > TICKS_BEHIND_MAX * tick_seconds:
             self._next_tick_seconds = now_seconds
+        end_seconds = self.loop.time()
+        pause = min(PAUSE_FACTOR * (end_seconds - now_seconds), PAUSE_TICKS_MAX * tick_seconds)
         self._next_tick_seconds += tick_seconds
-        self._timer = self.loop.call_at(self._next_tick_seconds, self._tick)
+        self._timer = self.loop.call_at(
+            max(self._next_tick_seconds, end_seconds + pause), self._tick
+        )
 
     def _poll(self) -> None:
         host = self.host
@@ -446,6 +459,11 @@ class Runtime:
             assert isinstance(machine, SessionMachine), "a node has no others"
             if replica.is_leader and machine.has_digest and checked < replica.node.applied:
                 self._submit_own(group, [*CHECK])
+
+
+def spread_leader(group: int, voters: tuple[int, ...]) -> int:
+    """Choose a voter by the number of the group, so that leaders spread; 0 if there is none."""
+    return voters[group % len(voters)] if voters else 0
 
 
 def _hello(config: NodeConfig, storage: OpenedStorage) -> Hello:

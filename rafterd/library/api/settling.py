@@ -7,7 +7,7 @@ leader continues a change.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from rafter_core import Membership
@@ -47,6 +47,10 @@ class Settler:
     def poll(self) -> None:
         """Take the next step in each group that needs one. Call it several times a second."""
         groups, self._unsettled = sorted(self._unsettled), set()
+        self.advance(groups)
+
+    def advance(self, groups: Iterable[int]) -> None:
+        """Take the next step in some groups now."""
         self._host.engine.for_each_in(groups, self._step)
 
     def _step(self, replica: Replica) -> None:

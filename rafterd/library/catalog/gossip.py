@@ -137,8 +137,9 @@ class Gossip:
         finally:
             self._writing = None
         self._stored, self._stored_changes = catalog, changes
-        self.announce(changed)
-        self._on_change(sorted(changed) if catalog.nodes == before.nodes else catalog.groups)
+        has_same_nodes = catalog.nodes == before.nodes
+        self.announce(changed - self.open_groups if has_same_nodes else changed)  # see `put`
+        self._on_change(sorted(changed) if has_same_nodes else catalog.groups)
         return None
 
     def poll(self) -> None:

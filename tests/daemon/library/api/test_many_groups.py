@@ -8,7 +8,8 @@ import pytest
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd import NodeClosed
-from rafterd.library.api.replicas import CHANGES_MAX
+from rafterd.library.api import founding
+from rafterd.library.api.replicas import CHANGES_MAX, Replicas
 from rafterd.library.catalog.records import GroupIdentity, GroupRecord
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.hosts import BareHost
@@ -59,6 +60,66 @@ async def test_openings_take_turns_and_those_that_wait_end_with_the_node(nodes):
     await nodes.stop(1)
     assert {*map(type, await asyncio.gather(*calls, return_exceptions=True))} == {NodeClosed}
     assert len(made) <= CHANGES_MAX
+
+
+def watch_creation(how, count, seconds):
+    """Open groups on three simulated nodes, and return those that node 1 leads at each tick."""
+    world, seen, finished = World(0), [], []
+    network = Network(world, DELAY_SECONDS)
+
+    class Host(BareHost):
+        async def _serve(self, node, _loop):
+            call = node.create_group if self.node == 1 else getattr(node, how)
+            await asyncio.sleep(0.5)
+            await asyncio.gather(*(call(number, Counter) for number in range(1, count + 1)))
+            finished.append(self.node)
+            await asyncio.Future()
+
+    with determined_by(world), outside_of_loops():
+        hosts = [Host(world, network, node, 3) for node in (1, 2, 3)]
+        for host in hosts:
+            host.start()
+        try:
+            for tick in range(10, 20 * seconds):
+                world.run_until(tick / 20)
+                seen.append([each for each in hosts[0].program.status() if each.role == "leader"])
+        finally:
+            for host in hosts:
+                host.kill()
+    world.raise_violation()
+    assert len(finished) == 3
+    return seen
+
+
+def test_groups_add_their_members_a_few_at_a_time(monkeypatch):
+    monkeypatch.setattr(founding, "FOUNDINGS_MIN", 2)
+    monkeypatch.setattr(founding, "FOUNDINGS_MAX", 3)
+    seen = watch_creation("join_group", 12, 5)
+    assert max(sum(len(each.voters) < 3 for each in groups) for groups in seen) == 3
+
+
+def test_in_a_burst_each_group_is_founded_once_by_the_node_that_should_lead_it(monkeypatch):
+    monkeypatch.setattr("rafterd.library.api.replicas.CHANGES_MAX", 2)
+    monkeypatch.delattr(Replicas, "discard")
+    groups = watch_creation("create_group", 24, 3)[-1]
+    assert [each.group for each in groups] == [*range(3, 25, 3)]
+
+
+def test_groups_that_are_stuck_give_up_their_turns():
+    turns, count = founding.Foundings(lambda _: True), founding.FOUNDINGS_MIN
+    assert [*map(turns.take_turn, range(count + 1))] == [True] * count + [False]
+    assert not any(turns.tick(is_late=True) for _ in range(founding.TURN_TICKS))
+    assert turns.tick(is_late=True) == [count]
+
+
+@with_nodes
+async def test_a_slow_tick_leaves_time_for_messages(nodes, monkeypatch):
+    node, loop = await nodes.start(1, [1]), asyncio.get_running_loop()
+    clock, began, seconds = loop.time, [], 10 * node.config.tick_seconds
+    monkeypatch.setattr(loop, "time", lambda: clock() + seconds * len(began))
+    monkeypatch.setattr(node.runtime.admission, "poll", lambda: began.append(clock()))
+    await until(lambda: len(began) > 4)
+    assert began[4] - began[0] > 4 * 2 * node.config.tick_seconds
 
 
 def calls_for(count):
