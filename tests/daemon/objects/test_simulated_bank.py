@@ -10,7 +10,7 @@ from rafterd import NotExecuted, OutcomeUnknown
 from rafterd.objects import Dict, Equals, Put, transactions
 from rafterd.testing import ALL
 from rafterd.testing.run import COMMANDS, Run
-from tests.daemon.objects.test_simulation import NumberedGroup
+from tests.daemon.objects.numbered_group import NumberedGroup
 from tests.support.scale import scaled
 
 ACCOUNTS = [f"account/{name}" for name in "abcde"]

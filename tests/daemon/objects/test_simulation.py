@@ -10,9 +10,9 @@ import pytest
 from rafterd import NotExecuted, OutcomeUnknown
 from rafterd.objects import Dict, DictState, Locks, Queue, locks, replicated
 from rafterd.testing import ALL, simulate
-from rafterd.testing.ledger import numbered
 from rafterd.testing.run import COMMANDS, Run
 from tests.daemon.objects.kit import Bank
+from tests.daemon.objects.numbered_group import NumberedGroup
 from tests.linear.history import Operation, Outcome
 from tests.linear.lease_model import Lease
 from tests.linear.member_models import Queue as QueueModel
@@ -22,19 +22,6 @@ from tests.support.scale import scaled
 
 FOREVER = 1e8
 TIMEOUT = 2.0
-
-
-class NumberedGroup:
-    """Speaks to the simulator's wrapper of a machine."""
-
-    def __init__(self, group, numbers, stale):
-        self.group, self.numbers, self.stale = group, numbers, stale
-
-    async def propose(self, command, **options):
-        return (await self.group.propose(numbered(next(self.numbers), command), **options))[1]
-
-    async def read(self, question, **options):
-        return (await self.group.read([question], **options | {"stale": self.stale}))[1]
 
 
 class Clients(Run):
