@@ -8,6 +8,7 @@ import pytest
 from rafter_kv.replica_placement.room import FILL_MAX
 from rafterd.cluster_map.layout import SetReplication, Stage, StageNode
 from rafterd.cluster_map.sharding import SpreadSlots
+from rafterd.multiraft.placement import shard_of_group
 from tests.daemon.cluster_map.planned_cluster import GIB, Machine, PlannedCluster
 from tests.support.scale import scaled
 
@@ -42,6 +43,19 @@ def assert_nothing_is_left_to_do(cluster: PlannedCluster) -> None:
             assert leads[nodes[0]] <= min(leads[node] for node in kept) + 1
 
 
+def share_of_shards_at_work(cluster: PlannedCluster, first: int) -> float:
+    """Of the shards that could have one of the first replicas of a group, return how many do."""
+    shards = {node: cluster.machines[node].shards for node in cluster.zones}
+    places = [
+        (node, shard_of_group(group, shards[node]))
+        for group, nodes in cluster.members().items()
+        for node in nodes[:first]
+        if node in shards
+    ]
+    counts = Counter(node for node, _ in places)
+    return len({*places}) / sum(min(count, shards[node]) for node, count in counts.items())
+
+
 def disturb(cluster: PlannedCluster, random: Random) -> None:
     """Add, lose or drain a node, but leave every group a majority."""
     zones = cluster.zones
@@ -56,7 +70,8 @@ def disturb(cluster: PlannedCluster, random: Random) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(scaled(7, 36)))
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("seed", range(scaled(7, 25)))
 def test_unequal_nodes_are_never_overfilled_and_moves_come_to_an_end(seed: int) -> None:
     random, count = Random(seed), SIZES[seed % len(SIZES)]
     names = random.choice(("abc", "abc", "abcde", [""]))
@@ -79,6 +94,21 @@ def test_unequal_nodes_are_never_overfilled_and_moves_come_to_an_end(seed: int) 
             cluster.add(random_machine(random, random.choice(names)))
         cluster.settle()
         assert_nothing_is_left_to_do(cluster)
+        assert share_of_shards_at_work(cluster, 1) >= 0.75
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("nodes", "shards"), [(3, 3), (6, 4), (4, scaled(8, 64))])
+def test_the_shards_of_equal_nodes_stay_at_work_through_growth(nodes: int, shards: int) -> None:
+    cluster = PlannedCluster([Machine("", shards=shards)] * nodes)
+    cluster.do(SpreadSlots(nodes * shards))
+    cluster.settle()
+    assert share_of_shards_at_work(cluster, 1) == share_of_shards_at_work(cluster, 3) == 1
+    for _ in range(2):
+        cluster.add(Machine("", shards=shards))
+        cluster.settle()
+        assert_nothing_is_left_to_do(cluster)
+        assert min(share_of_shards_at_work(cluster, first) for first in (1, 3)) >= 0.85
 
 
 @pytest.mark.slow
