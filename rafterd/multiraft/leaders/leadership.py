@@ -50,6 +50,8 @@ RECOVERY_SECONDS: Final = 5.0
 """How long a shard stays unwilling after its node was sick."""
 MANUAL_SECONDS: Final = 5.0
 """A change of leader counts as manual for this long after the request of an operator."""
+OUTDONE_SECONDS: Final = 10
+"""How long a leader bears a handicap that began while it led. Mostly, all replicas got it."""
 
 
 class Unwilling(AdminMessage, tag="unwilling"):
@@ -101,8 +103,10 @@ class Leadership:
         # By group: until when a takeover by this node counts as manual.
         self._manual_until: dict[int, float] = {}
         self.handicaps = Handicaps(self.now_seconds)
-        # Groups that this node leads, and in which another had a lower handicap a second ago.
-        self._outdone: set[int] = set()
+        # By group that this node leads: for how many seconds another has had a lower handicap.
+        self._outdone: dict[int, int] = {}
+        # Groups whose present handicap began before this node was elected.
+        self._elected_handicapped: set[int] = set()
         self.handlers: Handlers = {
             Handicapped: self.handicaps.receive,
             Unwilling: self._on_unwilling,
@@ -122,6 +126,8 @@ class Leadership:
             if leader and self._is_better(leader, group):
                 self._begin_pause(group)
             return
+        if group in self.handicaps.own:
+            self._elected_handicapped.add(group)
         if had_leader and not self.engine.replicas[group].node.is_successor:
             self.counters[Counter.LEADERS_LOST_TOTAL] += 1
         if self._manual_until.pop(group, 0.0) > self.now_seconds():
@@ -253,7 +259,13 @@ class Leadership:
             for node in replicas[group].voters
             if excess(node, group) < 0 and self._is_fit(node, group, VALID_SECONDS)
         }
-        due, self._outdone = sorted(outdone & self._outdone), outdone
+        self._outdone = {group: self._outdone.get(group, 0) + 1 for group in sorted(outdone)}
+        self._elected_handicapped.intersection_update(self.handicaps.own)
+        due = [
+            group
+            for group, seconds in self._outdone.items()
+            if seconds > (1 if group in self._elected_handicapped else OUTDONE_SECONDS)
+        ]
         if due:
             self.engine.for_each_of([replicas[group] for group in due], self._give_up)
 

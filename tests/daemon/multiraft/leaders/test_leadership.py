@@ -9,10 +9,12 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import pytest
+
 from rafter_core import Message, MessageKind
 from rafter_transport import Channel
 from rafterd.multiraft.leaders.handicaps import Handicapped
-from rafterd.multiraft.leaders.leadership import PAUSE_SECONDS, SETTLED_SECONDS
+from rafterd.multiraft.leaders.leadership import OUTDONE_SECONDS, PAUSE_SECONDS, SETTLED_SECONDS
 from rafterd.shard.services import ShardServices
 from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import (
@@ -103,18 +105,24 @@ def test_a_node_that_stops_prefers_a_follower_without_a_handicap(tmp_path: Path)
     run(main())
 
 
-def test_a_leader_with_a_handicap_stays_until_a_follower_has_a_lower_one(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_leader_with_a_handicap_stays_until_a_follower_has_a_lower_one(
+    tmp_path: Path, is_new: bool
+) -> None:
     async def main() -> None:
         async with leading(tmp_path) as (services, _, third):
             leadership, node = services.host.leadership, services.engine.replicas[1].node
             later_seconds = leadership.now_seconds() + SETTLED_SECONDS
             leadership.now_seconds = lambda: later_seconds
             leadership.handicaps.own = {1: 1}
+            if is_new:
+                leadership.route_changed(1, 1)
             for handicap, transferee in ((1, 0), (0, 3)):
                 leadership.handicaps.receive(2, 0, Handicapped(1, [(1, 2)]))  # the preferred
                 leadership.handicaps.receive(3, 0, Handicapped(1, [(1, handicap)]))
-                leadership.housekeep()
-                leadership.housekeep()
+                for _ in range(2 if is_new else OUTDONE_SECONDS + 1):
+                    assert node.status().transferee == 0
+                    leadership.housekeep()
                 assert node.status().transferee == transferee
             told = ["handicapped", 1, [[1, 1]]]
             await third.recorder.until(lambda: told in third.recorder.of(Channel.ADMIN))
