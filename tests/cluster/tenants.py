@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import json
 import random
 import socket
 import ssl
@@ -14,11 +15,14 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.cluster.resident import MIB
+from tests.cluster.searching import ask, create
 from tests.support.raw_client import RawClient, request
 
 SECONDS = 120
 DATA = random.Random(1).randbytes(2 * MIB)
 CATALOG = {b"%d" % at: DATA[at : at + 3000] for at in range(1000)}
+ORDERS = 1000
+ITEMS = 20
 
 
 class Site(NamedTuple):
@@ -46,6 +50,14 @@ class Site(NamedTuple):
 
 def value(number: int, size_bytes: int) -> bytes:
     return b"%d" % number + DATA[number % 1000 :][:size_bytes]
+
+
+def store_orders(client: Any) -> None:
+    create(client, "order", "$.label AS label TAG", "ON JSON")
+    pipeline, items = client.pipeline(transaction=False), [{"n": n} for n in range(ITEMS)]
+    for at in range(ORDERS):
+        ask(pipeline, "JSON.SET", f"order:{at}", "$", json.dumps({"label": "old", "items": items}))
+    pipeline.execute()
 
 
 # Applications. Each yields after a round.
@@ -106,7 +118,18 @@ def listens(_site: Site, client: Any, name: str) -> Iterator[None]:
             yield
 
 
-APPLICATIONS = (takes_results, drains_a_list, sends_before_it_reads, reads_the_catalog, listens)
+def searches(site: Site, client: Any, name: str) -> Iterator[None]:
+    key = f"order:{name}".encode()
+    for number in itertools.count():
+        label = f"{name}x{number}".replace(":", "x")
+        assert ask(client, "JSON.SET", key, "$", json.dumps({"label": label}))
+        site.check(ask(client, "FT.SEARCH", "order", f"@label:{{{label}}}", "NOCONTENT")[1:], [key])
+        yield
+
+
+APPLICATIONS = (
+    takes_results, drains_a_list, sends_before_it_reads, reads_the_catalog, listens, searches,
+)  # fmt: skip
 
 
 class Application(threading.Thread):
@@ -162,4 +185,28 @@ def subscribe_and_idle(site: Site, stack: contextlib.ExitStack) -> None:
         site.careless_client(stack).command(b"SUBSCRIBE", *channels)
 
 
-CARELESS = (never_read, stop_listening, stop_within_a_request, subscribe_and_idle)
+def aggregate_everything(site: Site, _stack: contextlib.ExitStack) -> None:
+    """Evaluate a filter in each order. Writes of other orders must not wait for that."""
+    steps = [
+        "LOAD",
+        "3",
+        "$..[?(@.n==1)].n",
+        "AS",
+        "n",
+        "GROUPBY",
+        "0",
+        "REDUCE",
+        "SUM",
+        "1",
+        "@n",
+        "AS",
+        "sum",
+    ]
+    with site.client() as client:
+        reply = ask(client, "FT.AGGREGATE", "order", "*", *steps)
+    assert site.evicts_all or reply == [1, [b"sum", b"%d" % ORDERS]]
+
+
+CARELESS = (
+    aggregate_everything, never_read, stop_listening, stop_within_a_request, subscribe_and_idle,
+)  # fmt: skip

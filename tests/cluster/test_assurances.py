@@ -15,8 +15,10 @@ from typing import Any
 import pytest
 import redis
 
+from rafter_kv.data.search.serving import SCANNED_INLINE_MAX
 from tests.cluster.backups import archiver, cli
-from tests.cluster.kit import Cluster, Node, running_cluster
+from tests.cluster.kit import HOST, Cluster, Node, running_cluster
+from tests.cluster.searching import create
 from tests.cluster.workload import connect
 from tests.kv.tools.cli.kit import environment, run
 from tests.support import warm
@@ -26,6 +28,9 @@ ELECTION_SECONDS_MAX = 1.2
 FAULTS = ("down", "paused", "behind")
 DAMAGES = ("copy", "log", "truncation", "everything")
 BULK = "x" * 100_000
+DOCUMENTS = SCANNED_INLINE_MAX + 500
+"""In one group: too many for a search to build the index by itself."""
+COUNT = "return redis.call('FT.SEARCH', 'i', '@t:{x}', 'LIMIT', 0, 0)[1]"
 
 
 class Trial:
@@ -51,6 +56,27 @@ class Trial:
 
         wait_for(is_written, f"node {node.node} takes writes")
         self.keys |= keys
+
+    def index(self) -> None:
+        """Store documents in another database, with an index."""
+        with redis.Redis(HOST, self.cluster[1].client_port, db=1, protocol=2) as client:
+            create(client, "i", "t TAG")
+            pipeline = client.pipeline(transaction=False)
+            for number in range(DOCUMENTS):
+                pipeline.hset(f"i:{{a}}{number}", "t", "x")
+            pipeline.execute()
+
+    def search(self, node: Node) -> None:
+        """Search in a script, which does not wait for an index that is being built."""
+
+        def counted() -> Any:
+            with redis.Redis(HOST, node.client_port, db=1, protocol=2) as client:
+                try:
+                    return [client.eval(COUNT, 0)]
+                except redis.RedisError as error:
+                    return "index" in str(error) and str(error)
+
+        assert wait_for(counted, f"node {node.node} answers a search") == [DOCUMENTS]
 
     def may_stop(self, asked: Node, victim: Node) -> bool:
         """Return whether `health` or the stop hook says so."""
@@ -87,6 +113,7 @@ class Trial:
             started = time.monotonic()
             self.write(asked)
             self.outages.append(time.monotonic() - started)
+            self.search(asked)
         for pid in paused:
             os.kill(pid, signal.SIGCONT)
         for node in self.cluster:
@@ -138,6 +165,8 @@ def outages_of(directory: Path, seed: int, rounds: int) -> list[float]:
         options = "--every", "0.2", "--lease", "5"
         archiving.enter_context(archiver(cluster, folder, *options))
         trial.write(cluster[1])
+        wait_for(cluster[1].has_all_commands)
+        trial.index()
         trial.restore_next_point()
         faults, damages = (trial.random.sample(each, len(each)) for each in (FAULTS, DAMAGES))
         for number in range(rounds):

@@ -10,7 +10,16 @@ import redis
 from rafterd.offline_tools.certificates import make_authority, open_authority
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.resident import MIB, resident_bytes
-from tests.cluster.tenants import APPLICATIONS, CARELESS, CATALOG, DATA, SECONDS, Application, Site
+from tests.cluster.tenants import (
+    APPLICATIONS,
+    CARELESS,
+    CATALOG,
+    DATA,
+    SECONDS,
+    Application,
+    Site,
+    store_orders,
+)
 from tests.cluster.workload import PATIENT
 from tests.support.waiting import wait_for
 
@@ -26,6 +35,7 @@ def fill(site: Site, policy: str) -> None:
                 break
         client.hset("{c}catalog", mapping=CATALOG)
         client.set("{c}file", DATA)
+        store_orders(client)
 
 
 @contextlib.contextmanager
