@@ -100,8 +100,10 @@ def test_job_queues_and_subscribers_survive_restarts_a_crash_and_a_partition(tmp
             assert node.terminate() == 0
             all_work_again()
             restart(node)
-        leader = cluster[wait_for(lambda: cluster.leader_of(1))]
+        leader = node_behind(port, cluster)
         wait_until_safe_to_stop(leader)
+        with connect(port) as client:
+            client.execute_command("RAFTER.LEAD", 1, leader.node)
         leader.kill()
         all_work_again()
         restart(leader)

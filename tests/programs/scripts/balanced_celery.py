@@ -11,6 +11,7 @@ from celery import Celery
 app = Celery("balanced_celery", broker=os.environ["REDIS_URL"])
 app.conf.update(
     task_acks_late=True,
+    worker_prefetch_multiplier=1000,  # at this limit, a worker pauses for seconds
     worker_redirect_stdouts=False,
     broker_transport_options={"visibility_timeout": 10},
 )
