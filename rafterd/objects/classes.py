@@ -215,7 +215,7 @@ class Version:
         for name, value in values.items():
             made = value
             if converts:
-                made = self.fields[name].converted(value, keeps_kinds=False)
+                made = self.fields[name].converted(value, keeps_kinds=False, is_lenient=True)
                 made = corrected(made, comparer.find(value, made), shared)
             setattr(target, name, made)
 

@@ -41,10 +41,12 @@ class Comparer:
     With `kinds`, it finds only these corrections and ignores other differences. Otherwise it raises
     ValueError for a difference that it cannot correct, unless the values are equal: then it
     describes the first such difference in `change`. `shared` are the `id`s of the objects that are
-    in several places.
+    in several places. With `is_lenient`, a snapshot may have records that their own checks refuse,
+    which 0.5.0 could not restore.
     """
 
-    def __init__(self, *kinds: str, shared: Container[int] = ()) -> None:
+    def __init__(self, *kinds: str, shared: Container[int] = (), is_lenient: bool = False) -> None:
+        self.is_lenient = is_lenient
         self.change = ""
         self._kinds = kinds
         self._shared = shared

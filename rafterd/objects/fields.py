@@ -33,13 +33,14 @@ class Field:
         )
         """Whether it is declared as a container of immutable items."""
 
-    def converted(self, value: Any, *, keeps_kinds: bool) -> Any:
+    def converted(self, value: Any, *, keeps_kinds: bool, is_lenient: bool = False) -> Any:
         """Return a copy of a value with the declared types. Raises TypeError.
 
-        With `keeps_kinds`, time zones, counters and default dicts stay as they are.
+        With `keeps_kinds`, time zones, counters and default dicts stay as they are. With
+        `is_lenient`, no `__post_init__` refuses it.
         """
         try:
-            decoded = self.shape.decode(encode(value))
+            decoded = (self.shape.read if is_lenient else self.shape.decode)(encode(value))
         except CODING_ERRORS as error:
             raise self._mismatch(error) from None
         if not keeps_kinds:
@@ -88,7 +89,7 @@ class Field:
         self, value: Any, packed: bytes, correction: Correction | None, shared: dict[int, Any]
     ) -> Any:
         """Return `value`, which is None at first, with the next of its `parts`."""
-        part = corrected(self.shape.decode(packed), correction, shared)
+        part = corrected(self.shape.read(packed), correction, shared)
         if value is None:
             return part
         if isinstance(value, list):
@@ -100,7 +101,8 @@ class Field:
     def _checked(
         self, value: Any, packed: bytes, comparer: Comparer | None
     ) -> tuple[bytes, Correction | None]:
-        decoded = self.shape.decode(packed)
+        is_lenient = comparer is not None and comparer.is_lenient
+        decoded = (self.shape.read if is_lenient else self.shape.decode)(packed)
         if comparer is not None:
             return packed, comparer.find(value, decoded)
         # NaN, and instances without __eq__, differ from their copies.

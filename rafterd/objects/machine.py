@@ -432,7 +432,7 @@ class ObjectMachine:
         active.check_attributes(self.state)
         if journal is not None:
             frozen = journal.freeze()
-            comparer = Comparer(shared=frozen.shared)
+            comparer = Comparer(shared=frozen.shared, is_lenient=self._terms.is_verified)
             return StateCapture(self._header(), fields, frozen, comparer, self.observer.converted)
         flat = [name for name, field in fields.items() if field.is_flat and active.is_ready_type]
         self._captured = self._captured or Checkpoint(self.state, flat)

@@ -46,7 +46,7 @@ from rafterd.objects.replies import (
     failure,
     raised,
 )
-from rafterd.objects.shapes import CODING_ERRORS, Added, Shape, encode, type_hints
+from rafterd.objects.shapes import CODING_ERRORS, TIMESTAMP, Added, Shape, encode, type_hints
 from rafterd.objects.syntax import remember_source
 
 P = ParamSpec("P")
@@ -57,8 +57,6 @@ Raises: TypeAlias = type[Exception] | tuple[type[Exception], ...]
 
 _NAMED: Final = inspect.Parameter.KEYWORD_ONLY
 _VARIADIC: Final = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
-_TIMESTAMP: Final = re.compile(rb"\xd6\xff|\xd7\xff|\xc7\x0c\xff")
-"""How msgpack begins a datetime with a zone."""
 _find_zones: Final = Comparer(ZONE).find
 
 
@@ -145,7 +143,7 @@ class Method(Generic[P, R]):
                 bound.apply_defaults()
                 values = [*bound.arguments.values()]
             packed, decoded = shape.send(values)
-            zones = _zones(values, decoded) if shape.has_times and _TIMESTAMP.search(packed) else ()
+            zones = _zones(values, decoded) if shape.has_times and TIMESTAMP.search(packed) else ()
         except CODING_ERRORS as error:
             text = re.sub(r"`\$\[(\d+)\]", lambda at: f"`{self._names[int(at[1])]}", str(error))
             raise InvalidArgument(f"{self.name}(): {text}") from None
@@ -159,7 +157,7 @@ class Method(Generic[P, R]):
         if reply[0] == UNSUPPORTED and isinstance(reply[-1], list | tuple):
             shape = self._shapes[1]
             for each in filter(self._had_key, reply[-1]):
-                if shape.has_defaults(shape.decode(packed), self._earlier_keys[each]):
+                if shape.has_defaults(shape.read(packed), self._earlier_keys[each]):
                     return encode((each, packed, *zones))
         return request
 
@@ -172,7 +170,7 @@ class Method(Generic[P, R]):
                 raise GroupError(f"{self.name}: the group's machine is not a replicated class")
         if status == RETURNED:
             try:
-                value = self._shapes[2].decode(payload)
+                value = self._shapes[2].read(payload)
                 if rest and isinstance(rest[-1], bytes):
                     value = corrected(value, msgspec.msgpack.decode(rest[-1]))
                 return cast("R", value)
@@ -194,7 +192,7 @@ class Method(Generic[P, R]):
 
     @cached_property
     def _decoders(self) -> list[Callable[[Any], Any]]:
-        return [self._shapes[1].decoder(is_call=True, is_exact=each) for each in (False, True)]
+        return [self._shapes[1].reader(is_exact=each) for each in (False, True)]
 
     def _execute(
         self, state: object, packed: msgspec.Raw, zones: bytes, is_exact: bool
@@ -225,9 +223,9 @@ class Method(Generic[P, R]):
             )
         except CODING_ERRORS as error:
             return failure(UNSENDABLE, f"it was executed, but its result cannot be sent: {error}")
-        if shape.has_times and _TIMESTAMP.search(payload):
+        if shape.has_times and TIMESTAMP.search(payload):
             with contextlib.suppress(*CODING_ERRORS):
-                return RETURNED, payload, *_zones(result, shape.decode(payload))
+                return RETURNED, payload, *_zones(result, shape.read(payload))
         return RETURNED, payload
 
 

@@ -9,7 +9,7 @@ from datetime import datetime, time, timezone
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
-from rafterd.objects.records import field_names, is_record, set_attribute
+from rafterd.objects.records import field_names, is_record, per_class, set_attribute
 
 _CONSTRAINTS: Final = frozenset(
     {"gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "now_op",
@@ -32,6 +32,21 @@ def from_json(cls: Any, text: Any, *, was_valid: bool) -> Any:
             with contextlib.suppress(Exception):
                 return with_plain_zones(_lenient_validator(cls).validate_json(text))
         raise
+
+
+@per_class
+def has_varying_defaults(cls: Any) -> bool:
+    """Tell whether a model, or one within it, has a default factory other than a container."""
+    pending = [cls.__pydantic_core_schema__]
+    while pending:
+        schema = pending.pop()
+        if isinstance(schema, dict):
+            if schema.get("default_factory", list) not in (list, dict, set, tuple, frozenset):
+                return True
+            pending += schema.values()
+        elif isinstance(schema, list | tuple):
+            pending += schema
+    return False
 
 
 def new_model(cls: Any, fields: dict[str, Any], extra: object, given: set[str]) -> Any:

@@ -26,7 +26,13 @@ from uuid import UUID
 import msgspec
 from xxhash import xxh32_intdigest
 
-from rafterd.objects.model_json import from_json, new_model, to_json, with_plain_zones
+from rafterd.objects.model_json import (
+    from_json,
+    has_varying_defaults,
+    new_model,
+    to_json,
+    with_plain_zones,
+)
 from rafterd.objects.records import field_names, is_record, per_class, set_attribute
 from rafterd.objects.zones import pack_time, unpack_time
 
@@ -55,7 +61,7 @@ def encode_model(model: Any, *, is_compact: bool = False) -> object:
     try:
         image = msgspec.msgpack.encode(_pack(model))
     except _NoImage:
-        return _closest_json(model)
+        return closest_json(model)
     if not is_compact:
         with contextlib.suppress(ValueError):  # such as for bytes that are not UTF-8
             text = to_json(model).encode()
@@ -65,32 +71,34 @@ def encode_model(model: Any, *, is_compact: bool = False) -> object:
     return msgspec.msgpack.Ext(_IMAGE_CODE, zlib.compress(image, 1))
 
 
-def _closest_json(model: Any) -> str:
+def closest_json(model: Any) -> str:
     """Return the JSON without the fields that were not set, unless their values would be lost."""
     whole, brief = to_json(model), to_json(model, exclude_unset=True)
+    if brief == whole or has_varying_defaults(type(model)):
+        return whole
     with contextlib.suppress(ValueError):
-        if brief != whole and to_json(type(model).model_validate_json(brief)) == whole:
+        if to_json(type(model).model_validate_json(brief)) == whole:
             return brief
     return whole
 
 
-def decode_model(cls: Any, value: Any, *, is_call: bool = False, is_exact: bool = True) -> Any:
+def decode_model(cls: Any, value: Any, *, was_valid: bool = False, is_exact: bool = True) -> Any:
     """Return the model that `encode_model` got. Raises TypeError and ValueError.
 
-    The model in a call was valid once, so it is not refused for a constraint. Without `is_exact`
+    A model that `was_valid` is not refused for a constraint. Without `is_exact`
     only the JSON counts, as on a replica with 0.5.0.
     """
     if cls is object:
         return value
     if not (is_exact and isinstance(value, bytes | msgspec.msgpack.Ext)):
-        return from_json(cls, value, was_valid=is_call)
+        return from_json(cls, value, was_valid=was_valid)
     try:
         if not isinstance(value, bytes):
             image = zlib.decompress(value.data)
         else:
             text, _, blanks = value.partition(b"\n")
             if not blanks or blanks.strip():
-                return from_json(cls, value, was_valid=is_call)
+                return from_json(cls, value, was_valid=was_valid)
             deflated = int(blanks.translate(_DIGITS), 4).to_bytes(len(blanks) // 4, "big")
             image = zlib.decompressobj(_WINDOW_BITS, zdict=text[:4096]).decompress(deflated)
         return _Reader().model(cls, *msgspec.msgpack.decode(image)[2:])

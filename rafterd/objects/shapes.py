@@ -2,24 +2,40 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import functools
+import re
 from collections.abc import Callable, Iterator
 from itertools import islice, takewhile
-from typing import Annotated, Any, Final, Generic, TypeAlias, TypeVar, cast, get_type_hints
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    Generic,
+    TypeAlias,
+    TypeVar,
+    cast,
+    get_origin,
+    get_type_hints,
+)
 
 import msgspec
 import msgspec.inspect as kinds
 from msgspec import Meta
 
 from rafterd.objects.errors import InvalidArgument, UndecodableValue
-from rafterd.objects.models import check_models, decode_model, encode_model
+from rafterd.objects.models import check_models, closest_json, decode_model, encode_model
 from rafterd.objects.records import field_names, is_frozen, is_record
+from rafterd.objects.unchecked import HOOKS, UncheckedDecoder, default_of
 
 CODING_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 """What msgspec raises for a value that it cannot encode or decode."""
 encode: Final = msgspec.msgpack.Encoder().encode
+TIMESTAMP: Final = re.compile(rb"\xd6\xff|\xd7\xff|\xc7\x0c\xff")
+"""How msgpack begins a datetime with a zone."""
 
+_BINARY: Final = (bytes, bytearray, memoryview)
 _CONSTRAINTS: Final = (
     "gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "tz", "tag",
 )  # fmt: skip
@@ -41,9 +57,10 @@ Value: TypeAlias = Annotated[bytes, Meta(max_length=OBJECT_VALUE_BYTES_MAX)]
 
 
 CALL_BYTES_MAX: Final = 15 << 20
-"""Above this size, the models in a call or result have their compact form."""
+"""Above this size, the models in a call or result have only one of their two forms."""
 
 _encode_with_models: Final = msgspec.msgpack.Encoder(enc_hook=encode_model).encode
+_encode_with_json: Final = msgspec.msgpack.Encoder(enc_hook=closest_json).encode
 _encode_compactly: Final = msgspec.msgpack.Encoder(
     enc_hook=functools.partial(encode_model, is_compact=True)
 ).encode
@@ -80,21 +97,50 @@ class Shape:
         try:
             self._kind = kinds.type_info(annotation)
             self.text = self._describe(self._kind, ())
-            self.decode = self.decoder()
+            hook = decode_model if self.has_models else None
+            self.decode: Callable[[Any], Any] = msgspec.msgpack.Decoder(
+                annotation, dec_hook=hook
+            ).decode
+            self.read = self.reader()
+            """Does as `decode` for a value that was accepted once, whatever its checks say now."""
             self.encode: Callable[[Any], bytes] = self._encode if self.has_models else encode
         except (TypeError, NameError) as error:
             raise TypeError(f"{where} cannot be encoded: {error}") from None
-        hooks = "__post_init__", "__attrs_post_init__"
-        self._has_hooks = any(hasattr(cls, each) for cls in self.classes for each in hooks)
+        self._has_hooks = any(
+            hasattr(get_origin(cls) or cls, each) for cls in self.classes for each in HOOKS
+        )
 
-    def decoder(self, **options: bool) -> Callable[[Any], Any]:
-        """Return a function like `decode`, with some options of `decode_model`."""
-        hook = functools.partial(decode_model, **options) if self.has_models else None
-        return msgspec.msgpack.Decoder(self._annotation, dec_hook=hook).decode
+    def reader(self, *, is_exact: bool = True) -> Callable[[Any], Any]:
+        """Return a function like `read`. See `decode_model` for `is_exact`."""
+        hook = functools.partial(decode_model, was_valid=True, is_exact=is_exact)
+        if not (self.has_models or any(is_record(get_origin(one) or one) for one in self.classes)):
+            return self.decode
+        return UncheckedDecoder(self._annotation, hook if self.has_models else None).decode
 
     def _encode(self, value: Any) -> bytes:
+        """Encode a value with models. If both of their forms are too large, one has to do."""
         packed = _encode_with_models(value)
-        return packed if len(packed) <= self._bytes_max else _encode_compactly(value)
+        if len(packed) <= self._bytes_max:
+            return packed
+        with contextlib.suppress(Exception):  # a validator may raise anything
+            if len(packed := _encode_with_json(value)) <= self._bytes_max:
+                check_models(value, self.decode(packed))
+                return packed
+        return _encode_compactly(value)
+
+    def with_offsets(self, value: Any, packed: bytes, decoded: Any) -> bytes:
+        """Return what `send` has, but with the datetimes as text, if that keeps their offsets.
+
+        All releases read that as a datetime, though only where it is annotated as one.
+        """
+        if self.has_times and TIMESTAMP.search(packed):
+            with contextlib.suppress(*CODING_ERRORS):
+                plain = msgspec.to_builtins(value, builtin_types=_BINARY, enc_hook=encode_model)
+                found = self.decode(spelled := encode(plain))
+                fits = len(spelled) <= self._bytes_max and canonical(found) != canonical(decoded)
+                if fits and self.encode(found) == self.encode(decoded):
+                    return spelled
+        return packed
 
     def send(self, value: Any) -> tuple[bytes, Any]:
         """Return a value encoded, and as it arrives. Raises CODING_ERRORS if it would change."""
@@ -131,7 +177,7 @@ class Shape:
         cls = type(value)
         if is_record(cls):
             for each in self.classes[cls].fields if cls in self.classes else ():
-                if (cls, each.name) in added and getattr(value, each.name) != _default(each):
+                if (cls, each.name) in added and getattr(value, each.name) != default_of(each):
                     return False
             value = [getattr(value, name) for name in field_names(cls)]
         items = [*value, *value.values()] if isinstance(value, dict) else value
@@ -207,10 +253,6 @@ def _endings(optional: list[list[tuple[type, str]]], count: int) -> Iterator[Add
                 yield rest.union(optional[0][:taken])
 
 
-def _default(field: Any) -> Any:
-    return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
-
-
 def canonical(value: Any, seen: set[int] | None = None) -> str:
     """Return a text that is equal for equal values in any process. The order of a dict counts.
 
@@ -244,7 +286,7 @@ class Values(Generic[V]):
     def pack(self, value: V) -> bytes:
         """Encode a value. Raises InvalidArgument."""
         try:
-            packed, _ = self._shape.send(value)
+            packed = self._shape.with_offsets(value, *self._shape.send(value))
         except CODING_ERRORS as error:
             raise InvalidArgument(f"the value does not have the declared type: {error}") from None
         if len(packed) > OBJECT_VALUE_BYTES_MAX:
@@ -257,8 +299,8 @@ class Values(Generic[V]):
     def unpack(self, packed: bytes, where: object) -> V:
         """Decode a value. Raises UndecodableValue if a client has stored another type."""
         try:
-            return cast("V", self._shape.decode(packed))
-        except Exception as error:  # noqa: BLE001 - the type's own checks may raise anything
+            return cast("V", self._shape.read(packed))
+        except Exception as error:  # noqa: BLE001 - the type's own code may raise anything
             failure = UndecodableValue(f"the value of {where!r} has another type: {error}")
             failure.packed = packed
             raise failure from None

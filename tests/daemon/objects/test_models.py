@@ -30,7 +30,7 @@ from pydantic import (
     field_validator,
 )
 
-from rafterd.objects import InvalidArgument, UndecodableValue, command, replicated
+from rafterd.objects import InvalidArgument, UndecodableValue, command, replicated, shapes
 from rafterd.objects.shapes import Values
 from tests.daemon.objects.kit import Replica
 
@@ -190,6 +190,30 @@ def test_a_stored_model_is_read_with_added_fields_and_validated_for_other_types(
 def test_a_model_may_fill_the_limit_of_a_value():
     model, values = box(str, random.Random(1).randbytes(520_000).hex()), Values(Box[str])
     assert values.unpack(values.pack(model), "key") == model
+
+
+@pytest.mark.parametrize("count", [3, 7])
+def test_models_whose_json_fits_the_limit_stay_readable_by_release_5(monkeypatch, count):
+    monkeypatch.setattr(shapes, "OBJECT_VALUE_BYTES_MAX", 100)
+    models, values = [box(int, n) for n in range(count)], Values(list[Box[int]])
+    packed = values.pack(models)
+    assert values.unpack(packed, "key") == models
+    assert [*map(Box[int].model_validate_json, msgspec.msgpack.decode(packed))] == models
+
+
+def test_a_large_model_keeps_what_its_json_would_lose(monkeypatch):
+    monkeypatch.setattr(shapes, "OBJECT_VALUE_BYTES_MAX", 80)
+    days = [1]
+    dated = create_model("Dated", day=(int, Field(default_factory=lambda: days[-1])))
+    for model in dated(), Price(cents=1):
+        packed = (values := Values(type(model))).pack(model)
+        days.append(2)
+        assert values.unpack(packed, "key") == model
+
+
+def test_a_value_of_release_5_is_read_although_it_is_no_longer_valid():
+    packed = msgspec.msgpack.encode('{"at":"2020-01-01T00:00:00Z"}')
+    assert Values(Meeting).unpack(packed, "key").at == PAST
 
 
 def test_release_5_reads_what_this_one_writes_and_the_reverse():
