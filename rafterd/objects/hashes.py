@@ -6,7 +6,6 @@ not count, so that a program may add one.
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import functools
 from collections.abc import Iterable, Iterator, Mapping
@@ -18,7 +17,7 @@ from typing import Any, Final
 import msgspec
 from xxhash import xxh3_64, xxh3_64_intdigest
 
-from rafterd.objects.copies import ATOMS, STEP_ITEMS, Steps, complete
+from rafterd.objects.copies import ATOMS, STEP_ITEMS, Steps
 from rafterd.objects.fields import Field
 from rafterd.objects.records import field_names, is_record
 from rafterd.objects.shapes import CODING_ERRORS, Added, encode
@@ -26,18 +25,15 @@ from rafterd.objects.shapes import CODING_ERRORS, Added, encode
 DEPTH_MAX: Final = 10_000
 _EMPTY: Final = object()
 """Stands for the default of a field with a factory, which is not called."""
-_CONTAINERS: Final = (list, dict, set, tuple, frozenset)
+_COLLECTIONS: Final = (list, set, tuple, frozenset)
+_CONTAINERS: Final = (dict, *_COLLECTIONS)
 
 
 class Hasher:
-    """Hashes a sequence of values without their `added` fields, which other replicas may lack.
+    """Hashes a sequence of values without their `added` fields, which other replicas may lack."""
 
-    With `is_ordered`, the order of a dict counts.
-    """
-
-    def __init__(self, added: Added, *, is_ordered: bool) -> None:
+    def __init__(self, added: Added) -> None:
         self._added = added
-        self._is_ordered = is_ordered
         self._found = xxh3_64()
 
     def digest(self) -> int:
@@ -55,7 +51,7 @@ class Hasher:
                     update(_atom(each))
                 elif isinstance(each, set | frozenset):
                     update(b"\xc1<%d>" % (yield from self.sum_of(each)))
-                elif isinstance(parts := self._parts(each), bytes):
+                elif isinstance(parts := _parts(each, self._added), bytes):
                     update(parts)
                 else:
                     update(b"\xc1(")
@@ -71,30 +67,35 @@ class Hasher:
         """Return a hash of some values that does not depend on their order."""
         total = 0
         for count, each in enumerate(members, 1):
-            total += hash_of(each, self._added)
+            if type(each) in ATOMS:
+                total += xxh3_64_intdigest(_atom(each))
+            else:
+                member = Hasher(self._added)
+                yield from member.add([each])
+                total += member.digest()
             if not count % STEP_ITEMS:
                 yield
         return total
 
-    def _parts(self, value: Any) -> bytes | Iterator[Any]:
-        cls: Any = type(value)
-        if isinstance(value, Enum):
-            return _atom(value.value) if type(value.value) in ATOMS else encode(value.name)
-        if isinstance(value, dict):
-            if self._is_ordered or {*map(type, value)} not in ({str}, {int}):
-                return chain.from_iterable(value.items())
-            return chain.from_iterable(sorted(value.items()))
-        if isinstance(value, list | tuple):
-            return iter(value)
-        if is_record(cls):
-            found: list[Any] = []
-            for name, default in _defaults(cls, self._added):
-                if not _is_default(each := getattr(value, name, None), default):
-                    found += name, each
-            return iter(found)
-        if hasattr(cls, "model_fields_set"):
-            return self._parts({name: getattr(value, name) for name in value.model_fields_set})
-        return _atom(value)
+
+def _parts(value: Any, added: Added) -> bytes | Iterator[Any]:
+    """Return the items of a value, or its encoding if it has none."""
+    cls: Any = type(value)
+    if isinstance(value, Enum):
+        return _atom(value.value) if type(value.value) in ATOMS else encode(value.name)
+    if isinstance(value, dict):
+        return chain.from_iterable(value.items())
+    if isinstance(value, _COLLECTIONS):
+        return iter(value)
+    if is_record(cls):
+        found: list[Any] = []
+        for name, default in _defaults(cls, added):
+            if not _is_default(each := getattr(value, name, None), default):
+                found += name, each
+        return iter(found)
+    if hasattr(cls, "model_fields_set"):
+        return _parts({name: getattr(value, name) for name in value.model_fields_set}, added)
+    return _atom(value)
 
 
 def _atom(value: Any) -> bytes:
@@ -135,13 +136,26 @@ def _is_default(value: object, default: object) -> bool:
 
 
 def hash_of(value: object, added: Added) -> int:
-    """Return the hash of a result."""
+    """Return the hash of a result. The order of items does not count: it may be that of a set."""
     if type(value) in ATOMS:
         return int(xxh3_64_intdigest(_atom(value)))
-    hasher = Hasher(added, is_ordered=False)
-    with contextlib.suppress(ValueError):
-        complete(hasher.add([value]))
-    return hasher.digest()
+    pending: list[tuple[Iterator[Any], bool, list[bytes]]] = [(iter([value]), False, [])]
+    while len(pending) <= DEPTH_MAX:
+        items, has_keys, found = pending[-1]
+        for each in items:
+            parts = _atom(each) if type(each) in ATOMS else _parts(each, added)
+            if not isinstance(parts, bytes):
+                pending.append((parts, not isinstance(each, _COLLECTIONS), []))
+                break
+            found.append(parts)
+        else:
+            entries = map(bytes.__add__, found[::2], found[1::2]) if has_keys else found
+            digest = int(xxh3_64_intdigest(b"".join(sorted(entries)), has_keys))
+            pending.pop()
+            if not pending:
+                return digest
+            pending[-1][2].append(b"\xc1<%d>" % digest)
+    return 0  # it contains itself
 
 
 def freeze(state: object, fields: Mapping[str, Field], added: Added) -> Steps[Steps[int]]:
@@ -159,7 +173,7 @@ def freeze(state: object, fields: Mapping[str, Field], added: Added) -> Steps[St
                 if not len(parts) % 8:
                     yield
         except CODING_ERRORS:
-            hasher = Hasher(added, is_ordered=True)
+            hasher = Hasher(added)
             yield from hasher.add([value])
             parts = [(field, hasher.digest())]
         frozen += [*parts, (field, 0)]
@@ -168,14 +182,14 @@ def freeze(state: object, fields: Mapping[str, Field], added: Added) -> Steps[St
 
 def _hash_parts(frozen: list[tuple[Field, bytes | int]], added: Added) -> Steps[int]:
     """Hash encoded parts, wherever they were divided. A number ends an attribute."""
-    hasher, members = Hasher(added, is_ordered=True), 0
+    hasher, members = Hasher(added), 0
     for field, packed in frozen:
         if isinstance(packed, int):
             yield from hasher.add([(packed, hex(members))])
             continue
         try:
-            part = field.shape.decode(packed)
-        except Exception:  # noqa: BLE001 - a record's own checks may raise anything
+            part = field.shape.read(packed)
+        except Exception:  # noqa: BLE001 - a record's own code may raise anything
             members += yield from hasher.sum_of(packed)  # it may have sets, in any order
             continue
         if isinstance(part, set):

@@ -12,12 +12,14 @@ from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any, Final
 
+from rafter_core import ProposalDropped
 from rafter_core.log_event import LogEvent
 from rafter_storage.data_directory import DataDirectory
 from rafterd.library.api.errors import GroupFailed, NodeClosed
+from rafterd.library.api.held_replies import COMPARISON
 from rafterd.library.api.machine import RELEASE
 from rafterd.library.api.result_file import ResultFile
-from rafterd.library.api.session_machine import COMMAND, COMPARE, SessionMachine
+from rafterd.library.api.session_machine import COMMAND, SessionMachine
 from rafterd.library.api.verifier import Verifier
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.group_host import GroupHost
@@ -118,8 +120,10 @@ class ClassUpkeep:
             found = self._find(group)
             if not found or found[2].is_compared or len(found[0].members) < 2:
                 self._uncompared.remove(group)
-            elif found[0].is_leader:
-                self._submit(group, [COMPARE])
+            elif found[0].is_leader and not self._host.engine.is_disk_full:
+                with contextlib.suppress(ProposalDropped):
+                    found[0].node.propose(COMPARISON)
+                self._host.engine.mark(found[0])
 
     async def save(self, groups: Iterable[int]) -> None:
         """Take snapshots of the classes among some groups, which are about to close."""

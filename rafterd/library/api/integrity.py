@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import asdict
 from typing import Final, NamedTuple
 
@@ -71,6 +71,19 @@ class Integrity:
             if each.record.replica in members and each.results[0] == index
         }
         return partition(found | {self._node: own})
+
+    def settled_index(self, replica: Replica, running: Collection[int]) -> int:
+        """Return the index of the last comparison of results, or 0 while it lacks votes.
+
+        It needs a majority that agrees with this replica, or that has all `running` voters.
+        """
+        sets, voters = self.compare_results(replica), {*replica.voters}
+        if voters == {self._node}:
+            return replica.node.applied
+        own = next((each for each in sets if self._node in each), ())
+        is_complete = not voters.intersection(running).difference(*sets)
+        is_settled = 2 * len(voters.intersection(running if is_complete else own)) > len(voters)
+        return self._gossip.results[replica.group][0] if sets and is_settled else 0
 
     def needs_check(self, replica: Replica) -> bool:
         """Tell whether results differ, and no check has reported that yet."""

@@ -36,6 +36,8 @@ class MachineObserver(Observer):
         self.on_error: Callable[[], object] = lambda: None
         self.applied = 0
         """The last entry that was applied or restored completely."""
+        self.error_index = 0
+        """The last entry with an undeclared exception."""
         self.needs_exact_snapshot = False
         """Whether to keep the log rather than change a type, for the snapshot in progress."""
         self._change = ""
@@ -51,6 +53,7 @@ class MachineObserver(Observer):
 
     def error(self, where: str, error: BaseException) -> None:
         index, seconds = self._position()
+        self.error_index = index
         text = ascii(traceback.format_exception_only(error)[-1].strip()[:TEXT_LENGTH_MAX])
         self._warning = seconds, f"{where} raised {text} at entry {index}, and was undone"
         self.call_soon(self.on_error)

@@ -22,6 +22,7 @@ from rafterd.library.api.class_upkeep import ClassUpkeep
 from rafterd.library.api.config import GROUPS_MAX, NodeConfig
 from rafterd.library.api.errors import NodeClosed
 from rafterd.library.api.events import Notices, PeerDown, PeerUp
+from rafterd.library.api.held_replies import HeldReplies
 from rafterd.library.api.integrity import Integrity
 from rafterd.library.api.machine_thread import ThreadedMachine, ThreadedService
 from rafterd.library.api.planning import Planner
@@ -40,7 +41,7 @@ from rafterd.multiraft.host.events import GroupEvent, GroupStopped, LeaderChange
 from rafterd.multiraft.host.group_host import GroupHost
 from rafterd.multiraft.host.interfaces import Surroundings
 from rafterd.multiraft.routing.group_service import GroupService
-from rafterd.multiraft.routing.requests import ReplyStatus, Request, not_executed
+from rafterd.multiraft.routing.requests import ReplyStatus, ReplyWriter, Request, not_executed
 from rafterd.multiraft.routing.router import NO_LEADER
 from rafterd.multiraft.shared import SharedState
 
@@ -68,6 +69,7 @@ OUTVOTED = (
 
 class _Host(GroupHost):
     is_meant: Callable[[Request], bool]
+    on_hold: Callable[[HeldReplies], None]
 
     def _submit(self, request: Request) -> None:
         if self.is_meant(request):
@@ -80,10 +82,13 @@ class _Host(GroupHost):
         node = replica.node
         machine.read_members = lambda: [*map(list, node.membership[:4])]
         replica.admitted = set()
-        if not isinstance(machine, ThreadedMachine):
-            return super()._serve(replica, machine)
-        service = self._make_service(ThreadedService, replica, machine)
-        service.reading = {}
+        replies: ReplyWriter = self._reply_sender
+        if machine.verifier is not None:
+            replies = HeldReplies(replica, machine.verifier, replies, self.on_hold)
+        kind = ThreadedService if isinstance(machine, ThreadedMachine) else GroupService
+        service = self._make_service(kind, replica, machine, replies)
+        if isinstance(service, ThreadedService):
+            service.reading = {}
         return service
 
     def _tells_delays(self) -> bool:
@@ -118,6 +123,7 @@ class Runtime:
         self.errors_total = 0
         self._suspects: set[int] = set()
         """The groups whose replicas may differ since their last check."""
+        self._holding: dict[int, HeldReplies] = {}
         self._news: dict[int, asyncio.Future[None]] = {}
         self._next_tick_seconds = self._next_housekeeping_seconds = loop.time()
         self._next_check_seconds = loop.time() + config.check_seconds
@@ -144,6 +150,7 @@ class Runtime:
         )
         self.replicas.on_made = self.upkeep.attach
         host.is_meant = self.replicas.targets.is_meant
+        host.on_hold = self._hold
         self.admission = Admission(
             host, gossip, self.replicas, config.peers, self.tell, self.review
         )
@@ -267,8 +274,27 @@ class Runtime:
                     self.admission.stop_soon(group, OUTVOTED.format(group))
                 elif replica.is_leader and self.integrity.needs_check(replica):
                     self._suspects.add(group)
+            self._review_held(group)
             if (record := self.gossip.catalog.groups.get(group)) and record.ending:
                 self.integrity.forget(group)
+
+    def _hold(self, replies: HeldReplies) -> None:
+        group = replies.replica.group
+        self._holding[group] = replies
+        self.loop.call_soon(self._review_held, group)
+
+    def _review_held(self, group: int) -> None:
+        if self.is_closed or (replies := self._holding.pop(group, None)) is None:
+            return
+        replica, engine = replies.replica, self.host.engine
+        is_running = engine.replicas.get(group) is replica and not replica.is_condemned
+        if not (is_running and replica.is_leader) or self.integrity.is_outvoted(replica):
+            replies.abandon()
+            return
+        settled = self.integrity.settled_index(replica, self.admission.running_replicas(group))
+        if replies.review(settled, self.loop.time()):
+            self._holding[group] = replies
+            engine.mark(replica)
 
     def _end_wait(self, group: int) -> None:
         if news := self._news.pop(group, None):
@@ -438,6 +464,8 @@ class Runtime:
         self._settler.poll()
         self._planner.poll()
         self.upkeep.poll()
+        for group in [*self._holding]:
+            self._review_held(group)
         self.integrity.poll(self.loop.time())
         if host.groups.is_replayed():
             host.engine.release_sleeping()

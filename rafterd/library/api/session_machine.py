@@ -8,7 +8,8 @@ A command is `(kind, argument, …)`:
     (WANT, node, address, role)     what a node is to be in this group
     (FOUND, members)                who bootstrapped the group
     (FOUND, "")                     compute a digest; older versions ignore it
-    (COMPARE,)                      report the hash of the results; only classes at level 6 get it
+
+At an entry without batches, a replicated class reports the hash of its results.
 
 The result of a command is a packed value, or None if the state has it and the result is lost, as
 after a restart of a machine on disk. All errors are strings.
@@ -54,7 +55,6 @@ logger = logging.getLogger(f"rafter.{__name__}")
 COMMAND: Final = b"command"
 WANT: Final = b"want"
 FOUND: Final = b"found"
-COMPARE: Final = b"compare"
 QUERY: Final = b"query"
 WANTED: Final = b"wanted"
 ROLE: Final = b"role"
@@ -64,7 +64,7 @@ FAILED: Final = "-MACHINE"
 """The prefix of errors from the application's machine, which a retry would not fix."""
 REASON_LENGTH_MAX: Final = 1000
 
-_WRITES: Final = {COMMAND: 2, WANT: 4, FOUND: 2, COMPARE: 1}
+_WRITES: Final = {COMMAND: 2, WANT: 4, FOUND: 2}
 _READS: Final = {QUERY: 2, WANTED: 1, ROLE: 2}
 
 FORMAT: Final = "rafter-library"
@@ -239,6 +239,8 @@ class SessionMachine(ServedMachine):
         timestamp_ms, items = unpack_payload(update.payload)[:2]
         self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
         self._sessions.evict(self._timestamp_ms)
+        if not items and self.verifier is not None:
+            self.verifier.compare(self._index)
         outcomes: list[BatchOutcome] = []
         commands: list[bytes] = []
         places: list[_Place] = []
@@ -290,7 +292,7 @@ class SessionMachine(ServedMachine):
             kept[position] = _packed_result(result)
         if self.verifier is not None:
             with self._guarded():
-                self.verifier.applied(self._index, self._timestamp_ms)
+                self.verifier.applied(self._index, self._timestamp_ms, self.observer.error_index)
         self.on_commands()
 
     def _finish(self, update: Update, outcomes: list[BatchOutcome]) -> list[BatchOutcome]:
@@ -344,9 +346,6 @@ class SessionMachine(ServedMachine):
         """Apply an internal command, which the user's machine does not see."""
         if command[0] == WANT:
             self._want(int(command[1]), Wanted(command[2].decode(), command[3].decode()))
-        elif command[0] == COMPARE:
-            if self.verifier is not None:
-                self.verifier.compare(self._index)
         elif not command[1]:
             self.check_index = self._index
         elif not self.initial_members:

@@ -35,6 +35,8 @@ class Verifier:
         """What this replica has given before its start, until the log has been applied so far."""
         self.commands_index = 0
         """The last entry with commands."""
+        self.raised_index = 0
+        """The last entry with an undeclared exception, among those whose results are compared."""
         self.restored_index = 0
         self.is_compared = True
         """Whether the log has a comparison after the last result."""
@@ -45,7 +47,7 @@ class Verifier:
         self._results: int | None = 0
         self._is_recording = True
 
-    def applied(self, index: int, timestamp_ms: int) -> None:
+    def applied(self, index: int, timestamp_ms: int, error_index: int) -> None:
         """Check or record the results after an entry with commands. Raises ProgramRefused."""
         if (expected := self.expected) and index >= expected.entry:
             if (index, timestamp_ms) == expected[:2]:
@@ -56,6 +58,8 @@ class Verifier:
             self._results, self.is_compared = results, False
             if self.expected is None and self._is_recording:
                 self._file.write(self._group, Mark(index, timestamp_ms, results))
+        if results is not None and error_index == index:
+            self.raised_index = index
         self.commands_index = index
         self._on_calls()
 

@@ -37,6 +37,7 @@ from rafterd.multiraft.routing.inbound import InboundRequests
 from rafterd.multiraft.routing.reply_sender import ReplySender
 from rafterd.multiraft.routing.requests import (
     ReplyStatus,
+    ReplyWriter,
     Request,
     decode_reply,
     not_executed,
@@ -266,10 +267,10 @@ class GroupHost:
     # Groups -----------------------------------------------------------------------------------
 
     def _serve(self, replica: Replica, machine: ServedMachine) -> GroupService:
-        return self._make_service(GroupService, replica, machine)
+        return self._make_service(GroupService, replica, machine, self._reply_sender)
 
     def _make_service(
-        self, kind: type[Service], replica: Replica, machine: ServedMachine
+        self, kind: type[Service], replica: Replica, machine: ServedMachine, replies: ReplyWriter
     ) -> Service:
         return kind(
             replica,
@@ -277,7 +278,7 @@ class GroupHost:
             self.clock,
             self._counters,
             self.engine,
-            self._reply_sender,
+            replies,
             self.buggify,
         )
 

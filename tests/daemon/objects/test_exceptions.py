@@ -3,6 +3,7 @@
 # ruff: noqa: RUF012
 
 import asyncio
+import contextlib
 import errno
 import gc
 import itertools
@@ -11,7 +12,7 @@ from typing import ClassVar
 
 import pytest
 
-from rafterd import GroupError
+from rafterd import GroupError, OutcomeUnknown
 from rafterd.objects import command, copies, now, proxy, query, replicated, timer, undo, wake_at
 from rafterd.objects.machine import TICK
 from tests.daemon.library.api.kit import with_nodes
@@ -207,7 +208,8 @@ async def test_a_replica_that_alone_raises_stops(nodes):
     groups = await create(nodes, replicated(Faulty))
     await proxy(Faulty, groups[0], timeout=30).get()
     Faulty.ERRORS.append(KeyError())
-    await groups[0].propose(Faulty.add.encode("a"), timeout=30)
+    with contextlib.suppress(OutcomeUnknown):  # if this node's replica stops
+        Faulty.add.decode(await groups[0].propose(Faulty.add.encode("a"), timeout=30))
     await until(lambda: any("not on the majority" in each.status().failure for each in groups))
     (stopped,) = [n for n, each in enumerate(groups, 1) if each.status().failure]
     assert nodes[stopped].metrics()["undeclared_exceptions_total"] == 1

@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from rafterd import GroupFailed
+from rafterd.library.api import held_replies
 from rafterd.objects import command, machine, proxy, query, replicated, same_as, undo
 from rafterd.objects.hashes import hash_of
 from tests.daemon.library.api.kit import with_nodes
@@ -184,6 +185,74 @@ def test_an_undo_that_would_change_an_earlier_result_stops_the_replica(monkeypat
         call(Till.fail, 2)
 
 
+class Tags:
+    numbers: set[int] = set()
+
+    @command
+    def add(self, numbers: list[int]) -> tuple[list[int], dict[float, int]]:
+        self.numbers.update(numbers)
+        return list(self.numbers), {float(each): each for each in self.numbers}
+
+
+def test_a_result_may_have_the_order_of_a_set():
+    one, other = Replica(Tags), Replica(Tags)
+    assert one(Tags.add, [0, 8]) != other(Tags.add, [8, 0])
+    assert one.machine.results() == other.machine.results()
+
+
+def counter_with(node, short_nodes):
+    class Counter:
+        total: int = 0
+
+        @command
+        def add(self, is_large: bool = True) -> int:
+            self.total += 1
+            if is_large and node in short_nodes:
+                raise MemoryError
+            return self.total
+
+    return Counter
+
+
+async def start_counters(nodes, peers, short_nodes, **options):
+    """Return the leader, and a proxy on a follower."""
+    starts = (start(nodes, counter_with(n, short_nodes), n, peers, **options) for n in peers)
+    groups = await asyncio.gather(*starts)
+    leader = peers[1]  # the preferred one
+    await groups[0].transfer(leader, timeout=30)
+    counter = proxy(counter_with(0, ()), groups[0], timeout=30)
+    assert await counter.add(is_large=False) == 1
+    return leader, counter
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("threaded", [False, True])
+@with_nodes
+async def test_an_exception_of_the_leader_alone_is_not_the_result(nodes, threaded):
+    short_nodes = set()
+    leader, counter = await start_counters(nodes, (1, 2, 3), short_nodes, threaded=threaded)
+    short_nodes.add(leader)
+    assert sorted(await asyncio.gather(counter.add(), counter.add())) == [2, 3]
+    await until(lambda: "not on the majority" in nodes[leader].runtime.status(1).failure)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("peers", "short"), [((1, 2, 3), {1, 2, 3}), ((1, 2), {2})])
+@with_nodes
+async def test_an_exception_arrives_once_the_voters_have_compared(nodes, monkeypatch, peers, short):
+    monkeypatch.setattr(held_replies, "HOLD_SECONDS_MAX", 1000)
+    short_nodes = set()
+    _, counter = await start_counters(nodes, peers, short_nodes)
+    short_nodes.update(short)
+
+    async def fail_often():
+        for _ in range(10):
+            with pytest.raises(MemoryError):
+                await counter.add()
+
+    await asyncio.gather(*(fail_often() for _ in range(10)))
+
+
 @dataclass
 class Receipt:
     total: float
@@ -198,6 +267,7 @@ def test_equal_results_have_one_hash_that_never_changes():
         {"a": Receipt(1, {"x", "y"}), "b": [moment, Decimal("1.5"), None]},
         {"b": (moment, Decimal("1.5"), None), "a": later(1.0, {"y", "x"})},
     ]
-    assert {hash_of(each, frozenset()) for each in results} == {12129088902091838908}
-    others = [[1, [2]], [[1], 2], [1, 2], {1, 2}, "1", 1, later(1, set(), "a"), Receipt(1, set())]
+    assert {hash_of(each, frozenset()) for each in results} == {15011288555652768888}
+    others = [[1, [2]], [[1], 2], [1, 2], [1, 2, 2], {1: 2}, {2: 1}, {1: 2, 3: 4}, {1: 4, 3: 2}]
+    others += ["1", 1, later(1, set(), "a"), Receipt(1, set())]
     assert len({hash_of(each, frozenset()) for each in others}) == len(others)
