@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from rafter_core.features import SEARCH_RULES_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.declare import GROW, WRITE
@@ -25,11 +26,13 @@ from rafter_kv.data.json.edits import addition, edited, outermost, removals
 from rafter_kv.data.json.merging import merge
 from rafter_kv.data.json.nodes import Node, root_of
 from rafter_kv.data.json.output import Output
+from rafter_kv.data.json.oversize import checking_size
 from rafter_kv.data.json.parser import TOO_LARGE, canonical
 from rafter_kv.data.json.path_syntax import Name, Path, Query, may_match_several, parse_path
 from rafter_kv.data.json.paths import Evaluation
 from rafter_kv.data.json.scanning import DEPTH_MAX
 from rafter_kv.data.json.shortcut import short_canonical
+from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
 from rafter_kv.results import (
@@ -49,7 +52,6 @@ _TOO_MANY_EDITED: Final = "-ERR the documents to change are too large together; 
 _EDITED_DOCUMENTS_MAX: Final = 4
 """JSON.MSET holds its results until all are built. They may be this many of the largest size."""
 _AT_ONCE_BYTES_MAX: Final = 4 << 10
-_COUNTED_BYTES_MIN: Final = 16 << 10
 _PATCH_BYTES_PER_STEP: Final = 8
 
 command: Final = json_commands(growth=Multiplies(has_wildcards))
@@ -75,7 +77,7 @@ def _set(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
         return SYNTAX_ERROR
     path = parse_path(arguments[2])
     old = yield from take_text(keyspace, arguments[1], now_ms)
-    text = yield from _with_value(old, path, arguments[3], condition, write_limit(keyspace))
+    text = yield from _with_value(old, path, arguments[3], condition, keyspace)
     if text is None:
         return None
     store(keyspace, arguments[1], text, b"json.set")
@@ -83,9 +85,10 @@ def _set(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
 
 
 def _with_value(
-    old: bytes | None, path: Path, value: bytes, condition: bytes, bytes_max: int
+    old: bytes | None, path: Path, value: bytes, condition: bytes, keyspace: KeySpace
 ) -> Incremental[bytes | None]:
     """Return a document after JSON.SET, or None if nothing is set."""
+    bytes_max = write_limit(keyspace)
     if old is None or path.is_root:
         value = yield from canonical(value, bytes_max)
         if condition == (b"XX" if old is None else b"NX"):
@@ -93,8 +96,9 @@ def _with_value(
         if not path.is_root:
             raise CommandError(_NOT_AT_ROOT)
         return value
-    if len(old) >= _COUNTED_BYTES_MIN and not path.query.is_singular and condition != b"NX":
-        yield from _check_children(old, path, value, bytes_max)
+    may_multiply = not path.query.is_singular and condition != b"NX"
+    if may_multiply and entry_level(keyspace) >= SEARCH_RULES_LEVEL:
+        yield from checking_size(old, path.query, value, bytes_max)
     matches = yield from matches_in(old, path)
     if condition == (b"NX" if matches.nodes else b"XX"):
         yield from canonical(value, bytes_max)
@@ -113,19 +117,6 @@ def _with_value(
         matches.edits.append((node.begin, node.end, value))
         yield 1
     return (yield from edited(old, matches.edits, bytes_max))
-
-
-def _check_children(old: bytes, path: Path, value: bytes, bytes_max: int) -> Incremental[None]:
-    """Raise early what setting all children of one container is certain to raise in the end."""
-    query, evaluation = path.query.container(), Evaluation(old)
-    if query is None:
-        return
-    parents = yield from evaluation.matches(query)
-    if parents and parents[0].has_children:
-        count = yield from evaluation.counting(parents[0])
-        value = yield from canonical(value, bytes_max, DEPTH_MAX - parents[0].depth - 1)
-        if len(old) - parents[0].size + 1 + count * (len(value) + 1) > max(bytes_max, len(old)):
-            raise CommandError(TOO_LARGE)
 
 
 def _with_member(old: bytes, path: Path, value: bytes, bytes_max: int) -> Incremental[bytes | None]:
@@ -169,7 +160,7 @@ def json_mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
     for at in range(1, len(arguments), 3):
         key, path = arguments[at], parse_path(arguments[at + 1])
         old = texts.get(key) or (yield from take_text(keyspace, key, now_ms))
-        text = yield from _with_value(old, path, arguments[at + 2], b"", write_limit(keyspace))
+        text = yield from _with_value(old, path, arguments[at + 2], b"", keyspace)
         if text is None:
             raise no_match(path)
         edited_bytes += 0 if path.is_root else len(text) - len(texts.get(key, b""))
@@ -195,7 +186,7 @@ def json_merge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increme
     if matches is not None and matches.nodes:
         text = yield from _merged(matches, arguments[3], bytes_max)
     else:
-        text = yield from _with_value(old, path, arguments[3], b"", bytes_max)
+        text = yield from _with_value(old, path, arguments[3], b"", keyspace)
     if text is None:
         return None
     store(keyspace, arguments[1], text, b"json.merge")

@@ -40,7 +40,7 @@ _SHORT_BYTES: Final = 512
 _CHILD_COST: Final = 8
 _FALSE_HIT_STEPS: Final = 8
 """For each member that has the wanted name inside. Part of the state machine."""
-PAGE_NODES: Final = 64
+_PAGE_NODES: Final = 64
 _SEARCHED_BYTES: Final = 256 << 10
 _STRING: Final = rb'"[^"\\]*(?:\\.[^"\\]*)*"'
 
@@ -204,7 +204,7 @@ def child_pages(parent: Node) -> Iterator[list[Node]]:
         else:
             page.append(child)
         at = page[-1].end + 1
-        if len(page) == PAGE_NODES or at >= parent.end:
+        if len(page) == _PAGE_NODES or at >= parent.end:
             yield page
             page = []
 

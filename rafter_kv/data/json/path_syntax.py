@@ -93,14 +93,6 @@ class Query:
         )
         """Whether it has only single names and indexes, and so at most one match."""
 
-    def container(self) -> Query | None:
-        """Return the singular query whose children this one selects, if it is like `$.a[*]`."""
-        if not self.segments or self.segments[-1].is_deep:
-            return None
-        parent = Query(self.segments[:-1])
-        is_wildcard = [type(each) for each in self.segments[-1].selectors] == [Selector]
-        return parent if is_wildcard and parent.is_singular else None
-
 
 class Condition:
     """An expression in a filter."""

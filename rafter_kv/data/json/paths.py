@@ -6,10 +6,9 @@ Matches come in the order of RFC 9535; descendants follow their parent, in the o
 from typing import Final
 
 from rafter_kv.costs import Incremental
-from rafter_kv.data.json.budget import BYTES_PER_STEP, MATCHES_MAX, Budget, check_matches
+from rafter_kv.data.json.budget import BYTES_PER_STEP, Budget, check_matches
 from rafter_kv.data.json.equality import are_equal
 from rafter_kv.data.json.nodes import (
-    PAGE_NODES,
     STRING,
     Node,
     child_pages,
@@ -77,17 +76,6 @@ class Evaluation:
                 return found
             nodes = found
         return nodes
-
-    def counting(self, container: Node) -> Incremental[int]:
-        """Count what a wildcard selects in a node that has children, without visiting them.
-
-        It is much faster than `matches`, and raises the same errors.
-        """
-        count = yield from length_of(container)
-        visited = min(count, MATCHES_MAX + PAGE_NODES)
-        self.budget.spend(1 + container.size // BYTES_PER_STEP + visited)
-        check_matches(count)
-        return count
 
     def _descend(self, node: Node, stack: list[Node]) -> Incremental[None]:
         """Push the children that have children, the first on top."""
