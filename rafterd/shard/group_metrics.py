@@ -20,7 +20,10 @@ PERIOD_SECONDS = 1.0
 COUNTS_MAX = 16
 """The greatest number of groups that are counted in one round."""
 BUILDING_HANDICAP: Final = 1 << 20
-"""The same for any progress, so that leadership does not follow the fastest build."""
+"""The same for any progress, so that leadership does not follow the fastest build.
+
+It is higher by 1 until a restarted replica has the indexes that the others can search.
+"""
 
 
 class GroupMetrics:
@@ -70,7 +73,7 @@ class GroupMetrics:
                 self.unfinished.add(group)
             self._count_sessions(group, machine.session_count)
             figures = machine.index_builder.figures
-            self._count_indexes(group, figures)
+            self._count_indexes(group, figures, bool(replica.words[GroupCounter.IS_CATCHING_UP]))
             replica.words[GroupCounter.INDEX_PERCENT] = figures.percent
             replica.words[GroupCounter.INDEXES_BUILT] = figures.built
             replica.words[GroupCounter.INDEXES_FAILED] = figures.failed
@@ -81,12 +84,14 @@ class GroupMetrics:
         self._counters[Counter.PROPOSALS_PENDING] = pending
         self._counters[Counter.SESSIONS] = self._sessions_total
 
-    def _count_indexes(self, group: int, figures: Figures) -> None:
+    def _count_indexes(self, group: int, figures: Figures, is_starting: bool = False) -> None:
+        if figures.percent or figures.failed:
+            building = BUILDING_HANDICAP + is_starting
+            self.handicaps[group] = building if figures.percent else figures.failed
+        else:
+            self.handicaps.pop(group, None)
         if figures != self._indexes.get(group, NO_FIGURES):
             self._indexes[group] = figures
-            self.handicaps.pop(group, None)
-            if figures.percent or figures.failed:
-                self.handicaps[group] = BUILDING_HANDICAP if figures.percent else figures.failed
             counters, groups = self._counters, self._indexes.values()
             counters[Counter.SEARCH_DOCUMENTS] = sum([each.documents for each in groups])
             counters[Counter.SEARCH_INDEX_BYTES] = sum([each.used_bytes for each in groups])

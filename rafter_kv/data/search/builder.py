@@ -31,7 +31,7 @@ class Figures(NamedTuple):
     percent: int
     """1 to 99 while any is being built; otherwise 0."""
     built: int = 0
-    """The indexes that can be searched."""
+    """The indexes that can be searched, at least by the fields that they had before FT.ALTER."""
     failed: int = 0
     """Those that were given up for now."""
 
@@ -80,7 +80,7 @@ class Builder:
             used_bytes=sum([indexes.used_bytes() for indexes in sets]),
             backlog=sum(left) + sum([len(each.stale) for each, _ in pairs]),
             percent=max(1, min(99, round(100 * (1 - share)))) if left else 0,
-            built=built,
+            built=built + sum([indexes.stand_in_count for indexes in sets]),
             failed=len(pairs) - built - len(left),
         )
         is_behind = any(each.is_behind for indexes in sets for each in indexes.followers.values())

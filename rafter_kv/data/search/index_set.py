@@ -12,7 +12,14 @@ from rafter_kv.data.search.portions import Portions
 from rafter_kv.data.search.resources import Account, Host
 from rafter_kv.data.search.scanning import ByPrefix, Scan
 from rafter_kv.data.state.index_cache import IndexCache
-from rafter_kv.data.state.key_changes import CHANGED, REMOVED, REPLACED, SWAPPED, TOUCHED
+from rafter_kv.data.state.key_changes import (
+    CHANGED,
+    HANDED_OVER,
+    REMOVED,
+    REPLACED,
+    SWAPPED,
+    TOUCHED,
+)
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.kinds.indexes import INDEXES
 from rafter_kv.data.state.observed_keys import ObservedKeys
@@ -35,7 +42,7 @@ class IndexSet(IndexCache):
     )  # fmt: skip
 
     def __init__(self) -> None:
-        super().__init__(CHANGED | REMOVED | REPLACED | TOUCHED | SWAPPED)
+        super().__init__(CHANGED | REMOVED | REPLACED | TOUCHED | SWAPPED | HANDED_OVER)
         self.account = Account(Host())
         self.portions = Portions(self.account)
         self.followers: dict[Definition, Follower] = {}
@@ -55,6 +62,9 @@ class IndexSet(IndexCache):
         if change == SWAPPED:  # it may be swapped back before a ticket is redeemed
             for follower in self.followers.values():
                 follower.history.cancel()
+            return
+        if change == HANDED_OVER:
+            self.portions.cancel()
             return
         if change == REMOVED:  # it is also REPLACED, but that has no event
             self.has_evictions |= event == b"evicted"
@@ -117,9 +127,17 @@ class IndexSet(IndexCache):
         if again:
             self._set_followers(self.followers | again)
 
+    @property
+    def stand_in_count(self) -> int:
+        """The earlier indexes that answer for one that is being built."""
+        altered = [self.followers.get(new) for new in self.earlier]
+        return sum([not (each and (each.is_built or each.failure)) for each in altered])
+
     def _stands_in(self, old: Definition, new: Definition) -> bool:
         """Return whether an earlier index is needed, and does not keep the new one from fitting."""
         before, after = self.followers[old], self.followers.get(new)
+        if before.readers:
+            return True
         if after and after.failure and not after.failure.cause:
             missing_bytes = after.failure.needed_bytes - self.account.host.free_bytes()
             if 0 < missing_bytes < before.used_bytes:

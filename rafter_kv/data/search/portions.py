@@ -36,18 +36,30 @@ class Reading:
     def __init__(self) -> None:
         self.room_bytes = self.copied_bytes = 0
         self.is_detached = False
-        self._watched: dict[Follower, tuple[int, bool]] = {}
+        self._watched: dict[Follower, int] = {}
+        self._live: list[Follower] = []
         self._pinned: list[Follower] = []
 
     @property
     def is_disturbed(self) -> bool:
-        """Whether a watched index, or one of its documents, has changed."""
-        watched = self._watched.items()
-        return any((each.changes, each.is_released) != seen for each, seen in watched)
+        """Whether a document of a watched index has changed."""
+        return any(each.changes != seen for each, seen in self._watched.items())
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether a watched index was dropped, or has failed, since."""
+        return any(each.is_released for each in self._live)
+
+    @property
+    def has_pins(self) -> bool:
+        """Whether it is reading an index."""
+        return bool(self._pinned)
 
     def watch(self, follower: Follower) -> None:
         """Depend on the present state of the documents of an index."""
-        self._watched.setdefault(follower, (follower.changes, follower.is_released))
+        self._watched.setdefault(follower, follower.changes)
+        if not follower.is_released:
+            self._live.append(follower)
 
     def pin(self, follower: Follower) -> None:
         """Keep an index from changing."""
@@ -56,7 +68,7 @@ class Reading:
 
     def detach(self) -> None:
         """Declare that the search reads neither indexes nor keys any more. Idempotent."""
-        self.is_detached, self._watched = True, {}
+        self.is_detached, self._watched, self._live = True, {}, []
         while self._pinned:
             self._pinned.pop().readers -= 1
 
@@ -116,6 +128,9 @@ class Portions:
         run = self._runs.pop(name, None)
         if run is None:
             return OUTDATED
+        if run.reading.is_outdated:
+            run.stop()
+            return OUTDATED
         if run.is_stopped or run.reading.is_disturbed:
             run.stop()
             return run.refusal
@@ -127,10 +142,16 @@ class Portions:
         if run := self._runs.pop(name, None):
             run.stop()
 
+    def cancel(self) -> None:
+        """Forget the searches that still read the keyspace. They begin again."""
+        for name in [name for name, run in self._runs.items() if not run.reading.is_detached]:
+            self.release(name)
+
     def review(self) -> None:
         """Stop the searches that cannot succeed, and forget those that were abandoned."""
         for name, run in [*self._runs.items()]:
-            if self._account.host.now_seconds() > run.seconds + KEPT_SECONDS:
+            is_abandoned = self._account.host.now_seconds() > run.seconds + KEPT_SECONDS
+            if is_abandoned or run.reading.is_outdated:
                 self.release(name)
             elif run.reading.is_disturbed:
                 run.stop()
@@ -140,9 +161,9 @@ class Portions:
         return run.answer or PENDING + name.decode()
 
     def _running(self, run: _Run, held_until: float) -> Incremental[float]:
-        """Run a portion, and return its own time: other searches may run whenever it yields."""
+        """Run a portion; return how long it read indexes. Others may run whenever it yields."""
         now_seconds, reading = self._account.host.now_seconds, run.reading
-        seconds, total, others = 0.0, 0, -1
+        seconds, read_seconds, total, others = 0.0, 0.0, 0, -1
         while run.answer is None:
             if others != len(self._runs):
                 copies = [each.reading.copied_bytes for each in self._runs.values()]
@@ -153,10 +174,12 @@ class Portions:
             except StopIteration as end:
                 run.answer = end.value
                 break
-            seconds += now_seconds() - began_seconds
+            step_seconds = now_seconds() - began_seconds
+            seconds += step_seconds
+            read_seconds += step_seconds if reading.has_pins else 0.0
             total += cost
             yield cost
             may_stop = reading.is_detached or began_seconds >= held_until
             if may_stop and seconds > PORTION_SECONDS and total > INLINE_BUDGET:
                 break
-        return seconds
+        return read_seconds

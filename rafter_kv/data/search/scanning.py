@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.data.search.contents import is_document
+from rafter_kv.data.search.language.schema import Schema
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 
@@ -39,7 +41,7 @@ class ByPrefix(Generic[Item]):
 class Listing:
     """The keys that one index has yet to read. It is complete when the scan reaches `end`."""
 
-    prefixes: tuple[bytes, ...]
+    schema: Schema
     end: int
     keys: list[bytes] = field(default_factory=list)
     total: int = 0
@@ -56,9 +58,9 @@ class Scan:
         self._by_prefix: ByPrefix[Listing] | None = None
         self._keys: list[bytes] = []
 
-    def join(self, prefixes: tuple[bytes, ...]) -> Listing:
-        """Begin a listing. It gets every key that exists from now until its end."""
-        listing = Listing(prefixes, self.position + BUCKET_COUNT + bool(self._keys))
+    def join(self, schema: Schema) -> Listing:
+        """Begin a listing. It gets every document that exists from now until its end."""
+        listing = Listing(schema, self.position + BUCKET_COUNT + bool(self._keys))
         self._listings[listing] = self._by_prefix = None
         return listing
 
@@ -70,7 +72,7 @@ class Scan:
     def advance(self, keyspace: KeySpace) -> int:
         """List some more keys, and return the cost."""
         if self._by_prefix is None:
-            self._by_prefix = ByPrefix((each, each.prefixes) for each in self._listings)
+            self._by_prefix = ByPrefix((each, each.schema.prefixes) for each in self._listings)
         if not self._keys:
             first = self.position % BUCKET_COUNT
             number, _ = keyspace.table.locate(first, 0)
@@ -83,8 +85,8 @@ class Scan:
             key = keys.pop()
             cost += 1
             for listing in self._by_prefix.of(key):
-                cost += 1
-                if self.position < listing.end:
+                cost += 2
+                if self.position < listing.end and is_document(keyspace, key, listing.schema):
                     listing.keys.append(key)
                     listing.total += 1
         self.position += not keys

@@ -62,7 +62,7 @@ class Follower:
         self.pause_seconds = 1.0
         """The least time between its failure and the next build."""
         self._scan, self._account = scan, account
-        self._listing = scan.join(schema.prefixes)
+        self._listing = scan.join(schema)
         self._extractor = Extractor(schema)
         self._work: Incremental[None] | None = None
         self._uncounted = 0

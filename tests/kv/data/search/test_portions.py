@@ -7,6 +7,7 @@ from rafter_kv.data.search.index_set import followers_of, index_set_of
 from rafter_kv.data.search.protocol import CROWDED, DISTURBED, OUTDATED, PENDING
 from rafter_kv.results import finish
 from tests.kv.data.search.kit import Shard, Store, indexed, words_of
+from tests.kv.data.slot_transfer.kit import HALF, Move
 
 COUNT = 600
 SUM = "FT.AGGREGATE i * LOAD 3 $.n AS n GROUPBY 0 REDUCE SUM 1 @n AS sum"
@@ -41,6 +42,11 @@ def ask(store: Store, step: bytes, context: bytes = b"") -> object:
         (QUICK, 0, "FLUSHDB", OUTDATED),
         (SLOW, 1, "SET other 1", TOTAL),
         (SLOW, 1, "JSON.SET d0 $.n 5", DISTURBED),
+        (SLOW, 1, "FLUSHALL", OUTDATED),
+        (SLOW, 1, "FT.DROPINDEX i", OUTDATED),
+        (SLOW, 1, "FT.ALTER i SCHEMA ADD $.n AS n NUMERIC", TOTAL),
+        (SLOW, 1, "RAFTER.EVICT ANY d0", DISTURBED),
+        (QUICK, 0, "FT.DROPINDEX i DD", TOTAL),
     ],
     ids=lambda each: str(each)[:8],
 )
@@ -50,6 +56,7 @@ def test_a_write_goes_ahead(tick_seconds: float, pins: int, write: str, reply: o
     def between() -> None:
         assert suspended(shard) == (1, pins)
         store.write(write)
+        index_set_of(shard.machine.databases.first)  # as the next search would
 
     store.between = between
     assert store.ask(SUM) == reply
@@ -84,3 +91,28 @@ def test_the_last_portion_may_be_asked_for_again() -> None:
         result = ask(store, b"RESUME", name)
     assert isinstance(result, list)
     assert ask(store, b"RESUME", name) == result
+
+
+def test_a_search_that_only_waited_for_indexing_is_tried_again() -> None:
+    store, _ = slow_store(SLOW)
+    store.groups[0].run(*[f"JSON.SET d{at} $.n 1" for at in range(COUNT)])
+    store.between = lambda: store.write("JSON.SET d0 $.n 1")
+    assert store.ask(SUM) == CROWDED
+
+
+def test_a_search_does_not_lose_the_slots_that_are_handed_over_meanwhile() -> None:
+    store, _ = slow_store(SLOW)
+    move = Move(HALF)
+    move.source = store.groups[0]
+    move.begin()
+    move.source.run(*[f"JSON.SET d{at} $.n 1" for at in range(COUNT)])
+    store.between = move.hand_over
+    assert store.ask(SUM) == OUTDATED
+
+
+def test_a_search_begins_again_after_a_snapshot_is_installed() -> None:
+    store, shard = slow_store(SLOW)
+    other = store.groups[0].follower
+    chunks = [*other.save_snapshot(other.prepare_snapshot())]
+    store.between = lambda: shard.machine.recover_from_snapshot(chunks)
+    assert [store.ask(SUM), store.ask(SUM)] == [OUTDATED, TOTAL]

@@ -34,3 +34,14 @@ def test_an_index_that_joins_a_walk_gets_all_keys() -> None:
 def test_an_item_with_overlapping_prefixes_is_found_once() -> None:
     table = ByPrefix([(1, [b"ab", b"a", b"a"]), (2, [b"abc", b"b"]), (3, [b""])])
     assert [table.of(key) for key in (b"", b"ab", b"abcd")] == [[3], [3, 1], [3, 1, 2]]
+
+
+def test_a_waiting_build_keeps_no_keys_of_other_types() -> None:
+    store = filled()
+    store.groups[0].run("JSON.SET j $ 1", *[f"SET s{at} v" for at in range(100)])
+    store.write("FT.CREATE a SCHEMA t TAG", "FT.CREATE b ON JSON SCHEMA $.t TAG")
+    machine = store.groups[0].machine
+    machine.index_builder.rest(machine, None)
+    assert store.ask("FT.SEARCH a * LIMIT 0 0") == [500]
+    machine.index_builder.rest(machine, None)
+    assert machine.index_builder.figures.backlog == 1
