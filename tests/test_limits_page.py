@@ -10,8 +10,8 @@ from rafter_kv.data.json import budget, path_syntax, regex_syntax, scalars, scan
 from rafter_kv.data.lua_runtime import functions, meter, program, replies
 from rafter_kv.data.machine import admission, feed_writer, growth, machine
 from rafter_kv.data.rdb import payload
-from rafter_kv.data.search import catalog, parts, protocol
-from rafter_kv.data.search.evaluation import answers, highlighting
+from rafter_kv.data.search import catalog, parts, portions, protocol
+from rafter_kv.data.search.evaluation import highlighting, paging
 from rafter_kv.data.search.indexing import extraction, vocabulary
 from rafter_kv.data.search.language import arguments, expressions, query_parser, schema, steps
 from rafter_kv.data.search.language import functions as search_functions
@@ -157,7 +157,7 @@ SOURCE: dict[str, list[float]] = {
     "Words or tags": [vocabulary.EXPANSIONS_MAX],
     "Reply of a search": [parts.RESULTS_MAX, 2 * parts.BYTES_MAX],
     "What a search loads": [parts.ROWS_MAX, parts.BYTES_MAX],
-    "Fields of a hash": [answers._FIELDS_MAX],
+    "Fields of a hash": [paging._FIELDS_MAX],
     "`SUMMARIZE`": [highlighting.FRAGMENTS_MAX, highlighting.FRAGMENT_WORDS_MAX],
     "Aggregation": [
         steps.STEPS_MAX,
@@ -168,6 +168,7 @@ SOURCE: dict[str, list[float]] = {
     "`GROUPBY`": [aggregation.GROUPS_MAX, parts.BYTES_MAX, aggregation._COMBINATIONS_MAX],
     "Reducers": [parts.RESULTS_MAX, steps.SAMPLE_MAX],
     "Results of functions": [search_functions.STRING_BYTES_MAX, search_functions._PARTS_MAX],
+    "[Long searches]": [portions.SEARCHES_MAX],
     "Wait for an index": [searches.POLL_SECONDS * searches.POLLS_MAX[protocol.BUILDING]],
     "Node IDs": [config.NODE_ID_MAX, config.GROUPS_MAX],
     "Members of a group": [membership.MEMBERS_MAX],
