@@ -102,6 +102,13 @@ def test_each_surviving_client_gets_one_reply_per_request_in_order(node, seed):
     assert "Traceback" not in node.log()
 
 
+def test_a_write_runs_when_its_own_pipeline_has_ended_the_pause(node):
+    with RawClient(node.client_port) as client:
+        client.command(b"CLIENT", b"PAUSE", b"60000", b"WRITE")
+        client.send(b"CLIENT UNPAUSE\r\nSET k v\r\n")
+        assert client.reply() == client.reply() == b"+OK\r\n"
+
+
 @pytest.mark.quick
 def test_the_id_of_a_client_at_another_node_names_nobody(three_nodes):
     with ExitStack() as stack:

@@ -58,6 +58,8 @@ class ClientPause:
     def wait(self, go_on: Callable[[], None]) -> None:
         """Call `go_on` when the pause ends."""
         self._held.append(go_on)
+        if not self.is_on:  # an earlier command of the same pipeline has ended it
+            self.end()
 
     def end(self) -> None:
         """Resume all connections in later iterations of the event loop.
