@@ -218,9 +218,7 @@ class SentinelService:
         nodes = self._host.registry.nodes()
         quorum = len(nodes) // 2 + 1
         heard = [node for node in nodes if node != self._node and self._hears(node)]
-        is_cut_off = len(heard) + 1 < quorum and self._loads().keys().isdisjoint(
-            (self._node, *heard)
-        )
+        is_cut_off = len(heard) + 1 < quorum and not self._has_leader({self._node, *heard})
         is_sick = len(heard) >= quorum and bool(condition_of(self._shared))
         own = _Report(
             self._address, self._serves() and not (is_cut_off or is_sick), self._choice.vote
@@ -254,6 +252,17 @@ class SentinelService:
             peer.report = None  # the node may come back as a new process
             return False
         return links.is_up(node, 0) and peer.silent_polls < self._silent_polls_max
+
+    def _has_leader(self, nodes: set[int]) -> bool:
+        """Return whether one of the nodes leads a group.
+
+        A local replica knows best: the reports of silent nodes last until their links time out.
+        """
+        shared, local = self._shared, {*self._shared.local_groups()}
+        return any(
+            (shared.route(group) if group in local else shared.newest_route(group))[0] in nodes
+            for group in self._front.groups[:_GROUPS_MAX]
+        )
 
     def _serves(self) -> bool:
         shared = self._shared

@@ -60,6 +60,16 @@ def test_only_the_cut_off_node_disconnects_its_clients_and_only_until_it_is_back
             assert client.command(b"GET", b"lost") == b"$-1\r\n"
 
 
+def test_a_cut_off_leader_does_not_wait_for_its_links_to_time_out(tmp_path):
+    extra = {"peer": "idle_seconds = 600"}
+    with cluster_behind_proxies(tmp_path, groups=1, extra=extra) as (cluster, network):
+        leader = cluster[wait_for(lambda: cluster.leader_of(1))]
+        with RawClient(leader.client_port, 40) as client:
+            assert client.command(b"SET", b"k", b"v") == b"+OK\r\n"
+            network.cut_off(leader.node)
+            assert client.rest() == b""
+
+
 def test_a_node_can_be_told_to_keep_its_clients(tmp_path):
     extra = {1: {"client": "close_when_cut_off = false"}}
     with (
