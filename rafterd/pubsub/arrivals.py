@@ -34,6 +34,7 @@ class Arrivals:
         self._others = others
         self._publications = publications
         self._epochs: dict[Peer, tuple[int, int]] = {}  # by publisher: its run and newest epoch
+        self._unfenced: dict[Peer, set[Peer]] = defaultdict(set)  # by publisher: see Item.FENCE
         self._counts: dict[Peer, list[object]] = defaultdict(lambda: [Item.RECEIVERS])
 
     def receive(self, peer: Peer, item: object) -> bool:
@@ -45,7 +46,8 @@ class Arrivals:
             case [Item.RECEIVERS, *numbers]:
                 self._receive_counts(peer, numbers)
             case [Item.FENCE, int(number), int(is_deep)]:
-                sisters = self._peers.sisters(self._others.subscribed()) if is_deep else []
+                unfenced = self._unfenced.pop(peer, set())
+                sisters = self._peers.sisters(self._others.subscribed() if is_deep else unfenced)
                 answer = partial(self._answer, peer, number)
                 self._publications.spread(sisters, Item.FENCE, [0], answer)(0)
             case [Item.LATE]:
@@ -70,6 +72,8 @@ class Arrivals:
         elif route:
             is_overtaken = self._is_overtaken(peer, route[0], route[1])
             if sisters := self._peers.sisters(self._others.listeners(kind, channel)):
+                if number == UNCOUNTED:
+                    self._unfenced[peer].update(sisters)
                 then = None if number == UNCOUNTED else partial(self._answer, peer, number)
                 answer = self._publications.spread(
                     sisters, Item.PASSED_ON, [*item[2:], *peer], then

@@ -7,7 +7,7 @@ gets it at most once, and messages of one connection to one channel keep their o
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any
 
@@ -15,7 +15,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
-from rafter_kv.server.front_end.message_hub import CHANNEL, KINDS, MessageHub, counted_names
+from rafter_kv.server.front_end.message_hub import KINDS, MessageHub, counted_names
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import PayloadError
@@ -26,7 +26,7 @@ from rafterd.pubsub.arrivals import Arrivals
 from rafterd.pubsub.caches import Invalidations
 from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, Peer
 from rafterd.pubsub.peers import UNCOUNTED, Item, Peers
-from rafterd.pubsub.publications import Publications
+from rafterd.pubsub.publications import Message, Publications
 from rafterd.pubsub.summaries import Summaries
 from rafterd.pubsub.surveys import Surveys
 
@@ -43,7 +43,7 @@ class MessageExchange(MessageHub):
         links: Exchanger,
         shard_counts: ShardCounts,
         level_of: Callable[[int], int | None],
-        hold_replies: Callable[[int, int], Callable[[], None]],
+        hold_replies: Callable[[int, Peer | None], Callable[[], None]],
         table: Callable[[], SlotTable],
         slices: Slices,
         schedule: Callable[[], None],
@@ -60,7 +60,8 @@ class MessageExchange(MessageHub):
         )
         self._hold_replies = hold_replies
         self._call_soon = call_soon
-        self._unfenced: set[Peer] = set()
+        # By gateway, then by group and origin: the releases that wait for the next fence.
+        self._unfenced: dict[Peer, dict[tuple[int, Peer | None], Callable[[], None]]] = {}
         self._others = OthersInterest()
         self._summaries = Summaries(shared, shard)
         self._announcements = Announcements(self._others, peers, call_soon, now_seconds)
@@ -106,17 +107,25 @@ class MessageExchange(MessageHub):
         for peer in self._listeners(kind, channel):
             self._publications.send(peer, UNCOUNTED, (kind, channel, message))
 
-    def tell_before_reply(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
+    def tell_before_reply(
+        self, message: Message, group: int, origins: Collection[Peer | None]
+    ) -> None:
         """Publish the message of a script, whose client may publish again once it has the reply.
 
-        Replies take direct links, so those to a node wait until its gateway has passed this on.
+        That message may take other gateways. So the group's replies to `origins` wait until this
+        one has reached the shards behind its gateways.
         """
-        self.tell(channel, message, kind)
+        kind, channel, text = message
+        self.tell(channel, text, kind)
         for peer in self._listeners(kind, channel):
-            is_relayed = peer[0] in self._gateways.by_node and self._peers.shard_count(peer[0]) > 1
-            if is_relayed and peer not in self._unfenced:
-                self._unfenced.add(peer)
-                self._call_soon(partial(self._fence, peer, self._hold_replies(*peer)))
+            if peer[0] not in self._gateways.by_node or self._peers.shard_count(peer[0]) == 1:
+                continue
+            if peer not in self._unfenced:
+                self._call_soon(partial(self._fence, peer))
+            releases = self._unfenced.setdefault(peer, {})
+            for origin in origins:
+                if (group, origin) not in releases:
+                    releases[group, origin] = self._hold_replies(group, origin)
 
     def subscriber_counted(self, kind: int, name: bytes, change: int) -> None:
         self._summaries.count_subscriber(kind, name, change)
@@ -162,9 +171,14 @@ class MessageExchange(MessageHub):
             self._publications.note_late()
         deliver((slot,), (position,), (own + others,))
 
-    def _fence(self, gateway: Peer, release: Callable[[], None]) -> None:
-        self._unfenced.discard(gateway)
-        self._publications.fence(gateway, release)
+    def _fence(self, gateway: Peer) -> None:
+        releases = self._unfenced.pop(gateway)
+
+        def passed() -> None:
+            for release in releases.values():
+                release()
+
+        self._publications.fence(gateway, passed)
 
     # Of the other shards ----------------------------------------------------------------------
 

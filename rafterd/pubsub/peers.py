@@ -55,7 +55,8 @@ class Item(IntEnum):
     LATE = 13
     """nothing: the next RECEIVERS lacks a shard that may still get the message"""
     FENCE = 14
-    """number, whether to pass it on to the node's other shards: asks for RECEIVERS"""
+    """number, is_deep: asks for RECEIVERS. A gateway passes it on to the shards that got uncounted
+    messages since the last fence, or with is_deep to all that have subscribers"""
     NODE_QUERY = 15
     """as QUERY, for the whole node"""
     CHANGED = 16

@@ -100,7 +100,7 @@ class Publications:
         return partial(self.requests.relayed.answer, number, LOCAL)
 
     def fence(self, gateway: Peer, then: Callable[[], object]) -> None:
-        """Call `then` once a gateway has passed all earlier messages on, or is lost or silent."""
+        """Call `then` once the uncounted messages since the last fence are there, or late."""
         number = self.requests.next_number()
         sent = [gateway] if self._post(gateway, [Item.FENCE, number, 0]) else []
         self.requests.own.begin(number, self._peers.responsive(sent), (lambda *_: then(), sent))

@@ -17,7 +17,7 @@ from rafter_kv.data.machine.key_watch import KeyEvents, KeyWatch
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.results import Arguments
-from rafter_kv.server.front_end.message_hub import CHANNEL_KINDS
+from rafter_kv.server.front_end.message_hub import CHANNEL, CHANNEL_KINDS
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.slots import owned_slots
 from rafterd.cluster_map.places import Places
@@ -86,13 +86,15 @@ class DataGroups:
         machine.value_bytes_max = self.config.client.value_bytes_max
         machine.slices = self.host.engine.slices
         machine.has_new_formats = self._has_new_formats
-        owners = self.messages.caches.owners_of(group, partial(self._origins, group))
+        owners = self.messages.caches.owners_of(
+            group, lambda: [*filter(None, self._origins(group))]
+        )
         self._watches[group] = KeyWatch(self._events, owners)
         machine.watch_with(self._watches[group])
         count = self.config.cluster.groups
         machine.feature_level = partial(getattr, self.shared, "feature_level")  # no Python frame
-        connect_scripts(machine.scripts, group, count, self.messages.tell_before_reply)
-        machine.publish = self._publish
+        connect_scripts(machine.scripts, group, count, partial(self._tell, group, CHANNEL))
+        machine.publish = partial(self._publish, group)
         machine.mark_with(partial(self.on_mark, group))
         machine.keep_images_with(partial(self._keep_image, group, machine))
 
@@ -109,15 +111,17 @@ class DataGroups:
         owns_slot = owned_slots(replica.group, self.config.cluster.groups)
         return ScriptService(service, replica, self.scripts, owns_slot, engine, engine.slices)
 
-    def _origins(self, group: int) -> set[tuple[int, int]]:
-        """Return the other shards that have writes in the group's oldest unanswered entry."""
+    def _origins(self, group: int) -> set[tuple[int, int] | None]:
+        """Return the shards with writes in the group's oldest unanswered entry; None for this."""
         service = self.host.services.get(group)
         writes = service.in_flight[0].writes if service is not None and service.in_flight else []
-        return {request.origin for request in writes if request.origin is not None}
+        return {request.origin for request in writes}
 
-    def _publish(self, command: Arguments) -> None:
-        kind = CHANNEL_KINDS[command[0]]
-        self.messages.tell_before_reply(command[1], command[2], kind)
+    def _publish(self, group: int, command: Arguments) -> None:
+        self._tell(group, CHANNEL_KINDS[command[0]], command[1], command[2])
+
+    def _tell(self, group: int, kind: int, channel: bytes, text: bytes) -> None:
+        self.messages.tell_before_reply((kind, channel, text), group, self._origins(group))
 
     def _keep_image(self, group: int, machine: KeyValueMachine, name: bytes) -> None:
         """Keep a snapshot for a backup, if this node proposed the entry that requests it.

@@ -7,6 +7,7 @@ import itertools
 import os
 import signal
 import socket
+import threading
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from redis.client import PubSub
 from redis.cluster import ClusterPubSub, RedisCluster
 
 from bench.footprint_links import count_connections
+from rafterd.multiraft.placement import shard_of_group
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.releases import RELEASES, packages_of
 from tests.cluster.status import wait_until_connected
@@ -253,3 +255,23 @@ def check_invalidations(port: int, writer_port: int) -> None:
             return lines >= {b"a", b"b", b"c"}
 
         wait_for(has_all_keys, f"port {port} gets invalidations")
+
+
+@pytest.mark.slow
+def test_no_message_overtakes_that_of_a_script_at_a_busy_gateway(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, shards=3, groups=1, replication=1) as cluster:
+        leader = cluster[wait_for(lambda: cluster.leader_of(1))]
+        other, gateway = cluster[3 - leader.node], shard_of_group(1, 3)
+        free = (gateway + 1) % 3
+        for node in cluster:
+            with ExitStack() as stack:
+                subscriber = subscribe(stack, other.client_port + 1 + free, f"of {node.node}")
+                client = stack.enter_context(connect(node.client_port + 1 + free))
+                script = client.register_script("redis.call('publish', ARGV[1], 'first')")
+                script(args=["nobody's"])
+                pid = other.shard_pids()[gateway]
+                os.kill(pid, signal.SIGSTOP)
+                threading.Timer(0.2, os.kill, (pid, signal.SIGCONT)).start()
+                script(args=[f"of {node.node}"])
+                client.publish(f"of {node.node}", "second")
+                assert [take(subscriber)["data"] for _ in range(2)] == [b"first", b"second"]

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from rafter_transport.payload import Channel
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.engine.raft_sender import PeerLinks
+from rafterd.multiraft.routing.group_service import Origin
 from rafterd.multiraft.routing.requests import Reply, ReplyWriter, Request, encode_reply
 from rafterd.multiraft.routing.router import Router
 
@@ -34,12 +35,11 @@ class ReplyLinks(PeerLinks, Protocol):
 
 
 class _Hold:
-    """The replies to a node between one `hold` and the next, with their shards."""
+    """The replies of a group to a router between one `hold` and the next."""
 
-    def __init__(self, free_shard: int) -> None:
-        self.free_shard = free_shard
+    def __init__(self) -> None:
         self.is_released = False
-        self.replies: list[tuple[int, Reply]] = []
+        self.replies: list[Reply] = []
 
 
 class ReplySender(ReplyWriter):
@@ -50,41 +50,40 @@ class ReplySender(ReplyWriter):
         self._router = router
         self._scheduler = scheduler
         self._waiting: dict[tuple[int, int], deque[Reply]] = {}
-        self._holds: dict[int, deque[_Hold]] = {}
+        self._holds: dict[tuple[int, Origin], deque[_Hold]] = {}
 
     def write(self, request: Request, reply: Reply) -> None:
         """Hand a reply to this shard's router, or post it for the next round to flush."""
-        origin = request.origin
+        holds = self._holds.get((request.batch.group, request.origin)) if self._holds else None
+        if holds is None:
+            self._deliver(request.origin, reply)
+        else:
+            holds[-1].replies.append(reply)
+
+    def hold(self, group: int, origin: Origin) -> Callable[[], None]:
+        """Delay a group's replies to a router, in order, until the result is called (soon)."""
+        hold = _Hold()
+        self._holds.setdefault((group, origin), deque()).append(hold)
+        return partial(self._release, group, origin, hold)
+
+    def _release(self, group: int, origin: Origin, hold: _Hold) -> None:
+        hold.is_released = True
+        holds = self._holds[group, origin]
+        replies: list[Reply] = []
+        while holds and holds[0].is_released:
+            replies += holds.popleft().replies
+        if not holds:
+            del self._holds[group, origin]
+        for reply in replies:
+            self._deliver(origin, reply)
+        self._scheduler.schedule()
+
+    def _deliver(self, origin: Origin, reply: Reply) -> None:
         if origin is None:
             self._router.receive_reply(reply)
-            return
-        holds = self._holds.get(origin[0]) if self._holds else None
-        if holds is not None and holds[-1].free_shard != origin[1]:
-            holds[-1].replies.append((origin[1], reply))
-            return
-        self._send(origin[0], origin[1], reply)
-        self._scheduler.schedule_flush()
-
-    def hold(self, node: int, free_shard: int) -> Callable[[], None]:
-        """Delay the replies to another node until the result is called, which must happen soon.
-
-        Those to `free_shard` need not wait. The replies to each shard keep their order.
-        """
-        holds = self._holds.setdefault(node, deque())
-        is_free = not holds or holds[-1].free_shard == free_shard
-        hold = _Hold(free_shard if is_free else -1)
-        holds.append(hold)
-        return partial(self._release, node, hold)
-
-    def _release(self, node: int, hold: _Hold) -> None:
-        hold.is_released = True
-        holds = self._holds[node]
-        while holds and holds[0].is_released:
-            for shard, reply in holds.popleft().replies:
-                self._send(node, shard, reply)
-                self._scheduler.schedule_flush()
-        if not holds:
-            del self._holds[node]
+        else:
+            self._send(origin[0], origin[1], reply)
+            self._scheduler.schedule_flush()
 
     def _send(self, node: int, shard: int, reply: Reply) -> None:
         """Post a reply, or keep it until the link to that shard is up and has space."""
@@ -138,6 +137,8 @@ class ReplySender(ReplyWriter):
             self.send_waiting()
         else:
             self._waiting.pop((node, shard), None)
-            if node in self._holds:
-                for hold in self._holds[node]:
-                    hold.replies = [each for each in hold.replies if each[0] != shard]
+            for key, holds in self._holds.items():
+                origin = key[1]
+                if origin is not None and origin == (node, shard):
+                    for hold in holds:
+                        hold.replies.clear()

@@ -77,7 +77,7 @@ class Shard:
     def __init__(self, world: World, place: Peer) -> None:
         self.place = place
         self.table: SlotTable | None = None  # if it differs from that of its node
-        self.holds: list[Peer] = []
+        self.holds: list[tuple[int, Peer | None]] = []
         endpoint = world.fabric.attach(place)
         self.links = Links(endpoint, world.versions)
         self.hub = MessageExchange(
@@ -97,9 +97,9 @@ class Shard:
         endpoint.handlers = {Channel.MESSAGES: self.hub.receive}
         endpoint.on_link_state = self.hub.link_changed
 
-    def _hold(self, node: int, shard: int) -> Callable[[], None]:
-        self.holds.append((node, shard))
-        return lambda: self.holds.remove((node, shard))
+    def _hold(self, group: int, origin: Peer | None) -> Callable[[], None]:
+        self.holds.append((group, origin))
+        return lambda: self.holds.remove((group, origin))
 
     def subscribe(self, client: Listener, name: bytes, kind: int = CHANNEL) -> Callable[[], Result]:
         self.hub.subscribe(client, kind, name)

@@ -196,14 +196,29 @@ def test_a_shard_knows_the_receivers_on_its_node_and_the_other_nodes_with_any() 
         assert hub.known_receivers(CHANNEL, b"other") == known
 
 
-def test_replies_to_a_node_wait_until_its_gateway_has_the_messages_of_a_script() -> None:
+@pytest.mark.parametrize("busy", [(2, 0), (2, 1)])
+def test_the_reply_to_a_script_waits_only_for_the_shards_that_carry_its_messages(
+    busy: tuple[int, int],
+) -> None:
+    world = World({1: 2, 2: 3})
+    world.subscribe_all(b"unrelated")
+    world.result(world.shards[2, 1].subscribe(Listener(), b"news"))
+    world.freeze((2, 2))
+    leader, thaw = world.shards[1, 0], world.freeze(busy)
+    for channel in (b"other", b"news", b"news"):
+        leader.hub.tell_before_reply((CHANNEL, channel, b"x"), 1, [None, (1, 1)])
+    world.run(steps=10)
+    assert leader.holds == [(1, None), (1, (1, 1))]
+    thaw()
+    world.run(steps=10)
+    assert not leader.holds
+
+
+def test_scripts_wait_for_a_frozen_gateway_once() -> None:
     world = World(NODES)
     world.subscribe_all(b"news")
-    leader, thaw = world.shards[1, 0], world.freeze((2, 0))
-    for channel in (b"other", b"news", b"news"):
-        leader.hub.tell_before_reply(channel, b"x")
-    world.run(steps=10)
-    assert leader.holds == [(2, 0)]
-    thaw()
-    world.run(steps=2)
-    assert not leader.holds
+    world.freeze((2, 0))
+    for steps in (110, 1):
+        world.shards[1, 0].hub.tell_before_reply((CHANNEL, b"news", b"x"), 1, [None])
+        world.run(steps=steps)
+        assert not world.shards[1, 0].holds

@@ -162,14 +162,15 @@ def test_held_replies_keep_their_order_and_are_lost_with_their_link() -> None:
     links = Links()
     links.up.add((2, 1))
     answers = reply_sender(links)
-    releases = []
-    for ticket, free_shard in enumerate((1, 0, 1)):
-        releases.append(answers.hold(2, free_shard))
+    releases = [answers.hold(2, (2, 1)), answers.hold(1, (2, 0))]  # of other groups and shards
+    answers.write(REQUEST, _reply(0, []))
+    for ticket in (1, 2):
+        releases.insert(ticket - 1, answers.hold(1, (2, 1)))
         answers.write(REQUEST, _reply(ticket, []))
     for release in reversed(releases):
         assert len(links.posted) == 1
         release()
-    release = answers.hold(2, 0)
+    release = answers.hold(1, (2, 1))
     answers.write(REQUEST, _reply(3, []))
     answers.link_changed(2, 1, is_up=False)
     release()
