@@ -35,6 +35,7 @@ from rafterd.cluster_map.records import (
 )
 from rafterd.cluster_map.settings_changes import ChangeSettings
 from rafterd.cluster_map.sharding import OperatorCommand
+from rafterd.cluster_map.system_members import SYSTEM_VOTERS_MAX
 from rafterd.config.schema import Config
 from rafterd.multiraft.engine.replica import Proposal, Replica, ReplicaListener
 from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
@@ -129,6 +130,10 @@ class SystemGroup(ReplicaListener):
         if not self._is_ready:
             return
         self._distribution.inform(self._outsiders(state))
+        if founding := self._founding_changes(state):
+            for change in founding:
+                self._propose(change)
+            return
         command = self._next_change(state) or self._next_layout_change(
             state, self._present.present_hellos().keys()
         )
@@ -198,11 +203,31 @@ class SystemGroup(ReplicaListener):
         self._replica.propose(pack_command(command), _Proposal(command, on_applied))
         self._mark(self._replica)
 
+    def _founding_changes(self, state: MapState) -> list[Command]:
+        """For a new cluster, return the level and the records of the nodes that found it.
+
+        The level comes first in the log. So a map at level 0 that has recorded any node belongs to
+        an old cluster, whose absent nodes may have data.
+        """
+        if state.feature_level or any(record.incarnation for record in state.nodes.values()):
+            return []
+        present = self._present.present_hellos()
+        hellos = {node: present[node] for node in state.nodes if node in present}
+        voters = self._config.founders[:SYSTEM_VOTERS_MAX]
+        level = min([FEATURE_LEVEL, *(hello.feature_level for hello in hellos.values())])
+        if not level or 2 * len(hellos) <= len(voters):
+            return []
+        records = (record_from_hello(hello, state.nodes[node]) for node, hello in hellos.items())
+        return [RaiseLevel(level), *map(UpdateNode, records)]
+
     def _next_change(self, state: MapState) -> Command | None:
         """Return the next command that brings the map in line with the configuration and hellos."""
         if not state.groups:
             return create_map_command(self._config)
         hellos = self._present.present_hellos()
+        is_new = not any(record.incarnation for record in state.nodes.values())
+        if is_new and 2 * len(hellos) <= len(self._replica.node.membership.voters):
+            return None  # a record without a level would make the cluster seem old
         if state is self._complete_map and hellos == self._complete_hellos:
             return None
         for node, hello in sorted(hellos.items()):
@@ -233,16 +258,10 @@ def _common_level(state: MapState, hellos: Mapping[int, Hello]) -> int:
     """Return the highest feature level that every node of the map knows.
 
     A node that is not connected, or whose incarnation is not the one of the map, counts as a node
-    of the oldest version: its data directory may be opened by any. But a new cluster does not wait
-    for a minority that it has never seen. Such a node is refused later if it is older.
+    of the oldest version: its data directory may be opened by any.
     """
-    counted = state.nodes
-    if not state.feature_level and not state.replacements:
-        founders = {node: record for node, record in state.nodes.items() if record.incarnation}
-        if 2 * len(founders) > len(state.nodes):
-            counted = founders
     levels = [FEATURE_LEVEL]
-    for node, record in counted.items():
+    for node, record in state.nodes.items():
         hello = hellos.get(node)
         if hello is None or hello.incarnation != record.incarnation:
             return 0

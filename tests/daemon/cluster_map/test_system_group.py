@@ -347,6 +347,7 @@ def test_committed_sharding_is_published_although_a_later_entry_never_commits() 
         ([], [FEATURE_LEVEL, 4], 4),
         ([], [FEATURE_LEVEL, FEATURE_LEVEL, 4], 4),
         ([UpdateNode(record_of_node(3))], [FEATURE_LEVEL, FEATURE_LEVEL], 0),
+        ([UpdateNode(record_of_node(node)) for node in (1, 2)], [FEATURE_LEVEL] * 2, 0),
         ([RaiseLevel(4)], [FEATURE_LEVEL, FEATURE_LEVEL], 4),
     ],
 )
@@ -360,6 +361,19 @@ def test_only_a_new_cluster_takes_its_level_from_a_majority(
     bench.lead()
     bench.settle()
     assert bench.machine.state.feature_level == expected
+
+
+@pytest.mark.parametrize("kept", range(1, 6))
+def test_the_level_rises_wherever_the_death_of_a_founder_cuts_the_log(kept: int) -> None:
+    entries = [pack_command(create_map_command(make_config(3)))]
+    for nodes in ((1, 2, 3), (1, 3)):
+        bench = Bench(entries[:kept])
+        bench.world.hellos = {node: hello_of(node, feature_level=FEATURE_LEVEL) for node in nodes}
+        bench.lead()
+        bench.settle()
+        assert bench.machine.state.feature_level == FEATURE_LEVEL
+        log = bench.storage.entries(1, bench.storage.last_index() + 1, 1 << 20)
+        entries = [each.payload for each in log if each.kind is EntryKind.NORMAL and each.payload]
 
 
 def test_a_late_initial_member_keeps_its_replicas_until_it_counts_as_lost() -> None:
