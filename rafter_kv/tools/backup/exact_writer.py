@@ -7,6 +7,7 @@ shows whether the batch took effect, and the watch aborts a copy that arrives la
 from __future__ import annotations
 
 import secrets
+import threading
 import time
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
@@ -15,6 +16,7 @@ from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError, TimedOut, Unavailable
 from rafter_kv.tools.backup.import_commands import Command
 from rafter_kv.tools.backup.importer import FOR_ALL_KEYS, PATIENCE_SECONDS, is_to_be_repeated
+from rafter_kv.tools.backup.spreading import Spreading
 
 POSITION_KEY: Final = b"rafter-cli-import:position"
 """In database 0."""
@@ -44,10 +46,20 @@ def checked(replies: list[object]) -> list[object]:
     return replies
 
 
-class ExactWriter:
-    """Writes through a client, whose database it changes. Raises RafterError."""
+def _lacks_memory(reply: object) -> bool:
+    return isinstance(reply, ServerError) and (
+        reply.code == "OOM" or "because of: OOM" in reply.message
+    )
 
-    def __init__(self, client: Client) -> None:
+
+class ExactWriter:
+    """Writes through a client, whose database it changes. Raises RafterError.
+
+    A batch that lacks memory waits while the cluster spreads its data, and calls `tick` meanwhile.
+    """
+
+    def __init__(self, client: Client, tick: Callable[[], None] = lambda: None) -> None:
+        self._tick = tick
         self._client = client
 
     def write(self, batch: Sequence[tuple[int, Command]]) -> list[str]:
@@ -60,11 +72,11 @@ class ExactWriter:
                 selected = database
                 commands.append([b"SELECT", database])
             commands.append(command)
-        *queued, reply = patiently(lambda: self._attempt([*commands, [b"EXEC"]], token))
+        *queued, reply = self._execute([*commands, [b"EXEC"]], token)
         results = reply if isinstance(reply, list) else [*queued, reply]
         errors = [result for result in results if isinstance(result, ServerError)]
         for error in errors:
-            if error.code in FOR_ALL_KEYS or "because of: OOM" in error.message:
+            if error.code in FOR_ALL_KEYS or _lacks_memory(error):
                 raise error
         if isinstance(reply, list):
             return [error.message for error in errors]
@@ -76,6 +88,14 @@ class ExactWriter:
     def finish(self) -> None:
         """Remove the position key."""
         patiently(lambda: checked(self._client.call_many([[b"SELECT", 0], [b"DEL", POSITION_KEY]])))
+
+    def _execute(self, transaction: list[Command], token: bytes) -> list[object]:
+        spreading = Spreading(threading.Event(), self._tick)
+        while True:
+            replies = patiently(lambda: self._attempt(transaction, token))
+            is_refused = not isinstance(replies[-1], list) and any(map(_lacks_memory, replies))
+            if not (is_refused and spreading.after_refusal(self._client)):
+                return replies
 
     def _attempt(self, transaction: list[Command], token: bytes) -> list[object]:
         client = self._client

@@ -94,7 +94,7 @@ class Follower:
         self._target = target
         self._may_evict = may_evict(target)
         self._tick = tick
-        self._writer = ExactWriter(target)
+        self._writer = ExactWriter(target, tick)
         self._changed: dict[tuple[int, bytes], None] = {}  # the least recently changed first
         self._walk: Iterator[tuple[int, bytes]] | None = self._all_keys()
         self._page_keys = 16

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable
 from typing import Final
 
 from rafter_kv.client.client import Client
@@ -26,10 +27,12 @@ _PROGRESS: Final = ("epoch", "migration", "copied_bytes")
 class Spreading:
     """Waits on behalf of one thread, until `stopping` is set at the latest.
 
-    It never waits for a server that cannot spread data, or does not let this user ask.
+    It never waits for a server that cannot spread data, or does not let this user ask. `tick` is
+    called during waits, and may raise.
     """
 
-    def __init__(self, stopping: threading.Event) -> None:
+    def __init__(self, stopping: threading.Event, tick: Callable[[], None] = lambda: None) -> None:
+        self._tick = tick
         self._stopping = stopping
         self._can_spread = True
         self._unasked_bytes = 0
@@ -57,7 +60,7 @@ class Spreading:
 
     def _wait(self, client: Client) -> None:
         while self._is_spreading(client) and not self._stopping.wait(POLL_SECONDS):
-            pass
+            self._tick()
 
     def _is_spreading(self, client: Client) -> bool:
         try:

@@ -4,7 +4,13 @@ from pathlib import Path
 import pytest
 
 from rafter_kv.client.client import Client
-from rafter_kv.client.connection import Connection, Endpoint, UnknownOutcome, pack_command
+from rafter_kv.client.connection import (
+    Connection,
+    Endpoint,
+    ServerError,
+    UnknownOutcome,
+    pack_command,
+)
 from rafter_kv.tools.backup.exact_writer import ExactWriter
 from rafter_kv.tools.backup.import_commands import Command
 from tests.kv.data.rdb.contents import contents
@@ -49,3 +55,26 @@ def test_a_refused_command_does_not_cost_the_others(tmp_path: Path) -> None:
         writer.finish()
         assert "unknown command" in error
         assert contents(port) == {(1, b"n"): (b"1", -1)}
+
+
+class Crowded(Client):
+    """Reports that its server spreads data, and lifts the memory limit meanwhile."""
+
+    polls = 0
+
+    def call(self, *arguments: bytes | str | int, read_only: bool | None = None) -> object:
+        super().call("CONFIG", "SET", "maxmemory", 0)
+        self.polls += 1
+        return {"can_spread": 1, "spreading": int(self.polls == 1)}
+
+
+def test_a_batch_without_memory_waits_only_for_a_cluster_that_spreads(tmp_path: Path) -> None:
+    ticks: list[int] = []
+    with running_redis_port(tmp_path) as port:
+        with Client([Endpoint("127.0.0.1", port)]) as client:
+            client.call("CONFIG", "SET", "maxmemory", 1)
+            with pytest.raises(ServerError, match="OOM"):
+                ExactWriter(client).write([(0, [b"INCR", b"n"])])
+        with Crowded([Endpoint("127.0.0.1", port)]) as client:
+            assert ExactWriter(client, lambda: ticks.append(1)).write([(0, [b"INCR", b"n"])]) == []
+        assert (contents(port)[0, b"n"], ticks) == ((b"1", -1), [1])
