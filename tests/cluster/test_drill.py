@@ -67,6 +67,7 @@ def test_backups_and_archives_of_a_cluster_pass_and_damaged_ones_fail(tmp_path: 
         with closing(client):
             assert cli(cluster, "archive", "--once", str(archive)).returncode == 0
             client.execute_command("RAFTER.FEED", "CREATE", "changes", "MATCH", "small:*")
+            client.execute_command("FT.CREATE", "index", "SCHEMA", "field", "TAG")
             fill(client)
             client.set("brief", 1, px=1500)
             client.hexpire("small:hash", 1, b"%0100d" % 0)

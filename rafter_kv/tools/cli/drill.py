@@ -155,7 +155,8 @@ def _restore_parts(name: str, to_ms: int | None, part_bytes: int) -> _Result:
     from rafter_kv.tools.backup.backup_parts import parts_of
     from rafter_kv.tools.cli.temporary_node import temporary_node
 
-    expected, restored, parts = Fingerprint(), Fingerprint(), []
+    expected, restored = Fingerprint(), Fingerprint()
+    parts: list[tuple[int, int, set[tuple[int, bytes]]]] = []
     started = time.monotonic()
     with opened_file(name) if to_ms is None else opened_archive(name, to_ms) as (source, size):
         if to_ms is None and size is None:
