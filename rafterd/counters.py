@@ -153,6 +153,8 @@ class Counter(engine.Counter):
     """The limit in effect for the data of the whole node; 0 if it is unknown."""
     DISK_FREE_BYTES = counter()
     """In shard 0: the free space in the data directory, at least 1; 0 if it is unknown."""
+    EVICTS = counter()
+    """1 if the node has `maxmemory` and an eviction policy."""
     MEMORY_SAFE_BYTES = counter()
     """The limit of the node that follows from its machine or cgroup; 0 if unknown."""
     MEMORY_SHARD_SAFE_BYTES = counter()

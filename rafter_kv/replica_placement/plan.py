@@ -59,6 +59,7 @@ def planned_moves(
     movable = [group for group in spread.members if group not in fixed]
     placed = [] if keeps_replicas else movable
     yield from _repair(spread, placed, replication, unplaced)
+    spread.room.requested = frozenset()  # nobody has asked for the other moves
     placed = [group for group in placed if group not in unplaced]
     yield from _separate(spread, placed)
     yield from _relieve(spread, placed)
@@ -106,12 +107,42 @@ def all_moves(
 
 def unplaced_groups(room: Room, zones: Mapping[int, str], replication: int) -> set[int]:
     """Return the groups of `room` that could not be repaired if only `zones` had replicas."""
-    spread, unplaced = Spread(zones, room=room.copy()), set[int]()
-    for group, nodes in room.members.items():
-        spread.put(group, nodes)
-    for _ in _repair(spread, [*room.members], replication, unplaced) if zones else ():
+    unplaced = set[int]()
+    for _ in _try_repair(room, zones, replication, unplaced):
         pass
     return unplaced
+
+
+def permit_requests(
+    room: Room, zones: Mapping[int, str], replication: int, serving: Collection[int]
+) -> Iterator[int]:
+    """Set `room.requested`, if a drain, a removal or a higher `replication` can then complete.
+
+    A request that would stop halfway must not fill nodes to the brim. `serving` are the nodes that
+    are not to be emptied, including lost ones. Yields the work done.
+    """
+    room.requested = frozenset(
+        group
+        for group, nodes in room.members.items()
+        if sum(node in serving for node in nodes) < replication
+    )
+    if room.requested:
+        unplaced = set[int]()
+        yield from _try_repair(room, zones, replication, unplaced)
+        if unplaced & room.requested:
+            room.requested = frozenset()
+
+
+def _try_repair(
+    room: Room, zones: Mapping[int, str], replication: int, unplaced: set[int]
+) -> Iterator[int]:
+    spread = Spread(zones, room=room.copy())
+    for group, nodes in room.members.items():
+        spread.put(group, nodes)
+        yield 1
+    for item in _repair(spread, [*room.members], replication, unplaced) if zones else ():
+        if not isinstance(item, Move):
+            yield item
 
 
 def _repair(spread: Spread, movable: Sequence[int], replication: int, unplaced: set[int]) -> Steps:

@@ -32,6 +32,8 @@ class Space(NamedTuple):
     data_bytes: int = 0
     memory_limit_bytes: int = 0
     disk_free_bytes: int = 0
+    evicts: int = 0
+    """1 if the node evicts keys at its limit, instead of refusing writes."""
 
 
 class Room:
@@ -51,6 +53,8 @@ class Room:
         self.is_migrating = False
         self.has_refused = False
         """Whether a replica did not fit, so that a later plan may find more moves."""
+        self.requested: frozenset[int] = frozenset()
+        """The groups that move at an operator's request, and need not stay below FILL_MAX."""
         self._holders: dict[int, frozenset[int]] = {}
         self._planned = Counter[int]()
         self._taken = Counter[int]()
@@ -115,7 +119,7 @@ class Room:
         """Return how much more data may be moved to a node."""
         if node not in self.spaces:
             return 0
-        data_bytes, limit_bytes, disk_bytes = self.spaces[node]
+        data_bytes, limit_bytes, disk_bytes, _ = self.spaces[node]
         on_disk = data_bytes + (disk_bytes or math.inf) / SNAPSHOTS
         return max(0, min(fill_max * (limit_bytes or math.inf), on_disk) - self._taken[node])
 
@@ -123,14 +127,18 @@ class Room:
         """Return whether a node may get a replica of a group.
 
         If all nodes of the group are above FILL_MAX, as in a cache, the whole limit may be used.
-        Otherwise none of them could be replaced by an equal one.
+        Otherwise none of them could be replaced by an equal one. So may a `requested` group, for
+        which a cache even evicts keys.
         """
         size_bytes, holders = self.sizes.get(group, 0), self.holders(group)
         if node in holders or size_bytes <= self.spare_bytes(node):
             return True
         spaces = [self.spaces[each] for each in holders if self.limit_bytes(each)]
         least = min((each.data_bytes / each.memory_limit_bytes for each in spaces), default=0)
-        if least > FILL_MAX and size_bytes <= self.spare_bytes(node, 1):
+        fill_max = 1.0 if least > FILL_MAX else FILL_MAX
+        if group in self.requested:
+            fill_max = math.inf if self.spaces.get(node, Space()).evicts else 1.0
+        if size_bytes <= self.spare_bytes(node, fill_max):
             return True
         self.has_refused = True
         return False

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from rafter_core.features import LAYOUT_LEVEL, SHARD_LEADERS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.replica_placement.plan import planned_moves
+from rafter_kv.replica_placement.plan import permit_requests, planned_moves
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.replica_placement.room import Room
 from rafter_kv.replica_placement.shards import has_crowded_shard
@@ -72,6 +72,7 @@ class Planner:
         self._room = room
         self._unplaced: set[int] = set()
         self._awaits_room = False
+        self._planned_room = Room({})
         self.presence = Presence(away_seconds, now_seconds)
         self._now_seconds = now_seconds
         self._loads = loads
@@ -108,7 +109,8 @@ class Planner:
         if (room := self._room(state)) is None:
             return None
         if self._plan is None or basis != self._basis:
-            self._plan = self._steps(state, basis, {*moving, *basis.replaced}, room.copy())
+            self._planned_room = room.copy()
+            self._plan = self._steps(state, basis, {*moving, *basis.replaced}, self._planned_room)
             self._basis, self._planned, self._next = basis, state, None
         move = self._next_move(state, basis)
         if move is None or move.group in moving:
@@ -118,6 +120,8 @@ class Planner:
         if [*map(node_of, placement.replicas)] != [*move.before]:
             self._plan = None
             return None
+        room = room.copy()
+        room.requested = self._planned_room.requested
         if not all(room.fits(move.group, node) for node in move.nodes):
             self._plan = None
             return None
@@ -153,6 +157,7 @@ class Planner:
         unmeasured = {*used} - room.sizes.keys() if is_limited else set()
         fixed |= unmeasured
         keeps_replicas = not basis.lost and is_as_founded(state)
+        yield from permit_requests(room, basis.zones, basis.replication, {*serving_nodes(state)})
         for groups, loads in ((used, self._loads(basis.zones)), (sorted(unused), {})):
             shards = shards_of_nodes(state) if groups is used else None
             yield from planned_moves(

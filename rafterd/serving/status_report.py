@@ -124,6 +124,7 @@ def local_report(shared: SharedState) -> list[Any]:
             shared.get(shard, Counter.MEMORY_DATA_BYTES),
             shared.get(shard, Counter.MEMORY_LIMIT_BYTES),
             shared.get(shard, Counter.DISK_FREE_BYTES),
+            shared.get(shard, Counter.EVICTS),
         ]
         for shard in range(shared.shards)
     ]

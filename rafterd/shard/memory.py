@@ -199,6 +199,7 @@ class ShardMemory:
         counters[Counter.MEMORY_LIMIT_BYTES] = (
             self._bytes_max or counters[Counter.MEMORY_SAFE_BYTES]
         )
+        counters[Counter.EVICTS] = bool(self._bytes_max and self.evictor.is_on)
         if (cache_bytes := self.cache_bytes_max()) < UNLIMITED:
             counters[Counter.WAL_TAIL_BYTES] = self.shrink_tails(cache_bytes)
         # The rest of the tails is still being written, so it belongs to the requests of clients.

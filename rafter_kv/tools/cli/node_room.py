@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from rafter_kv.client.cluster_status import ClusterStatus, members_of, number_of, records_of
-from rafter_kv.replica_placement.plan import unplaced_groups
+from rafter_kv.replica_placement.plan import permit_requests, unplaced_groups
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.replica_placement.room import Room, Space
 from rafter_kv.terminal.output import cell_text
@@ -26,6 +26,10 @@ def room_of(status: ClusterStatus) -> Room:
             room.add(
                 number_of(row.get("group")), number_of(row.get("data_bytes")), members, holders
             )
+    serving, replication = serving_zones(status), number_of(status.others.get("replication"))
+    zones = {node: zone for node, zone in serving.items() if node in room.spaces}
+    for _ in permit_requests(room, zones, replication, serving):
+        pass
     return room
 
 

@@ -168,8 +168,11 @@ class PlannedCluster:
         if isinstance(command, StartMigration) and self.state.sharding.migration:
             self._migrating = slot_counts(self.state.sharding.migration.unpack()[3]) - self._slots
         nodes = self._nodes(target)
+        is_drain = source == target and bool({*before}.difference(serving_nodes(self.state), nodes))
+        is_requested = is_drain or (source != target and self.state.sharding.goal is not None)
         for node, fill in self.fills().items():
-            assert fill <= max(was_full[node], 1 if node in before else FILL_MAX), (command, node)
+            fill_max = 1 if is_requested or node in before else FILL_MAX
+            assert fill <= max(was_full[node], fill_max), (command, node)
         reachable = self.zone_count([*self.zones])
         assert self.zone_count(nodes) >= min(self.zone_count(before), reachable), command
 
@@ -226,7 +229,7 @@ class PlannedCluster:
         shards = {node: self.machines[node].shards for node in self.up}
         reports = {
             (node, shard): Report(below_maxmemory_bytes=limit - used)
-            for node, (used, limit, _) in spaces.items()
+            for node, (used, limit, *_) in spaces.items()
             for shard in range(shards[node])
         }
         for group in self._slots:

@@ -45,6 +45,7 @@ class Bench:
             now_seconds=lambda: self.now_seconds,
             evictor=cast("Evictor", self),
         )
+        self.is_on = False
         self.evicting: set[int] = set()
         self.demands: list[tuple[int, ...]] = []
 

@@ -3,6 +3,7 @@
 import pytest
 
 from rafter_kv.replica_placement import all_moves
+from rafter_kv.replica_placement.plan import permit_requests
 from rafter_kv.replica_placement.room import Room, Space
 from rafter_kv.replica_placement.spread import Load
 from tests.kv.replica_placement.kit import zones_of
@@ -58,3 +59,12 @@ def test_a_small_node_gives_up_its_equal_share_and_does_not_get_it_back() -> Non
     loads = dict.fromkeys(room.members, Load(size))
     moves = all_moves({**room.members}, zones_of("--"), 1, loads=loads, room=room)
     assert [move.nodes for move in moves] == [[2]]
+
+
+@pytest.mark.parametrize(("evicts", "serving", "count"), [(1, [2], 1), (1, [1, 2], 0), (0, [2], 0)])
+def test_a_full_cache_evicts_for_a_drain_but_not_for_a_repair(
+    evicts: int, serving: list[int], count: int
+) -> None:
+    room = room_with(dict.fromkeys((1, 2), Space(95, 100, 0, evicts)), (95, [1]), (95, [2]))
+    sum(permit_requests(room, {2: ""}, 1, serving))
+    assert len([*all_moves({**room.members}, {2: ""}, 1, room=room)]) == count
