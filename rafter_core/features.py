@@ -71,6 +71,7 @@ JSON_LEVEL: Final = 5
 SEARCH_LEVEL: Final = 5
 
 SHARD_LEADERS_LEVEL: Final = 6  # a change of preferred leaders does not enable rebalancing
+WRITE_PACE_LEVEL: Final = 6  # shards slow down writes that would outrun a migration
 STATUS_RELAY_LEVEL: Final = 6  # shard 0 passes status reports on to the shard that has asked
 SEARCH_PORTIONS_LEVEL: Final = 6  # a group may suspend a long search, which is then resumed
 SEARCH_RULES_LEVEL: Final = 6  # revised queries and scores; wide schemas; JSON.GET FORMAT

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from rafter_core.features import MIGRATIONS_LEVEL
+from rafter_core.features import MIGRATIONS_LEVEL, WRITE_PACE_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.replica_placement.room import Room
 from rafter_kv.replica_placement.shards import NewGroups
@@ -53,7 +53,7 @@ class Resharder:
 
     With `is_automatic`, a cluster that nobody has resharded becomes automatic. `present` returns
     the connected nodes. `lead(node, group)` asks a node to take over a group. `room` is
-    `RoomWatch.room`; without it, everything fits.
+    `RoomWatch.room`; without it, everything fits. `pace` is `PaceControl.follow`.
     """
 
     advisor: Advisor
@@ -63,6 +63,7 @@ class Resharder:
     now_seconds: Callable[[], float]
     leader_zones: Callable[[], Sequence[str]] = tuple
     room: Callable[[MapState], Room | None] = lambda state: Room.unlimited(state.nodes)
+    pace: Callable[[Room, int, bool], None] = lambda *_: None
 
     def __post_init__(self) -> None:
         self._report = MigrationProgress(0)
@@ -83,6 +84,7 @@ class Resharder:
         self._waiting = ""
         if state.feature_level < MIGRATIONS_LEVEL:
             return None
+        self._pace_writes(state)
         if sharding.migration is not None:
             return None if apply_command(state, self._report) is state else self._report
         if sharding.goal is not None:
@@ -135,8 +137,11 @@ class Resharder:
         refusal = goal_refusal(state, SpreadSlots(count))
         if refusal:
             return refusal
+        if (room := self._room_for_request(state)) is None:
+            return None
         try:
-            moves = self.advisor.plan_even(table_of(state), count, partial(self._members, state))
+            members = partial(self._members, state)
+            moves = self.advisor.plan_even(table_of(state), count, members, room)
         except NoSpaceError as error:
             return str(error)[:TEXT_LENGTH_MAX]
         if moves is None:
@@ -151,17 +156,31 @@ class Resharder:
             for move in moves
         ]
 
+    def _pace_writes(self, state: MapState) -> None:
+        may_pace = state.feature_level >= WRITE_PACE_LEVEL and _can_spread(state)
+        if may_pace and (room := self.room(state)) is not None:
+            migration = state.sharding.migration
+            self.pace(room, 0 if migration is None else migration.target, self.advisor.is_relieving)
+
+    def _room_for_request(self, state: MapState) -> Room | None:
+        """Await the room only while replicas move. Otherwise the advisor's figures are stricter."""
+        is_settled = all(each.is_settled for each in state.layout.placements.values())
+        return Room.unlimited(state.nodes) if is_settled else self.room(state)
+
     def _toward(self, state: MapState, goal: Goal) -> Command | None:
+        if (room := self._room_for_request(state)) is None:
+            return None
         table, members = table_of(state), partial(self._members, state)
         if isinstance(goal, MoveSlots):
             whole = _next_explicit(table, goal)
             if whole is None:
                 return EndGoal()
-            move, last_group = self.advisor.fit(table, whole, members), goal.target
+            move, last_group = self.advisor.fit(table, whole, members, room), goal.target
         elif is_even(table, goal.groups):
             return EndGoal()
         else:
-            move, last_group = self.advisor.next_even(table, goal.groups, members), goal.groups
+            last_group = goal.groups
+            move = self.advisor.next_even(table, goal.groups, members, room)
         return None if move is None else self._step(state, move, last_group)
 
     def _automatic(self, state: MapState) -> Command | None:

@@ -178,6 +178,7 @@ class ShardServices:
             leader_zones=lambda: self.places.leader_zones,
             now_seconds=self._loop.time,
             room=RoomWatch(self._status.request_usage, self._loop.time).room,
+            pace=self._sharding.pace.follow,
         )
         start = partial(self._map.start_system_group, resharder=resharder)
         with contextlib.suppress(Unservable):  # reported through `tell`

@@ -12,6 +12,7 @@ from rafterd.split_policy.advisor import Advisor
 from rafterd.split_policy.meter import Meter
 from rafterd.split_policy.survey import Survey
 from rafterd.split_policy.trends import SPLIT_ROUNDS
+from rafterd.split_policy.write_pace import PaceControl, WritePauses
 
 
 class ShardSharding:
@@ -48,6 +49,9 @@ class ShardSharding:
             period_seconds=config.sharding.split_seconds / SPLIT_ROUNDS,
         )
         self.advisor = Advisor(config.sharding, self.survey, now_seconds)
+        pauses = WritePauses(front_end.clients.pause, host.engine.call_later, now_seconds)
+        self.survey.handlers = {**self.survey.handlers, **pauses.handlers}
+        self.pace = PaceControl(self.survey.broadcast, now_seconds)
 
     def decisions(self) -> list[str]:
         """Return why the last automatic move was made, and why a later one was declined."""

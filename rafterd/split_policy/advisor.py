@@ -13,7 +13,7 @@ from rafter_kv.replica_placement.room import Room
 from rafter_kv.replica_placement.zones import leading_nodes
 from rafter_kv.slot_table import SlotTable
 from rafterd.config.schema import ShardingSection
-from rafterd.split_policy.free_space import Members, fitted, fitted_plan
+from rafterd.split_policy.free_space import FreeSpace, Members, fitted, fitted_plan, within
 from rafterd.split_policy.moves import Move, even_moves, slot_sizes
 from rafterd.split_policy.policy import Decision, Policy
 from rafterd.split_policy.relief import Relief, reliefs
@@ -31,6 +31,12 @@ RELIEF_SECONDS_MAX: Final = 120.0
 """The wait after a failed attempt to relieve a node doubles up to this."""
 _RELIEFS_MAX: Final = 4
 _LATE_SECONDS: Final = ROUND_SECONDS_MAX + 2
+
+
+def _spaces(figures: Figures, room: Room) -> dict[int, FreeSpace]:
+    """Return the space for a requested migration, which may use the whole limit of any node."""
+    measured = {node: space for node, space in figures.rooms.items() if node in room.spaces}
+    return {**figures.rooms, **within(room, measured, [*measured])}
 
 
 class Advisor:
@@ -62,26 +68,29 @@ class Advisor:
         self._relief_epoch = -1
         self._relief_seconds = self._relief_wait_seconds = 0.0
 
-    def fit(self, table: SlotTable, move: Move, members: Members) -> Move | None:
+    def fit(self, table: SlotTable, move: Move, members: Members, room: Room) -> Move | None:
         """Return the first step of a move that fits on the target's nodes. Raises NoSpaceError."""
         self._policy.forget_move()
         figures = self._gather(table, FRESH_SECONDS)
         if figures is None or move.source not in figures.sizes:
             return None
         by_slot = slot_sizes(table, figures.sizes, figures.large)
-        return fitted(move, by_slot, members(move.target), figures.rooms)
+        return fitted(move, by_slot, members(move.target), _spaces(figures, room))
 
-    def next_even(self, table: SlotTable, count: int, members: Members) -> Move | None:
+    def next_even(self, table: SlotTable, count: int, members: Members, room: Room) -> Move | None:
         """Return the next step toward `count` even groups, if any is left. Raises NoSpaceError."""
         move = next(even_moves(table, count), None)
-        return None if move is None else self.fit(table, move, members)
+        return None if move is None else self.fit(table, move, members, room)
 
-    def plan_even(self, table: SlotTable, count: int, members: Members) -> list[Move] | None:
+    def plan_even(
+        self, table: SlotTable, count: int, members: Members, room: Room
+    ) -> list[Move] | None:
         """Return all steps toward `count` even groups. Raises NoSpaceError."""
         figures = self._gather(table, FRESH_SECONDS)
         if figures is None:
             return None
-        return fitted_plan(table, count, figures.sizes, members, figures.rooms, figures.large)
+        spaces = _spaces(figures, room)
+        return fitted_plan(table, count, figures.sizes, members, spaces, figures.large)
 
     def next_automatic(
         self,

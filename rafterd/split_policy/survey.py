@@ -96,6 +96,12 @@ class Survey:
         question = SurveyQuestion(self._round, msgspec.msgpack.encode(self._question))
         self._unsent = [place for place in self._unsent if not self._send(place, question)]
 
+    def broadcast(self, message: AdminMessage) -> None:
+        """Send a message once to every shard. This one needs an entry in `handlers` for it."""
+        for node, count in self.shards().items():
+            for shard in range(count):
+                self._send((node, shard), message)
+
     def housekeep(self) -> None:
         """Discard unrequested samples. Call it once a second."""
         self.meter.publish_disk_space()

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from random import Random
@@ -147,3 +148,24 @@ def test_an_import_uses_the_nodes_that_have_no_replica_yet(tmp_path: Path) -> No
             )
 
         wait_for(is_spread, "all nodes report their share", SECONDS)
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(300)
+def test_pipelines_that_outrun_a_migration_are_slowed_instead_of_refused(tmp_path: Path) -> None:
+    extra = {"node": f"maxmemory = {192 << 20}", "raft": "election_timeout_ticks = 30"}
+    with running_cluster(tmp_path, 3, groups=0, replication=2, extra=extra) as cluster:
+
+        def write(writer: int) -> int:
+            written = 0
+            with connect(cluster[1].client_port, seconds=SECONDS) as client:
+                for batch in range(26):
+                    pipeline = client.pipeline(transaction=False)
+                    for number in range(10):
+                        pipeline.set(f"{writer}:{batch}:{number}", 10 * value_of(number))
+                    written += sum(pipeline.execute())
+            return written
+
+        with ThreadPoolExecutor(8) as pool:
+            assert [*pool.map(write, range(8))] == [260] * 8

@@ -30,6 +30,7 @@ from rafterd.serving.status_report import StatusReport
 from rafterd.shard.address_space import SpareSpace
 from rafterd.shard.memory import MemoryExcess, MemoryFree, MemoryFull
 from rafterd.split_policy.survey import Busy, SurveyQuestion, SurveyReport
+from rafterd.split_policy.write_pace import PaceWrites
 from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import RunningServices, make_config
 
@@ -84,6 +85,7 @@ SAMPLES: list[tuple[AdminMessage, str]] = [
     ),
     (SurveyQuestion(round=6, packed=b"ask"), "93b17368617264696e672d7175657374696f6e06c40361736b"),
     (SurveyReport(round=6, packed=b"say"), "93af7368617264696e672d7265706f727406c403736179"),
+    (PaceWrites(pause_ms=100), "92ab706163652d77726974657364"),
     (Busy(unused=0), "92ad7368617264696e672d6275737900"),
     (Monitored(unused=0, lines=b"+line"), "93a96d6f6e69746f72656400c4052b6c696e65"),
     (

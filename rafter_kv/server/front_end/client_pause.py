@@ -42,6 +42,11 @@ class ClientPause:
         """Whether commands have to wait now."""
         return self._timer is not None
 
+    @property
+    def is_releasing(self) -> bool:
+        """Whether connections still wait for their turn after a pause."""
+        return bool(self._released)
+
     def begin(self, until_seconds: float, *, holds_all: bool) -> None:
         """Pause until a time of `time.monotonic`. A pause never shortens or weakens another."""
         if self._timer is not None:

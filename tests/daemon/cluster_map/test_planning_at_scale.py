@@ -6,8 +6,9 @@ from random import Random
 import pytest
 
 from rafter_kv.replica_placement.room import FILL_MAX
-from rafterd.cluster_map.layout import SetReplication, Stage, StageNode
-from rafterd.cluster_map.sharding import SpreadSlots
+from rafter_kv.slots import SLOT_COUNT
+from rafterd.cluster_map.layout import PlaceGroup, SetReplication, Stage, StageNode
+from rafterd.cluster_map.sharding import CreateGroups, SpreadSlots
 from rafterd.multiraft.placement import shard_of_group
 from tests.daemon.cluster_map.planned_cluster import GIB, Machine, PlannedCluster
 from tests.support.scale import scaled
@@ -135,3 +136,31 @@ def test_a_lost_node_is_rebuilt_only_as_far_as_its_zone_has_room(
     cluster.add(Machine("c"))
     cluster.settle()
     assert [*cluster.fills().values()] == pytest.approx([0.6] * 6, abs=0.01)
+
+
+@pytest.mark.parametrize(("fill", "after"), [(0.48, 0.96), (0.57, 0.76)])
+def test_a_drain_uses_the_whole_limit_only_if_it_then_completes(fill: float, after: float) -> None:
+    cluster = PlannedCluster([*map(Machine, "abcabc")])
+    cluster.do(SpreadSlots(6))
+    cluster.settle()
+    cluster.load(2 * fill * GIB, steps=1)
+    cluster.do(StageNode(6, Stage.DRAINING))
+    cluster.settle()
+    assert cluster.fills()[3] == pytest.approx(after, abs=0.01)
+
+
+def test_a_requested_migration_counts_a_replica_that_is_on_its_way() -> None:
+    cluster = PlannedCluster([*map(Machine, "abcabc")])
+    cluster.do(CreateGroups(2, [[4, 5, 6]]))
+    cluster.slot_bytes = int(0.8 * GIB / SLOT_COUNT)
+    cluster.do(PlaceGroup(1, [1, 2, 6]), SpreadSlots(2))
+    cluster.step()
+    assert cluster.state.sharding.migration or cluster.state.sharding.completed
+    assert cluster.fills()[6] <= 1
+
+
+def test_three_unequal_nodes_fill_up_without_a_split() -> None:
+    cluster = PlannedCluster([Machine("", count * GIB) for count in (1, 2, 3)])
+    cluster.load(0.97 * GIB)
+    cluster.settle()
+    assert len(cluster.state.groups) == 1

@@ -32,9 +32,9 @@ class Bench:
         self.lead = Mock()
         self.advisor = Mock(
             is_relieving=False,
-            fit=lambda _table, move, _members: move,
-            next_even=lambda table, count, _members: next(even_moves(table, count)),
-            plan_even=lambda table, count, _members: [*even_moves(table, count)],
+            fit=lambda _table, move, *_: move,
+            next_even=lambda table, count, *_: next(even_moves(table, count)),
+            plan_even=lambda table, count, *_: [*even_moves(table, count)],
             next_automatic=lambda *_: self.decisions.pop() if self.decisions else None,
         )
         self.resharder = Resharder(

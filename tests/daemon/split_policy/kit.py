@@ -36,7 +36,7 @@ class Node:
         self.machine = KeyValueMachine()
         self.cpu_seconds = 0.0
         self.is_up = True
-        self.front = Fake(table=world.table, clients=Fake(statistics=self.statistics))
+        self.front = Fake(table=world.table, clients=Fake(statistics=self.statistics, pause=None))
         self.replicas = {1: Fake(machine=self.machine, is_leader=number == 1)}
         config = Config(
             node=NodeSection(id=number, shards=1, maxmemory=100 * MIB),
@@ -44,7 +44,7 @@ class Node:
         )
         host = Fake(
             registry=Fake(nodes=lambda: [1, 2, 3], shard_count={3 - number: 1}.get),
-            engine=Fake(replicas=self.replicas, schedule=lambda: None),
+            engine=Fake(replicas=self.replicas, schedule=lambda: None, call_later=None),
             exchanger=self,
         )
         environment = Environment(

@@ -3,6 +3,7 @@
 import pytest
 
 from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.replica_placement.room import Room
 from rafterd.counters import Counter
 from rafterd.split_policy.free_space import NoSpaceError
 from rafterd.split_policy.policy import LOAD, LOW
@@ -48,15 +49,17 @@ def test_an_obstacle_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
 
 def test_requested_moves_fit_the_current_memory_of_every_node() -> None:
     world = World()
-    advisor, table = world.nodes[1].advisor, world.table
+    advisor, table, room = world.nodes[1].advisor, world.table, Room.unlimited(world.nodes)
     for number in range(2000):
         world.nodes[1].machine.databases.open(0).put(b"%d" % number, bytes(3000))
-    assert advisor.plan_even(table, 2, members) == [advisor.next_even(table, 2, members)]
-    assert advisor.next_even(table, 1, members) is None
+    assert advisor.plan_even(table, 2, members, room) == [
+        advisor.next_even(table, 2, members, room)
+    ]
+    assert advisor.next_even(table, 1, members, room) is None
     world.nodes[2].shared.set_counter(0, Counter.MEMORY_USED_BYTES, 92 * MIB)  # 2 MiB usable
     world.seconds += 1
-    assert len(advisor.plan_even(table, 2, members) or ()) == 3
+    assert len(advisor.plan_even(table, 2, members, room) or ()) == 3
     world.nodes[2].shared.set_counter(0, Counter.MEMORY_USED_BYTES, 101 * MIB)
     world.seconds += 1
     with pytest.raises(NoSpaceError, match="node 2"):
-        advisor.next_even(table, 2, members)
+        advisor.next_even(table, 2, members, room)
