@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from rafter_kv.client.client import Client, Endpoint, Unavailable
+from rafter_kv.client import Client, Endpoint, Unavailable
 from tests.cluster.kit import HOST, running_cluster
 from tests.faults.cluster import cluster_behind_proxies
 from tests.support.raw_client import RawClient

@@ -29,8 +29,8 @@ WINDOW_COMMANDS_MAX: Final = 256
 WINDOW_SCALE_MAX: Final = 64
 """While memory is free, the window of a long pipeline grows by up to this factor."""
 _BYTES_SCALE_MAX: Final = 8
-_FREE_BYTES_PER_SCALE: Final = 32 << 20
-"""Leaves 128 KiB for each reply of a scaled window, in case they suddenly get larger."""
+_FREE_BYTES_PER_SCALE: Final = 128 << 20
+"""Leaves 512 KiB for each reply of a scaled window, in case they suddenly get larger."""
 
 
 class ReplyQueue:

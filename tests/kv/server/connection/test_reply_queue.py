@@ -20,8 +20,8 @@ def round_trips(count, reply, budget_bytes):
 
 
 def test_a_long_pipeline_needs_few_round_trips_while_memory_is_free():
-    assert len(round_trips(10_000, b"1", 1 << 30)) <= 5
-    assert len(round_trips(10_000, bytes(2000), 1 << 30)) <= 7
+    assert len(round_trips(10_000, b"1", 4 << 30)) <= 5
+    assert len(round_trips(10_000, bytes(2000), 4 << 30)) <= 7
 
 
 def test_a_full_node_runs_few_reads_of_a_connection_at_a_time():
@@ -30,3 +30,7 @@ def test_a_full_node_runs_few_reads_of_a_connection_at_a_time():
 
 def test_large_replies_stay_few_however_much_memory_is_free():
     assert max(round_trips(2000, bytes(1 << 20), 1 << 40)[1:]) <= 8
+
+
+def test_a_grown_window_has_room_for_replies_that_suddenly_get_large():
+    assert 256 < max(round_trips(10_000, b"1", 512 << 20)) <= (512 << 20) // 400_000
