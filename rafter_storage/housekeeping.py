@@ -76,13 +76,17 @@ class Housekeeper:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a file is becoming a spare, or being removed."""
-        return self._prewriting is not None or self._retiring is not None
+        """Whether a file is being removed, or is becoming a spare and has not just failed to."""
+        return (self._prewriting is not None and not self._is_paused) or self._retiring is not None
 
     def keep_spares(self, count: int) -> None:
         """Keep this many spares from now on. Do not lower the number while `is_busy`."""
         self._spares_max = count
         self._remove_spares(count)
+        if not count:
+            self._prewriting = None  # its failure has removed the file
+            self._must_have_space = False
+            self.is_disk_full = self.is_stalled
 
     def _remove_spares(self, kept: int) -> None:
         while len(self._spares) > kept:

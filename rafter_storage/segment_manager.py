@@ -360,8 +360,10 @@ class SegmentManager:
                 if draft is not None:
                     drafts.append(draft)
             if self._appender.is_dormant:
-                must_sync = must_sync or not drafts
-                self._set_dormant(not drafts)
+                if drafts:
+                    self._set_dormant(False)
+                else:
+                    must_sync = True
             first_sequence = self._oldest_needed() if is_idle else 0
             self._begun_jobs += 1
             return self._appender.make_job(
@@ -493,22 +495,24 @@ class SegmentManager:
 
     def resume(self) -> None:
         """Try failed housekeeping again, and let an empty log shrink. Call it once a second."""
-        self._keeper.resume()
         self._empty_seconds = self._empty_seconds + 1 if self._may_be_dormant() else 0
         if self._empty_seconds >= DORMANT_AFTER_SECONDS:
             self._set_dormant(True)
+        self._keeper.resume()
 
     def _may_be_dormant(self) -> bool:
         return (
             self._writer is not None
+            and not self._appender.is_dormant
             and self._segment_bytes > DORMANT_SEGMENT_BYTES
             and self._is_idle
-            and not (self.damaged or self._keeper.is_busy or self._keeper.is_disk_full)
+            and not (self.damaged or self._keeper.is_busy)
             and not any(state.record_sequence for state in self._groups.values())
         )
 
     def _set_dormant(self, is_dormant: bool) -> None:
         self._appender.is_dormant = is_dormant
+        self._empty_seconds = 0
         self._keeper.keep_spares(0 if is_dormant else self._spares_max)
 
     @property
