@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from pathlib import Path
 
 from rafter_kv.terminal.output import EXPIRY_WARNING_DAYS, expires_within, expiry_text
 from rafterd.config.expiry import expiry_times
 from rafterd.config.schema import Config
+from rafterd.multiraft.placement import GROWN_GROUPS_MAX
 
 CLIENT_TIMEOUT_SECONDS = 5.0
 """The default time-out of redis-py and go-redis, after which they send the command again."""
@@ -28,6 +30,23 @@ def config_warnings(config: Config) -> list[str]:
         if expires_within(expiry, EXPIRY_WARNING_DAYS)
     ]
     return warnings
+
+
+def founding_warnings(config: Config) -> list[str]:
+    """Return a warning if initial groups would share shards while others can get none.
+
+    Each founder places them alone, so the formula must be the same in all releases.
+    """
+    nodes, shards, cluster = len(config.founders), config.node.shards, config.cluster
+    used = shards // math.gcd(nodes, shards) * cluster.replication
+    if cluster.joining is not None or used >= shards or cluster.groups <= math.lcm(nodes, shards):
+        return []
+    warning = (
+        f"cluster.groups is {cluster.groups}: with {nodes} nodes, these groups use only {used} of "
+        f"this node's {shards} shards; for a new cluster, leave it unset and run "
+        f"`rafter-cli reshard {min(cluster.groups, GROWN_GROUPS_MAX)}`"
+    )
+    return [warning]
 
 
 def _warnings_about_ports(config: Config) -> list[str]:

@@ -39,7 +39,7 @@ from rafterd.config.schema import SETTINGS, Config
 from rafterd.config.secret_file import PasswordError, UsersError, with_password
 from rafterd.config.sources import ignored_variables
 from rafterd.config.tls import NodeTls
-from rafterd.config.warnings import config_warnings
+from rafterd.config.warnings import config_warnings, founding_warnings
 from rafterd.multiraft.declarations import Change
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
@@ -283,6 +283,9 @@ def reshard(
     node can then start with the old number of shards.
     """
     shards = config.node.shards
+    if not identity.shards:
+        for warning in founding_warnings(config):
+            logger.warning(LogEvent("configuration warning", warning=warning))
     has_changed = identity.shards not in (0, shards)
     if has_changed:
         logger.info(LogEvent("node.shards changes", before=identity.shards, now=shards))

@@ -25,6 +25,7 @@ from rafterd.config.maxmemory import MaxmemoryError, with_maxmemory
 from rafterd.config.schema import SETTINGS, Config
 from rafterd.config.secret_file import PasswordError, UsersError, read_users, with_password
 from rafterd.config.tls import NodeTls
+from rafterd.config.warnings import founding_warnings
 from rafterd.multiraft.declarations import PATH
 from rafterd.supervisor.node_identity import describe_mismatch, identity_from_config
 from rafterd.supervisor.ports import PortError, check_ports_are_free
@@ -109,6 +110,8 @@ def _check_data_directory(config: Config, found: Findings) -> bool:
         if above == path:
             directory = DataDirectory(path, None, REAL_FILE_SYSTEM)
             identity = check_identity(directory, identity_from_config(config))
+        if identity is None:
+            found.warnings.extend(founding_warnings(config))
         if identity is None or identity.shards != config.node.shards:
             _check_free_space(config, above, what, found)
     except OtherIdentityError as error:

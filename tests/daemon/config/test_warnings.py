@@ -8,6 +8,7 @@ from rafterd.config.loading import load_config
 from rafterd.config.warnings import (
     CLIENT_TIMEOUT_SECONDS,
     config_warnings,
+    founding_warnings,
     password_warnings,
 )
 
@@ -60,6 +61,24 @@ def test_a_password_in_a_world_readable_file_causes_a_warning(tmp_path: Path) ->
 def warnings_after(seconds: float) -> list[str]:
     overrides = {"client.request_timeout_seconds": str(seconds)}
     return config_warnings(load_config(overrides=overrides).config)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "shards", "groups", "count"),
+    [(8, 32, 256, 1), (4, 4, 16, 1), (8, 32, 32, 0), (7, 32, 256, 0), (3, 3, 9, 0)],
+)
+def test_initial_groups_that_crowd_a_part_of_the_shards_are_reported(
+    tmp_path: Path, nodes: int, shards: int, groups: int, count: int
+) -> None:
+    initial = [f"{node}@127.0.0.1:{9000 + 100 * node}" for node in range(1, nodes + 1)]
+    path = tmp_path / "rafterd.toml"
+    path.write_text(
+        f"node = {{id = 1, shards = {shards}}}\npeer.listen = '127.0.0.1:9100'\n"
+        f"cluster = {{groups = {groups}, initial = {initial}}}"
+    )
+    config = load_config(path).config
+    used = {group % shards for group in range(1, groups + 1) if 1 in config.members(group)}
+    assert [f"only {len(used)} of" in each for each in founding_warnings(config)] == [True] * count
 
 
 def test_defaults_need_no_warning() -> None:
