@@ -151,8 +151,9 @@ def _write_to_group(client: redis.Redis, group: int, count: int) -> None:
 
 def test_a_node_whose_disk_forgot_synced_writes_has_that_group_rebuilt(tmp_path: Path) -> None:
     # One node leads all groups. So the others get no entry meanwhile, not even of an election.
-    rules = {1: "self", 2: "none", 3: "none"}
-    extra_of_node = {node: {"raft": f'first_leader = "{rule}"'} for node, rule in rules.items()}
+    patient = {"raft": 'first_leader = "none"\nelection_timeout_ticks = 1000'}
+    eager = {"raft": 'first_leader = "self"\nelection_timeout_ticks = 100'}
+    extra_of_node = {1: eager, 2: patient, 3: patient}
     with running_cluster(tmp_path, 3, shards=1, groups=2, extra_of_node=extra_of_node) as cluster:
         leader, node = cluster[1], cluster[3]
         wait_for(lambda: all(cluster.leader_of(g) == 1 for g in range(3)), "node 1 leads")

@@ -16,6 +16,16 @@ from tests.support import warm
 from tests.support.waiting import wait_for
 
 SMALL_SEGMENTS = "storage.segment_bytes=8mb"
+SECOND_OF_FOUR_DIES = """
+import os
+from rafterd.supervisor import supervisor
+def receive_ends(control, count, receive=supervisor.receive_ends):
+    if count == 2:
+        receive(control, {taken})
+        os._exit(9)
+    return receive(control, count)
+supervisor.receive_ends = receive_ends
+"""
 
 
 def count_at_each_shard(node: Node) -> int:
@@ -34,6 +44,23 @@ def test_many_shards_start_and_restart_within_few_descriptors(tmp_path: Path) ->
         wait_for(lambda: node.log().count("shard serves") == 24, "all shards serve again", 60)
         node.wait_ready()
         assert count_at_each_shard(node) == 24
+
+
+@pytest.mark.parametrize("taken", [0, 1, 2])
+def test_a_shard_that_dies_while_it_takes_its_links_is_restarted(
+    tmp_path: Path, taken: int
+) -> None:
+    node = NodeOnMachine(Machine(4, 16384), tmp_path)
+    program = tmp_path / f"{node.module}.py"
+    fault = SECOND_OF_FOUR_DIES.format(taken=taken)
+    program.write_text(program.read_text().replace("\nmain()", f"{fault}main()"))
+    node.start(arguments=[f"--set={SMALL_SEGMENTS}"])
+    try:
+        node.wait_ready()
+        assert count_at_each_shard(node) == 4
+        assert node.log().count("shard died") == 1
+    finally:
+        node.kill()
 
 
 def test_idle_shards_take_little_and_their_shared_pages_count_once(tmp_path: Path) -> None:
