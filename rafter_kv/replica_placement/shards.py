@@ -6,8 +6,8 @@ work, and taking the nodes in turn leaves most idle if the two numbers have a co
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from operator import attrgetter
 
 from rafter_kv.replica_placement.zones import failure_domain, leading_nodes
 
@@ -42,6 +42,23 @@ def has_crowded_shard(leaders: Mapping[int, int], shards: Mapping[int, int]) -> 
     return any(max(counts) - min(counts) > 1 for counts in led.values())
 
 
+class _Node:
+    """The replicas and preferred leaders of a node, in all and by shard."""
+
+    def __init__(self, node: int, domain: str | int, shards: int, may_lead: bool) -> None:
+        self.id, self.domain, self.shards, self.may_lead = node, domain, shards, may_lead
+        self.replicas = self.leading = 0
+        self.shard_replicas, self.shard_leading = [0] * shards, [0] * shards
+        # `ShardCounts.excess` of both, for the group that is being placed.
+        self.excess = self.leading_excess = 0
+
+    def add(self, group: int, *, is_leader: bool) -> None:
+        self.replicas += 1
+        self.leading += is_leader
+        self.shard_replicas[group % self.shards] += 1
+        self.shard_leading[group % self.shards] += is_leader
+
+
 class NewGroups:
     """Chooses the nodes of the groups that do not exist yet, each after those before it.
 
@@ -58,46 +75,49 @@ class NewGroups:
         replication: int,
         leader_zones: Sequence[str] = (),
     ) -> None:
-        self._zones = zones
+        leaders = leading_nodes(zones, leader_zones)
+        self._nodes = {
+            node: _Node(node, failure_domain(node, zones), shards.get(node) or 1, node in leaders)
+            for node in sorted(zones)
+        }
         self._replication = replication
-        self._leaders: Collection[int] = leading_nodes(zones, leader_zones)
+        self._leader_count = len(leaders)
         self._members: list[Sequence[int]] = []
-        self._replicas, self._leading = Counter[int](), Counter[int]()
-        self._shard_replicas, self._shard_leading = ShardCounts(shards), ShardCounts(shards)
         for nodes in members:
             self._append(nodes)
 
     def members(self, group: int) -> Sequence[int]:
         """Return the nodes of a group, preferred leader first; all nodes if there are too few."""
         while len(self._members) < group:
-            self._append(self._choose(len(self._members) + 1) if self._zones else [])
+            self._append(self._choose(len(self._members) + 1) if self._nodes else [])
         return self._members[group - 1]
 
     def _append(self, nodes: Sequence[int]) -> None:
         self._members.append(nodes)
-        self._replicas.update(nodes)
-        self._leading.update(nodes[:1])
-        self._shard_replicas.add(len(self._members), nodes)
-        self._shard_leading.add(len(self._members), nodes[:1])
+        for node in nodes:
+            if node in self._nodes:
+                self._nodes[node].add(len(self._members), is_leader=node == nodes[0])
 
     def _choose(self, group: int) -> list[int]:
-        ring = sorted(self._zones)
+        """Keep the work per node small: one turn of the event loop may place 1,024 groups."""
+        ring = [*self._nodes.values()]
         ring = ring[group % len(ring) :] + ring[: group % len(ring)]
-        held, led = (group - 1) * self._replication // len(ring), (group - 1) // len(self._leaders)
-        excess = {node: self._shard_replicas.excess(group, node, held) for node in ring}
-        ring.sort(key=lambda node: (excess[node], self._replicas[node]))
-        leader = min(
-            (node for node in ring if node in self._leaders),
-            key=lambda node: (
-                self._shard_leading.excess(group, node, led),
-                self._leading[node] > led,
-                excess[node],
-                self._leading[node],
-            ),
-        )
+        held, led = (group - 1) * self._replication // len(ring), (group - 1) // self._leader_count
+        for node in ring:
+            shard = group % node.shards
+            node.excess = node.shard_replicas[shard] - held // node.shards
+            node.leading_excess = node.shard_leading[shard] - led // node.shards
+        ring.sort(key=attrgetter("replicas"))
+        ring.sort(key=attrgetter("excess"))
+        least = min([node.leading_excess for node in ring if node.may_lead])
+        idlest = [node for node in ring if node.leading_excess == least and node.may_lead]
+        idlest = [node for node in idlest if node.leading <= led] or idlest
+        leader = min(idlest, key=attrgetter("excess", "leading"))
+        ring.remove(leader)
         seen: dict[str | int, int] = {}
         turns: dict[int, int] = {}
-        for node in dict.fromkeys([leader, *ring]):
-            domain = failure_domain(node, self._zones)
-            turns[node] = seen[domain] = seen.get(domain, 0) + 1
+        for node in leader, *ring:
+            turns[node.id] = seen[node.domain] = seen.get(node.domain, 0) + 1
+            if len(seen) == self._replication:
+                break
         return sorted(turns, key=turns.__getitem__)[: self._replication]
