@@ -247,11 +247,11 @@ class Resharder:
         """Return the nodes of a group, or those that it would be created on."""
         if group in state.groups:
             return [*map(node_of, placement_of(state, group).replicas)]
-        zones, leader_zones = self._zones(state), self.leader_zones()
-        basis = state.groups, state.layout, state.nodes, zones, leader_zones
+        leader_zones = self.leader_zones()
+        basis = state, {*self.present()}, leader_zones
         if self._new_groups is None or self._new_groups[0] != basis:
             members = (self._members(state, each) for each in state.groups)
-            shards = shards_of_nodes(state)
+            zones, shards = self._zones(state), shards_of_nodes(state)
             new = NewGroups(members, zones, shards, replication_of(state), leader_zones)
             self._new_groups = basis, new
         return self._new_groups[1].members(group)
