@@ -6,16 +6,16 @@ from dataclasses import dataclass
 
 from rafter_core.log_event import LogEvent
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.search.resources import Host
+from rafter_kv.data.search.resources import IndexEnvironment
 from rafter_kv.results import printable
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.shard.memory import ShardMemory
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger(f"rafter.{__name__}")
 
 
 @dataclass(eq=False, repr=False)
-class IndexHost(Host):
+class IndexHost(IndexEnvironment):
     """It looks its replica up, since a reference would keep a closed one from being freed."""
 
     group: int

@@ -35,7 +35,7 @@ def test_an_index_that_does_not_fit_is_reported_and_built_once_there_is_room(fil
     cluster, client = filled
     client.config_set("maxmemory", DATA_BYTES * 5 // 4)
     ask(client, "FT.CREATE", "i", "SCHEMA", *SCHEMA.split())
-    wait_for(lambda: b"rafter_error" in information(client, "i"))
+    wait_for(lambda: b"index_error" in information(client, "i"))
     wait_for(lambda: b"cannot build a search index" in cli(cluster, "health").stdout)
     with pytest.raises(redis.ResponseError, match="does not fit in memory"):
         ask(client, "FT.SEARCH", "i", "*")

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple, Protocol
 from rafter_core.slices import STEPS_PER_SLICE, Slices, Work
 from rafter_kv.data.search.index_set import followers_of, index_set_of
 from rafter_kv.data.search.libraries import LIBRARIES
-from rafter_kv.data.search.resources import Host
+from rafter_kv.data.search.resources import IndexEnvironment
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.kinds.indexes import INDEXES
 
@@ -46,7 +46,7 @@ class Builder:
     def __init__(self) -> None:
         self.figures = NO_FIGURES
         """As of the last `rest`."""
-        self.host = Host()
+        self.host = IndexEnvironment()
         self._is_running = False
 
     def rest(self, machine: Machine, slices: Slices | None) -> bool:

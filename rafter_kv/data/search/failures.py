@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from rafter_kv.data.search.language.arguments import shown
-from rafter_kv.data.search.resources import Host
+from rafter_kv.data.search.resources import IndexEnvironment
 from rafter_kv.results import printable
 
 PAUSE_SECONDS_MAX: Final = 256.0
@@ -43,7 +43,7 @@ class IndexFailure(NamedTuple):
         """Return the reply to a search."""
         return f"-{'ERR' if self.cause else 'OOM'} the index `{shown(name)}` {self.reason}"
 
-    def may_retry(self, host: Host, changes: int) -> bool:
+    def may_retry(self, host: IndexEnvironment, changes: int) -> bool:
         """Return whether a build may succeed now, after so many changes of documents."""
         if host.now_seconds() < self.seconds + self.pause_seconds:
             return False

@@ -9,7 +9,7 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data.search.language.schema import Definition, schema_of
 from rafter_kv.data.search.libraries import LIBRARIES
 from rafter_kv.data.search.portions import Portions
-from rafter_kv.data.search.resources import Account, Host
+from rafter_kv.data.search.resources import Account, IndexEnvironment
 from rafter_kv.data.search.scanning import ByPrefix, Scan
 from rafter_kv.data.state.index_cache import IndexCache
 from rafter_kv.data.state.key_changes import (
@@ -43,7 +43,7 @@ class IndexSet(IndexCache):
 
     def __init__(self) -> None:
         super().__init__(CHANGED | REMOVED | REPLACED | TOUCHED | SWAPPED | HANDED_OVER)
-        self.account = Account(Host())
+        self.account = Account(IndexEnvironment())
         self.portions = Portions(self.account)
         self.followers: dict[Definition, Follower] = {}
         """Never changed in place."""
@@ -165,7 +165,7 @@ def _extends(new: Definition, old: Definition) -> bool:
     return new[: len(old)] == old and schema_of(old).fields.items() <= schema_of(new).fields.items()
 
 
-def index_set_of(keyspace: KeySpace, host: Host | None = None) -> IndexSet:
+def index_set_of(keyspace: KeySpace, host: IndexEnvironment | None = None) -> IndexSet:
     """Return the indexes of a keyspace, without dropped ones. The libraries must be loaded."""
     assert LIBRARIES.is_loaded
     indexes = keyspace.indexes
@@ -183,7 +183,7 @@ def followers_of(keyspace: KeySpace) -> list[Follower]:
     return index_set_of(keyspace).followers_for(INDEXES.of(keyspace))
 
 
-def settling(keyspace: KeySpace, now_ms: int, host: Host) -> Incremental[None]:
+def settling(keyspace: KeySpace, now_ms: int, host: IndexEnvironment) -> Incremental[None]:
     """Do the indexing that must not wait beyond the end of an entry."""
     if not (LIBRARIES.is_loaded and (INDEXES.of(keyspace) or keyspace.indexes is not None)):
         return

@@ -10,7 +10,7 @@ GRANT_BYTES: Final = 256 << 10
 """Builds may grow by this much before they ask the host again."""
 
 
-class Host:
+class IndexEnvironment:
     """The surroundings of one replica. In this base class, memory is unlimited and time stands."""
 
     def free_bytes(self) -> int:
@@ -36,7 +36,7 @@ class Host:
 class Account:
     """The memory of the indexes of one keyspace."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: IndexEnvironment) -> None:
         self.host = host
         self.used_bytes = 0
         self._granted_bytes = GRANT_BYTES

@@ -32,13 +32,17 @@ def check(_record):
 @dataclass(frozen=True)
 class Slot:
     day: int
-    __post_init__ = check
+
+    def __post_init__(self):
+        check(self)
 
 
 class Seat(msgspec.Struct, frozen=True, tag=True, rename="upper", omit_defaults=True):
     slot: Slot
     row: int = 1
-    __post_init__ = check
+
+    def __post_init__(self):
+        check(self)
 
 
 class Box(Seat, frozen=True): ...

@@ -45,7 +45,7 @@ class Follower:
     def __init__(self, name: bytes, schema: Schema, scan: Scan, account: Account) -> None:
         self.name = name
         self.schema = schema
-        self.index = Index(schema, lambda: account.host.unix_seconds())  # noqa: PLW0108 - it changes
+        self.index = Index(schema, lambda: account.host.unix_seconds())  # noqa: PLW0108 - late-set
         self.history = History()
         self.stale: dict[bytes, None] = {}
         """The keys with the prefix that have changed since they were read."""

@@ -66,7 +66,7 @@ def information(summaries: Sequence[Summary], details: Sequence[Details]) -> Res
     figures |= _failures(schema, total.failures, details)
     figures[DEFINITION_FIELD] = [*definition]
     if error := max([each.error for each in details], default=""):
-        figures[b"rafter_error"] = error.removeprefix("-").encode()
+        figures[b"index_error"] = error.removeprefix("-").encode()
     return _map(figures)
 
 

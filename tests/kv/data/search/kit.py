@@ -14,7 +14,7 @@ from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.search.coordination import Groups, searching
 from rafter_kv.data.search.index_set import followers_of
 from rafter_kv.data.search.libraries import LIBRARIES
-from rafter_kv.data.search.resources import Host
+from rafter_kv.data.search.resources import IndexEnvironment
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import CommandError, LongCommand, Result, finish
 from rafter_kv.slots import slot_of
@@ -37,7 +37,7 @@ def as_client_sees(result: Result, protocol: int = 2) -> Any:
     return f"-{reply}" if isinstance(reply, Exception) else reply
 
 
-class _Creeping(Host):
+class _Creeping(IndexEnvironment):
     """Its clock advances, but too slowly to suspend a search."""
 
     def __init__(self) -> None:
@@ -116,7 +116,7 @@ class Store(Groups):
                 finish(follower.catching_up(keyspace))
 
 
-class Shard(Host):
+class Shard(IndexEnvironment):
     """Hosts the indexes of a group, with a memory limit. Each look at its clock may take a tick."""
 
     def __init__(self, group: Group) -> None:

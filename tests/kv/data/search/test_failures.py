@@ -32,13 +32,13 @@ def test_a_build_that_does_not_fit_frees_its_memory_until_there_is_room(deleted:
     shard.rest(1000)
     assert shard.free_bytes() == ALL_BYTES // 2
     assert store.ask(COUNTING).startswith("-OOM the index `i` does not fit in memory")
-    assert b"needs about 3 MiB" in store.info()[b"rafter_error"]
+    assert b"needs about 3 MiB" in store.info()[b"index_error"]
     assert (shard.machine.index_builder.figures.failed, len(shard.reports)) == (1, 1)
     store.write([b"DEL", b"none", *[b"%d" % at for at in range(deleted)]])
     shard.bytes_max += 0 if deleted else ALL_BYTES
     shard.rest()
     assert store.ask(COUNTING) == [COUNT - deleted]
-    assert b"rafter_error" not in store.info()
+    assert b"index_error" not in store.info()
 
 
 def test_a_build_waits_for_eviction_but_not_for_ever() -> None:
