@@ -169,3 +169,18 @@ def test_pipelines_that_outrun_a_migration_are_slowed_instead_of_refused(tmp_pat
 
         with ThreadPoolExecutor(8) as pool:
             assert [*pool.map(write, range(8))] == [260] * 8
+
+
+@pytest.mark.long
+def test_a_node_of_a_full_cache_can_be_drained(tmp_path: Path) -> None:
+    extra = {"node": f"maxmemory = {8 << 20}"}
+    with (
+        running_cluster(tmp_path, 2, groups=2, replication=1, extra=extra) as cluster,
+        connect(cluster[1].client_port, seconds=SECONDS) as client,
+    ):
+        client.config_set("maxmemory-policy", "allkeys-lru")
+        for number in range(140):
+            client.set(f"key:{number}", 10 * value_of(number))
+        cli(cluster, "node", "drain", "2")
+        wait_for(lambda: client.info("memory")["used_memory"] < 8 << 20, "eviction", SECONDS)
+        assert client.dbsize()
