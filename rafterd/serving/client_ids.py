@@ -11,9 +11,10 @@ class ClientIds:
     """The IDs of one shard. Each node has a range, in which those of its shards interleave."""
 
     def __init__(self, node: int, shard: int, shards: int) -> None:
-        self._first = node * _IDS_PER_NODE + shard
+        skipped = -node * _IDS_PER_NODE % shards  # so that an ID modulo `shards` is its shard
+        self._first = node * _IDS_PER_NODE + skipped + shard
         self._shards = shards
-        self._count = _IDS_PER_NODE // shards
+        self._count = (_IDS_PER_NODE - skipped) // shards
         self._number = 0
 
     def start(self, wall_seconds: float, highest_id: int) -> None:
