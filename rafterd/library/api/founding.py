@@ -27,6 +27,11 @@ class Foundings:
         self._is_forming = is_forming
         self._queue: OrderedDict[int, None] = OrderedDict()
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether `tick` has nothing to do."""
+        return not (self.running or self._queue) and self._limit == FOUNDINGS_MIN
+
     def take_turn(self, group: int) -> bool:
         """Tell whether a group may begin. If not, `tick` returns it later."""
         if group not in self.running:

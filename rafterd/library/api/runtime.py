@@ -425,15 +425,17 @@ class Runtime:
     def _tick(self) -> None:
         now_seconds = self.loop.time()
         try:
-            is_late = now_seconds > self._next_tick_seconds + self.config.tick_seconds / 2
-            self.review(self.admission.foundings.tick(is_late=is_late))
+            foundings = self.admission.foundings
+            if not foundings.is_idle:
+                is_late = now_seconds > self._next_tick_seconds + self.config.tick_seconds / 2
+                self.review(foundings.tick(is_late=is_late))
             self.admission.poll()
             self.host.tick()
             self._ticks += 1
             if self._ticks % POLL_TICKS == 0:
                 self._poll()
-            else:
-                self._settler.advance(self.admission.foundings.running)
+            elif foundings.running:
+                self._settler.advance(foundings.running)
             if now_seconds >= self._next_housekeeping_seconds:
                 self._next_housekeeping_seconds = now_seconds + HOUSEKEEP_SECONDS
                 self.host.housekeep()
