@@ -27,7 +27,7 @@ from msgspec import Meta
 from rafterd.objects.errors import InvalidArgument, UndecodableValue
 from rafterd.objects.models import check_models, closest_json, decode_model, encode_model
 from rafterd.objects.records import field_names, is_frozen, is_record
-from rafterd.objects.unchecked import HOOKS, UncheckedDecoder, default_of
+from rafterd.objects.unchecked import HOOKS, UncheckedDecoder, default_of, overwritten_field
 
 CODING_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 """What msgspec raises for a value that it cannot encode or decode."""
@@ -152,6 +152,11 @@ class Shape:
             raise ValueError(
                 "a `__post_init__` changes its record again whenever that is decoded: move the "
                 "change to the code that makes the record"
+            )
+        if self._has_hooks and (field := overwritten_field(value, decoded)):
+            raise ValueError(
+                f"`{field}` would arrive changed, since `__post_init__` runs again whenever its "
+                "record is decoded: let that keep a value that is already set"
             )
         return packed, decoded
 

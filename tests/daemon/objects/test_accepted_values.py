@@ -119,6 +119,27 @@ def test_only_the_caller_lets_a_post_init_refuse_a_record(kind, value, error):
         Diary.keep.encode(value)
 
 
+@dataclass
+class Order:
+    price: float
+    extra: Any = None
+    status: str = ""
+    notes: list[str] = field(default_factory=list)
+
+    def __post_init__(self):
+        self.status, self.notes = "new", []
+
+
+@pytest.mark.parametrize(("name", "edit"), [("status", "paid"), ("notes", ["urgent"])])
+def test_a_record_is_refused_if_its_post_init_would_undo_an_edit(name, edit):
+    values = Values(dict[str, list[Order]])
+    orders = [Order(1, (SLOT, {2})), Order(float("nan"), datetime.now(ZoneInfo("Asia/Tokyo")))]
+    assert values.unpack(values.pack({"a": orders}), "key")["a"][0].price == 1
+    setattr(orders[1], name, edit)
+    with pytest.raises(InvalidArgument, match=f"Order.{name}` would arrive changed"):
+        values.pack({"a": orders})
+
+
 def test_a_refused_record_hides_no_wrong_type():
     REFUSALS.append(ValueError)
     with pytest.raises(UndecodableValue):
