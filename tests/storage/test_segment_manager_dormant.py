@@ -117,7 +117,7 @@ def test_a_large_first_entry_waits_for_space(entry_bytes: int) -> None:
 def test_a_crash_at_any_step_of_shrinking_and_growing_loses_nothing(is_direct: bool) -> None:
     options = {"segment_bytes": FULL_BYTES, "is_direct": is_direct}
     for step in range(1, 200):
-        files, manager = on_fake_disk(**options)
+        files, manager = on_fake_disk(None, **options)
         append(manager, 1, [large(1)])
         change(manager, GroupChange(1, is_removed=True))
         files.stop_at = files.operations + step
