@@ -19,7 +19,7 @@ from rafterd.objects import command, machine, proxy, query, replicated, same_as,
 from rafterd.objects.hashes import hash_of
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import Replica, create
-from tests.support.waiting import until
+from tests.support.waiting import until, wait_for
 
 
 def till_with(*fees):
@@ -70,7 +70,20 @@ def start(nodes, cls, node=1, peers=(1,), **options):
 async def crash(nodes):
     """Leave the files of node 1 as they are now."""
     data, copy = nodes.configs[1].data, nodes.path / "copy"
-    shutil.copytree(data, copy)
+
+    def versions():
+        return {path: (path.stat().st_ino, path.stat().st_mtime_ns) for path in data.rglob("*")}
+
+    def is_copied():
+        shutil.rmtree(copy, ignore_errors=True)
+        try:
+            before = versions()
+            shutil.copytree(data, copy)
+            return versions() == before
+        except (FileNotFoundError, shutil.Error):  # a thread has renamed a file
+            return False
+
+    wait_for(is_copied, "its threads finish their writes")  # the blocked loop starts no others
     await nodes.wipe(1)
     copy.rename(data)
 
