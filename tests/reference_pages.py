@@ -58,9 +58,6 @@ The first source that has a setting wins:
 | fixed at first start | A node refuses a data directory that was created with another value. |
 
 A reload logs the changes that need a restart. If a file is invalid, nothing changes.
-
-Below feature level 2, the only setting that SIGHUP applies is `log.level`. `CONFIG SET` then
-changes only the slow log and latency settings, on one node and until it stops.
 """
 
 EXAMPLE = """\

@@ -40,12 +40,12 @@ local: Final = server_commands(group="server")
 @local(b"RAFTER.NODE|ADD", 3, ADMIN, "7.2.4",
        "Admits a new node and returns its ID, join token and seed addresses.")  # fmt: skip
 @local(b"RAFTER.NODE|ARCHIVE", 3, ADMIN, "7.2.4",
-       "Acquires, renews or releases the lease of an archive. Needs feature level 4.",
+       "Acquires, renews or releases the lease of an archive.",
        find_level=lambda _: ARCHIVE_LEASES_LEVEL)  # fmt: skip
 @local(b"RAFTER.NODE|BACKUP", 3, ADMIN, "7.2.4",
        "Records the time of a complete backup, for monitoring.")  # fmt: skip
 @local(b"RAFTER.NODE|DRILL", 3, ADMIN, "7.2.4",
-       "Records the result of a restore drill, for monitoring. Needs feature level 5.",
+       "Records the result of a restore drill, for monitoring.",
        find_level=lambda _: DRILLS_LEVEL)  # fmt: skip
 @local(b"RAFTER.NODE|DRAIN", -3, ADMIN, "7.2.4", "Moves all replicas of a node to others.")
 @local(b"RAFTER.NODE|SERVE", 3, ADMIN, "7.2.4", "Lets a drained node host replicas again.")
