@@ -22,6 +22,7 @@ class Status(Enum):
     MOVED = auto()
     """It was routed by an outdated table."""
     WATCH_FAILED = auto()
+    """A condition that the client has set no longer holds. Another attempt would fail too."""
 
 
 class RequestOutcome(str):

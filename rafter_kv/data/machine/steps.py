@@ -34,6 +34,7 @@ the wait for locks, in milliseconds; 0 stands for none given, also in `time`.
 
 from __future__ import annotations
 
+from enum import Enum
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.costs import INLINE_BUDGET, Incremental, pages_of
@@ -114,6 +115,16 @@ ONLY_KEY: Final[dict[bytes, int]] = {
     if spec.routing is Routing.KEY and spec.group != "scripting"
 }
 """The position of the key in single-key commands: faster to look up than their declarations."""
+
+
+class Ending(Enum):
+    """How a FINISH ends a prepared transaction. The values are logged."""
+
+    ABORTED = 0
+    AWAITED = 1
+    """It has committed, and its coordinator waits for the results."""
+    UNAWAITED = 2
+    """It has committed, and the step may wait to share an entry."""
 
 
 def begin_batch(

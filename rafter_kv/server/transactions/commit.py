@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from rafter_core.sessions.outcome import RequestOutcome, Status
-from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, TOGETHER, timing
+from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, TOGETHER, Ending, timing
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.server.transactions.outcomes import DONE, NO_ANSWER, outcome_of
@@ -175,7 +175,8 @@ class Commit:
             self._lane.deadline_seconds = 0.0
         self._unfinished = len(self._participants)
         self._forget_if_finished()
-        head = self._head(FINISH, [1 if is_awaited else 2], (), self._timestamp_ms)
+        ending = Ending.AWAITED if is_awaited else Ending.UNAWAITED
+        head = self._head(FINISH, [ending.value], (), self._timestamp_ms)
         return [
             self._lane.log(group, [*head, *commands.get(group, ())], self._finished)
             for group in self._participants
@@ -194,7 +195,7 @@ class Commit:
         """Release the locks in all groups above a number."""
         for group in [group for group in self.locking if group > above]:
             self.locking.remove(group)
-            self._lane.log(group, self._head(FINISH, [0], (), 0))
+            self._lane.log(group, self._head(FINISH, [Ending.ABORTED.value], (), 0))
 
     def _head(
         self, name: bytes, numbers: list[int], watched: Sequence[bytes], time_ms: int

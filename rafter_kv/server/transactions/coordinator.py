@@ -29,7 +29,7 @@ from rafter_kv.server.transactions.contention import (
 )
 from rafter_kv.server.transactions.division import Division, GroupPart
 from rafter_kv.server.transactions.interactive import InteractiveCommits
-from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
+from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, READ_CONFLICT, SLOTS_MOVED
 from rafter_kv.server.transactions.planner import (
     STEPS_AT_ONCE_MAX,
     Method,
@@ -218,7 +218,7 @@ class Coordinator:
     def _read(self, division: Division, outcome: RequestOutcome) -> None:
         if outcome is DONE:
             division.succeed()
-        elif outcome.status in (Status.WATCH_FAILED, Status.UNKNOWN):
+        elif outcome is READ_CONFLICT or outcome.status is Status.UNKNOWN:
             self._queue.add(Member(division.transaction, division))
         else:
             self._settle(division.transaction, outcome)

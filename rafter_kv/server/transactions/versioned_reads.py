@@ -15,14 +15,14 @@ from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.slices import Work
 from rafter_kv.data.machine.steps import VERSION, keys_of
 from rafter_kv.data.state.databases import split_database, with_database
-from rafter_kv.results import OK, Result, is_error
+from rafter_kv.results import CHANGED, OK, Result, is_error
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers, CommandSource
 from rafter_kv.server.front_end.in_flight.transaction import End
 from rafter_kv.server.transactions.division import GroupPart
 from rafter_kv.server.transactions.outcomes import (
     DONE,
+    READ_CONFLICT,
     SLOTS_MOVED,
-    WATCH_FAILED,
     is_batch_failure,
     outcome_of,
 )
@@ -36,7 +36,7 @@ _PAGE_ARGUMENTS: Final = 250
 
 
 class VersionedRead:
-    """Executes parts that only read. It ends with WATCH_FAILED if they need locks after all.
+    """Executes parts that only read. It ends with READ_CONFLICT if they need locks after all.
 
     With `is_pipeline` a group that is down fails only its own commands.
     """
@@ -71,7 +71,7 @@ class VersionedRead:
             for database, commands in _pages(part.commands):
                 keys = keys_of(commands)
                 if keys is None:
-                    self._outcome = WATCH_FAILED
+                    self._outcome = READ_CONFLICT
                     break
                 request = with_database(database, [VERSION, b"", *islice(keys, _PAGE_ARGUMENTS)])
                 replies = self._send(group, [request, *commands])
@@ -109,6 +109,8 @@ class VersionedRead:
     def _answered(self, replies: list[Result]) -> None:
         if MOVED in replies:
             self._outcome = SLOTS_MOVED
+        elif replies[0] == CHANGED:
+            self._outcome = READ_CONFLICT
         elif is_error(replies[0]):
             is_down = outcome_of(replies[0]).status in (Status.UNAVAILABLE, Status.UNSERVED)
             if self._is_validating or not (is_down and self._is_pipeline):
