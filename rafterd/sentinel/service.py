@@ -32,6 +32,7 @@ from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.condition import condition_of
+from rafterd.sentinel.cut_off_watch import CutOffWatch
 from rafterd.sentinel.port import SentinelPort
 from rafterd.serving.front import ClientFront
 
@@ -43,9 +44,6 @@ ANNOUNCE_POLLS: Final = 10
 """The delay of `+switch-master`, so that clients of a crashed master reconnect first. ioredis
 closes permanently if the message arrives during its master lookup."""
 _SILENT_POLLS_MIN: Final = 5
-_CLOSE_MS: Final = 5000
-"""How long a node is cut off before it disconnects its clients, so that a load balancer has seen
-it fail its health checks. With a Sentinel port it does not wait for one."""
 _GROUPS_MAX: Final = 256
 """At most this many groups are considered, to bound the work of a poll."""
 _IDLE_LOAD: Final = 10
@@ -171,11 +169,7 @@ class SentinelService:
         self._peers: dict[int, _Peer] = {}
         self._sent: dict[type[PackedReport], object] = {}
         self._polls = 0
-        self._cut_off_polls = 0
-        self._closes_clients = client.close_when_cut_off
-        self._close_polls = self._silent_polls_max
-        if not client.sentinel_port:
-            self._close_polls = max(self._close_polls, _CLOSE_MS // poll_ms)
+        self._cut_off = CutOffWatch(boot, front.clients, self.port, poll_ms, self._silent_polls_max)
         self._announced = front.clients.sentinel
         self._stable_polls = 0
         self.handlers: Handlers = {PackedReport: self._on_report, PackedView: self._on_view}
@@ -188,22 +182,7 @@ class SentinelService:
         self._stable_polls += 1
         if self._stable_polls >= ANNOUNCE_POLLS:
             self._announce(view)
-        if self._closes_clients:
-            self._close_if_cut_off(view)
-
-    def _close_if_cut_off(self, view: SentinelView) -> None:
-        """Disconnect all clients: most look for another node only when they lose a connection."""
-        clients = self._front.clients
-        has_joined = view.master is not None or self._shared.feature_level > 0
-        self._cut_off_polls = self._cut_off_polls + 1 if view.is_cut_off and has_joined else 0
-        clients.is_cut_off = self._cut_off_polls >= self._close_polls
-        if self._cut_off_polls == self._close_polls:
-            if self._shard == 0:
-                reason = "this node reaches neither a majority nor a leader"
-                logger.warning(LogEvent("disconnecting clients", reason=reason))
-            for connection in [*clients.connections.values()]:
-                connection.close_after_replies()
-            self.port.close()
+        self._cut_off.poll(view)
 
     def _on_report(self, node: int, _shard: int, message: PackedReport) -> None:
         self._peers.setdefault(node, _Peer()).report = message.decode(message.packed, _Report)
