@@ -21,7 +21,7 @@ from rafter_kv.data.values import expansion
 from rafter_kv.resp import slow_parser
 from rafter_kv.server.commands import connection as connection_commands
 from rafter_kv.server.commands import feeds
-from rafter_kv.server.connection import connection, reply_queue, searches
+from rafter_kv.server.connection import reply_queue, request_reader, searches
 from rafter_kv.server.front_end import front_end, message_hub
 from rafter_kv.server.front_end.caching import tracked_keys
 from rafter_kv.server.front_end.in_flight import transaction
@@ -73,7 +73,7 @@ SOURCE: dict[str, list[float]] = {
         slow_parser.ARGUMENT_OVERHEAD_BYTES,
     ],
     "Inline command": [slow_parser.INLINE_BYTES_MAX],
-    "Request, or unread replies": [connection._BYTES_BEFORE_LOGIN_MAX],
+    "Request, or unread replies": [request_reader.BYTES_BEFORE_LOGIN_MAX],
     "Size of a transaction": [CLIENT.query_buffer_bytes_max, transaction._ARGUMENT_BYTES],
     "Commands in a transaction": [
         batch.COMMANDS_MAX - coordinator._HEADERS_MAX,

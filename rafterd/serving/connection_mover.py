@@ -236,7 +236,7 @@ class ConnectionMover(Moves):
     def _move(self, connections: list[ClientConnection]) -> None:
         left = min(MOVES_PER_POLL, len(self._targets))
         for connection in connections:
-            left -= cast("RespConnection", connection).leave(self._send)
+            left -= cast("RespConnection", connection).departure.begin(connection, self._send)
             if left <= 0:
                 return
 

@@ -17,9 +17,8 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from time import monotonic
-from typing import Final
 
-from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
@@ -33,16 +32,11 @@ from rafter_kv.server.connection.command_order import (
     has_outage,
     is_ordered,
 )
-from rafter_kv.server.connection.cut_off_node import close_unless_rejoined, take_unservable
 from rafter_kv.server.connection.execution import run_handler, submit_held
 from rafter_kv.server.connection.flow_control import FlowControl
+from rafter_kv.server.connection.gates import GATES, Gate
 from rafter_kv.server.connection.queueing import queue_commands
-from rafter_kv.server.connection.refusals import (
-    answer_unroutable,
-    refuse_above_level,
-    refuse_forbidden,
-    take_paused,
-)
+from rafter_kv.server.connection.refusals import answer_unroutable
 from rafter_kv.server.connection.reply_queue import ReplyQueue
 from rafter_kv.server.connection.routes import ROUTES, Route, counted_name, find_route, valid_route
 from rafter_kv.server.connection.sampled_commands import note_keys, sample_command
@@ -64,10 +58,6 @@ from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatis
 from rafter_kv.server.front_end.turns import Turns
 from rafter_kv.slots import slot_of
 
-_LEVEL_POLL_SECONDS: Final = 0.02
-_LEVEL_POLLS_MAX: Final = 250
-"""A client waits for a higher feature level for five seconds in all."""
-
 
 class CommandDispatcher:
     """Its methods take the connection, since a reference to that would be a cycle."""
@@ -84,7 +74,6 @@ class CommandDispatcher:
         "get_route",
         "held",
         "held_bytes",
-        "level_polls",
         "order",
     )
 
@@ -101,7 +90,6 @@ class CommandDispatcher:
         """The commands that wait while the connection is held."""
         self.held_bytes = 0
         """Their size, unless an earlier slot has counted it."""
-        self.level_polls = 0
         self.order: CommandOrder | None = None
         """Set while commands may go to several groups."""
         self._messages: DeferredMessages | None = None
@@ -121,41 +109,22 @@ class CommandDispatcher:
     def dispatch_checked(
         self, connection: ClientConnection, commands: list[list[bytes]], request_bytes: int
     ) -> None:
-        """Do as `dispatch`, subject to permissions, CLIENT PAUSE, partitions and the level.
-
-        If the cluster is about to have a command's level, as just after its start, that waits.
-        """
-        front_end = connection.front_end
-        pause, lacks_level = front_end.clients.pause, front_end.feature_level < FEATURE_LEVEL
-        is_cut_off = front_end.clients.is_cut_off
-        connection.is_checked = (
-            lacks_level or is_cut_off or pause.is_on or connection.user.is_restricted
-        )
-        checked = refuse_forbidden(connection, commands)
-        after_login = commands[checked:]
-        del commands[checked:]
-        unservable = take_unservable(connection, commands) if is_cut_off else []
-        paused = take_paused(commands, pause) if pause.is_on else []
-        waiting: list[list[bytes]] = []
-        if lacks_level:
-            waiting = refuse_above_level(commands, front_end, self.level_polls < _LEVEL_POLLS_MAX)
+        """Do as `dispatch` with the commands that pass the `GATES`, and hold the rest."""
+        rest: list[list[bytes]] = []
+        stopped_by: Gate | None = None
+        connection.is_checked = False
+        for gate in GATES:
+            if gate.is_active(connection):
+                connection.is_checked = True
+                taken = gate.take(connection, commands)
+                if taken:
+                    rest, stopped_by = taken + rest, gate
         if commands:
             self.dispatch(connection, commands, request_bytes)
-        if not (connection.state.is_open and (waiting or paused or unservable or after_login)):
-            return
-        self.held += waiting + paused + unservable + after_login
-        if connection.state.is_held:
-            return
-        if waiting:
-            self.level_polls += 1
-            hold = connection.hold(HoldReason.FEATURE_LEVEL)
-            connection.call_later(_LEVEL_POLL_SECONDS, hold.end)
-        elif paused:
-            pause.wait(connection.hold(HoldReason.CLIENT_PAUSE).end)
-        elif unservable:
-            close_unless_rejoined(connection)
-        else:
-            connection.call_later(0.0, connection.hold(HoldReason.TURN).end)
+        if stopped_by is not None and connection.state.is_open:
+            self.held += rest
+            if not connection.state.is_held:
+                stopped_by.wait(connection, connection.hold(stopped_by.reason))
 
     def dispatch(
         self, connection: ClientConnection, commands: list[list[bytes]], request_bytes: int

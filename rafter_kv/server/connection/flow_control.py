@@ -25,7 +25,8 @@ class FlowControl:
 
     __slots__ = (
         "_is_restrained", "_limits", "_replies", "_state", "_write_buffer_bytes_max", "is_blocked",
-        "is_buffering", "is_paused", "lacks_memory", "transport", "unparsed", "watch",
+        "is_buffering", "is_paused", "is_resuming", "lacks_memory", "loop", "transport", "unparsed",
+        "watch",
     )  # fmt: skip
 
     def __init__(self, state: ConnectionState, replies: ReplyQueue, limits: ClientLimits) -> None:
@@ -34,9 +35,12 @@ class FlowControl:
         self._limits = limits
         self._write_buffer_bytes_max = limits.write_buffer_bytes_max
         self._is_restrained = False
+        self.loop: asyncio.AbstractEventLoop | None = None
         self.transport: asyncio.Transport | None = None
         self.watch: ClientWatch | None = None
         self.unparsed = bytearray()
+        self.is_resuming = False
+        """Whether input that has waited is being dispatched further up the stack."""
         self.is_paused = False
         """Whether the socket is not read."""
         self.is_blocked = False
@@ -89,6 +93,11 @@ class FlowControl:
         """Whether input is read although it has to wait."""
         has_space = len(self.unparsed) < self._limits.query_buffer_bytes_max
         return self.is_buffering and has_space and not self.lacks_memory
+
+    def event_loop(self) -> asyncio.AbstractEventLoop:
+        """Return the loop of the transport."""
+        assert self.loop is not None, "commands come when the connection is made"
+        return self.loop
 
     def restrain(self, is_on: bool, shares_messages: bool) -> None:
         """Limit the unread replies to the window, or restore the normal limits.

@@ -1,6 +1,6 @@
 """The state of a connection that migrates to another shard of its node.
 
-A connection with any other state does not move: see `RespConnection.leave`.
+A connection with any other state does not move: see `Departure`.
 """
 
 from __future__ import annotations

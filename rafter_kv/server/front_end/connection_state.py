@@ -60,7 +60,7 @@ class HoldReason(Enum):
     """The delivery of the messages that the shard has queued."""
     CLIENT_PAUSE = auto()
     CUT_OFF = auto()
-    """Contact with the cluster, or else the end of the connection: see `cut_off_node`."""
+    """Contact with the cluster, or else the end of the connection: see `gates`."""
     FEATURE_LEVEL = auto()
     WRONG_PASSWORD = auto()
 

@@ -98,6 +98,7 @@ class ClientConnection(MemoryHolder):
         "is_killed",
         "last_name",
         "last_seconds",
+        "level_polls",
         "library_name",
         "library_version",
         "local_address",
@@ -137,6 +138,8 @@ class ClientConnection(MemoryHolder):
         """The tokens of the keys that WATCH has named, by database and key."""
         self.is_killed = False
         self.failed_logins = 0
+        self.level_polls = 0
+        """How often it has waited for a higher feature level."""
         self.note_topology()
 
     def note_topology(self) -> None:
@@ -211,10 +214,6 @@ class ClientConnection(MemoryHolder):
 
     def hold_pushes(self) -> None:
         """Send no later push before the reply of the present command."""
-        raise NotImplementedError
-
-    def check_pushes(self) -> None:
-        """Cut the client off if it is too slow for its subscriptions."""
         raise NotImplementedError
 
     def call_later(self, seconds: float, action: Callable[[], None]) -> None:

@@ -88,7 +88,7 @@ def test_a_target_that_was_between_two_shards_is_found_and_moves_no_more() -> No
     redirect.send([b"key"])
     node.step()
     assert target.seen.endswith(b"key\r\n")
-    assert target._is_bound()
+    assert target.departure.is_bound(target)
 
 
 def test_the_search_for_an_unknown_client_ends() -> None:

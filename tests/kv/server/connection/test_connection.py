@@ -606,9 +606,9 @@ def test_a_command_does_not_wait_for_ever(low_server: FakeServer) -> None:
         assert client.command(b"PING") == b"+PONG\r\n"
         (connection,) = low_server.front_end.clients.connections.values()
         assert isinstance(connection, RespConnection)
-        connection._dispatcher.level_polls = 245
+        connection.level_polls = 245
         assert client.command(b"HLEN", b"h").startswith(b"-ERR 'hlen' needs feature level 1, ")
-        assert connection._dispatcher.level_polls == 250
+        assert connection.level_polls == 250
 
 
 def test_commands_that_wait_for_a_level_are_not_executed_at_shutdown(

@@ -1,0 +1,134 @@
+"""The conditions under which a pipeline stops before a command, and its rest waits.
+
+`CommandDispatcher.dispatch_checked` passes commands through the active `GATES`. Each sees only what
+those before it have let through. The gate that has stopped the earliest command gets a hold of the
+connection. When that ends, the rest passes through all gates again.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from rafter_core.features import FEATURE_LEVEL
+from rafter_kv.server.connection.refusals import (
+    refuse_above_level,
+    refuse_forbidden,
+    take_from,
+    take_paused,
+)
+from rafter_kv.server.connection.routes import valid_route
+from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
+from rafter_kv.server.front_end.front_end import ClientConnection
+from rafter_kv.version import CLIENT_NAME
+
+_LEVEL_POLL_SECONDS: Final = 0.02
+_LEVEL_POLLS_MAX: Final = 250
+"""A client waits for a higher feature level for five seconds in all."""
+_CLOSE_SECONDS: Final = 1.0
+"""This delay slows down clients that reconnect without a backoff."""
+_ADMINISTRATIVE_GROUPS: Final = ("cluster", "connection", "server")
+
+
+class Gate:
+    """One such condition. All connections share it."""
+
+    def __init__(self, reason: HoldReason) -> None:
+        self.reason = reason
+
+    def is_active(self, connection: ClientConnection) -> bool:
+        """Return whether it may stop or refuse any command of a connection now."""
+        raise NotImplementedError
+
+    def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:
+        """Remove and return the tail of `commands` that has to wait. Others may become refusals."""
+        raise NotImplementedError
+
+    def wait(self, connection: ClientConnection, hold: ConnectionHold) -> None:
+        """End the hold or close the connection, in a later iteration of the loop."""
+        raise NotImplementedError
+
+
+class _PermissionGate(Gate):
+    """Refuses forbidden commands. Those behind a login wait, since their user is not known yet."""
+
+    def is_active(self, connection: ClientConnection) -> bool:
+        return connection.user.is_restricted
+
+    def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:
+        checked = refuse_forbidden(connection, commands)
+        rest = commands[checked:]
+        del commands[checked:]
+        return rest
+
+    def wait(self, connection: ClientConnection, hold: ConnectionHold) -> None:
+        connection.call_later(0.0, hold.end)
+
+
+class _CutOffGate(Gate):
+    """At a node that is cut off from its cluster, the connection closes without a reply.
+
+    Clients reconnect after that, and a load balancer then sends them to another node. After an
+    error reply they would stay, and some job workers would exit. Administrative commands pass.
+    """
+
+    def is_active(self, connection: ClientConnection) -> bool:
+        return connection.front_end.clients.is_cut_off
+
+    def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:
+        if connection.name == CLIENT_NAME:
+            return []
+        for position, command in enumerate(commands):
+            route = valid_route(command)
+            if route is not None and (
+                route.spec.handler is None or route.spec.group not in _ADMINISTRATIVE_GROUPS
+            ):
+                return take_from(commands, position)
+        return []
+
+    def wait(self, connection: ClientConnection, hold: ConnectionHold) -> None:
+        connection.call_later(
+            _CLOSE_SECONDS, partial(self._close_unless_rejoined, connection, hold)
+        )
+
+    def _close_unless_rejoined(self, connection: ClientConnection, hold: ConnectionHold) -> None:
+        if self.is_active(connection):
+            connection.close_after_replies()
+        else:
+            hold.end()
+
+
+class _PauseGate(Gate):
+    """CLIENT PAUSE."""
+
+    def is_active(self, connection: ClientConnection) -> bool:
+        return connection.front_end.clients.pause.is_on
+
+    def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:
+        return take_paused(commands, connection.front_end.clients.pause)
+
+    def wait(self, connection: ClientConnection, hold: ConnectionHold) -> None:
+        connection.front_end.clients.pause.wait(hold.end)
+
+
+class _LevelGate(Gate):
+    """A command waits if the cluster is about to have its level, as just after its start."""
+
+    def is_active(self, connection: ClientConnection) -> bool:
+        return connection.front_end.feature_level < FEATURE_LEVEL
+
+    def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:
+        may_wait = connection.level_polls < _LEVEL_POLLS_MAX
+        return refuse_above_level(commands, connection.front_end, may_wait)
+
+    def wait(self, connection: ClientConnection, hold: ConnectionHold) -> None:
+        connection.level_polls += 1
+        connection.call_later(_LEVEL_POLL_SECONDS, hold.end)
+
+
+GATES: Final[list[Gate]] = [
+    _PermissionGate(HoldReason.TURN),
+    _CutOffGate(HoldReason.CUT_OFF),
+    _PauseGate(HoldReason.CLIENT_PAUSE),
+    _LevelGate(HoldReason.FEATURE_LEVEL),
+]

@@ -1,0 +1,199 @@
+"""Turns the input of one connection into commands for its dispatcher.
+
+Input is executed in the order of its arrival. While the connection is held, new bytes stay
+unparsed, and a protocol error waits behind the commands before it.
+"""
+
+from __future__ import annotations
+
+from time import monotonic
+from typing import TYPE_CHECKING, Final
+
+from rafter_kv.resp.request_parser import RequestParser
+from rafter_kv.resp.slow_parser import ProtocolError
+from rafter_kv.server.connection.dispatcher import CommandDispatcher
+from rafter_kv.server.connection.flow_control import FlowControl
+from rafter_kv.server.connection.memory_meter import MemoryMeter
+from rafter_kv.server.connection.queueing import queue_commands
+from rafter_kv.server.connection.refusals import refuse_large_requests, refuse_long_keys
+from rafter_kv.server.connection.reply_queue import COMMAND_BYTES, ReplyQueue
+from rafter_kv.server.front_end.connection_state import Client, Login, Stage
+from rafter_kv.server.front_end.front_end import ClientConnection
+
+if TYPE_CHECKING:
+    from rafter_core.slices import Work
+    from rafter_kv.server.front_end.front_end import FrontEnd
+
+INPUT_CHUNK_BYTES: Final = 8 * 1024
+"""A longer read is parsed in chunks, and the event loop runs in between."""
+BYTES_BEFORE_LOGIN_MAX: Final = 16 * 1024
+"""Limit of an incomplete request, and of unread replies, before the first login."""
+
+
+class RequestReader:
+    """Feeds the parser, and owns what waits for it: `FlowControl.unparsed` and a protocol error."""
+
+    __slots__ = (
+        "_clients",
+        "_dispatcher",
+        "_flow",
+        "_held_error",
+        "_key_bytes_max",
+        "_meter",
+        "_parsed_bytes",
+        "_parser",
+        "_replies",
+    )
+
+    def __init__(
+        self,
+        front_end: FrontEnd,
+        parser: RequestParser,
+        dispatcher: CommandDispatcher,
+        replies: ReplyQueue,
+        flow: FlowControl,
+        meter: MemoryMeter,
+    ) -> None:
+        self._clients = front_end.clients
+        self._key_bytes_max = front_end.limits.key_bytes_max
+        self._parser = parser
+        self._dispatcher = dispatcher
+        self._replies = replies
+        self._flow = flow
+        self._meter = meter
+        self._parsed_bytes = 0
+        self._held_error: str | None = None  # a protocol error after the held commands
+
+    @property
+    def received_bytes(self) -> int:
+        """The bytes that were read from the socket so far."""
+        return self._parsed_bytes + len(self._flow.unparsed)
+
+    def receive(self, connection: ClientConnection, data: bytes) -> None:
+        """Execute the commands that `data` completes."""
+        state, flow, parser, clients = connection.state, self._flow, self._parser, self._clients
+        if state.stage is not Stage.OPEN:
+            return
+        if len(data) > INPUT_CHUNK_BYTES or flow.has_backlog:
+            self._keep_input(connection, data)
+            return
+        is_resumed = parser.is_mid_request
+        request_bytes = len(data) + (parser.retained_bytes if is_resumed else 0)
+        error = None
+        try:
+            commands = parser.feed(data)
+        except ProtocolError as caught:
+            commands, error = caught.commands, caught.text
+        clients.request_bytes_total += len(data)
+        clients.statistics.reads += 1
+        if commands:
+            clients.commands_total += len(commands)
+            if max(len(data), parser.resumed_bytes if is_resumed else 0) > self._key_bytes_max:
+                refuse_long_keys(commands, self._key_bytes_max)
+            refuse_large_requests(commands, request_bytes, connection.front_end)
+            if connection.queued is not None:
+                queue_commands(connection, commands, 0)
+            if connection.is_checked:
+                self._dispatcher.dispatch_checked(connection, commands, request_bytes)
+            else:
+                self._dispatcher.dispatch(connection, commands, request_bytes)
+        else:
+            connection.last_seconds = monotonic()
+        if error is not None and state.is_open:
+            clients.protocol_errors_total += 1
+            if state.is_held:
+                self._held_error = error
+            else:
+                self._answer_and_close(connection, error)
+        if state.is_stranger:
+            self._restrain_before_login(connection)
+        self._parsed_bytes += len(data)
+        self._meter.note_change(connection, len(data) + COMMAND_BYTES * len(commands))
+        flow.pause_if_full()
+
+    def resume(self, connection: ClientConnection) -> None:
+        """Dispatch the input that has waited for the holds."""
+        state, flow, dispatcher = connection.state, self._flow, self._dispatcher
+        if state.stage is Stage.CLOSED or state.stage is Stage.HALF_CLOSED or flow.is_resuming:
+            return
+        commands, dispatcher.held = dispatcher.held, []
+        if commands:
+            flow.is_resuming = True
+            held_bytes, dispatcher.held_bytes = dispatcher.held_bytes, 0
+            dispatcher.dispatch_checked(connection, commands, held_bytes)
+            flow.is_resuming = False
+        if not state.is_held and self._held_error is not None:
+            self._answer_and_close(connection, self._held_error)
+        elif flow.unparsed and not state.is_held:
+            connection.front_end.slices.begin(self._parse_chunks(connection))
+        else:
+            self.read_on(connection)
+
+    def read_on(self, connection: ClientConnection) -> None:
+        """Resume reading, or close if the client has closed its half and nothing is left."""
+        if self._flow.lacks_memory:
+            self._meter.regulate(connection)  # it may have nothing left to do
+        if connection.state.client is Client.SENDING or self._flow.has_backlog:
+            self._flow.resume_if_free(part=1)
+        else:
+            connection.close_after_replies()
+
+    def _keep_input(self, connection: ClientConnection, data: bytes) -> None:
+        """Parse a long read in chunks, since it may hold thousands of commands."""
+        flow = self._flow
+        is_begun = flow.has_backlog
+        flow.unparsed += data
+        self._meter.note_change(connection, len(data))
+        if not flow.may_buffer and (
+            connection.blocked is None or len(flow.unparsed) > INPUT_CHUNK_BYTES
+        ):
+            flow.pause()
+        if not is_begun:
+            connection.front_end.slices.begin(self._parse_chunks(connection))
+
+    def _parse_chunks(self, connection: ClientConnection) -> Work:
+        state, flow = connection.state, self._flow
+        while flow.unparsed and state.is_open and not state.is_held:
+            # Nothing is unparsed meanwhile, or the chunk would be kept again.
+            data, flow.unparsed = flow.unparsed, bytearray()
+            chunk = bytes(memoryview(data)[: _chunk_length(data)])
+            whole_bytes = self._parser.retained_bytes + len(chunk)
+            flow.is_resuming = True
+            self.receive(connection, chunk)
+            flow.is_resuming = False
+            del data[: len(chunk)]  # a bytearray only moves its start, until half of it is gone
+            flow.unparsed = data
+            self._meter.note_change(connection, 0)
+            if state.login is Login.DELAYED and data:
+                connection.close_after_replies()  # as for commands in the same chunk
+            # Each command and each argument has a line. A chunk within a long value is only kept.
+            is_kept = self._parser.retained_bytes == whole_bytes
+            yield 0 if is_kept else 2 * chunk.count(b"\n")
+        if state.is_open:
+            self.read_on(connection)
+        else:
+            flow.unparsed = bytearray()
+            flow.resume()
+
+    def _restrain_before_login(self, connection: ClientConnection) -> None:
+        if connection.state.login is Login.DELAYED:
+            self._flow.pause()
+        elif self._parser.retained_bytes > BYTES_BEFORE_LOGIN_MAX and connection.state.is_open:
+            self._answer_and_close(connection, "Protocol error: unauthenticated bulk length")
+
+    def _answer_and_close(self, connection: ClientConnection, error: str) -> None:
+        connection.quit()
+        slot = self._replies.begin_slot(connection, [[]], 0)
+        slot.replies[0], slot.is_last = f"-ERR {error}", True
+        self._replies.end_slot(slot, 1, 1)
+
+
+def _chunk_length(data: bytearray) -> int:
+    """Return the end of a chunk of a long read, preferably at a request boundary.
+
+    A request that is cut is left to the slow parser.
+    """
+    if len(data) <= INPUT_CHUNK_BYTES:
+        return len(data)
+    at = data.rfind(b"\r\n*", INPUT_CHUNK_BYTES // 2, INPUT_CHUNK_BYTES + 1)
+    return INPUT_CHUNK_BYTES if at < 0 else at + 2
