@@ -51,11 +51,9 @@ def test_the_service_is_installed_with_a_configuration_that_is_accepted(tmp_path
     """All but the package, which `make wheel` installs, and systemd, which is only told."""
     (tmp_path / "deploy").symlink_to(ROOT / "deploy")
     etc = tmp_path / "etc"
-    left_out = ("python3 -m venv", "/opt/rafter/bin/pip", "/opt/rafter/bin/rafter-cli")
-    recipe = example("deployment", "python3 -m venv").splitlines()
+    recipe = example("deployment", "install -D").splitlines()
     recipe += example("deployment", "/opt/rafter/bin/rafterd config check").splitlines()
-    lines = [line for line in recipe if not line.startswith(left_out)]
-    script = "\n".join(('systemctl() { echo "$@"; }', *lines))
+    script = "\n".join(('systemctl() { echo "$@"; }', *recipe))
     script = script.replace("/opt/rafter/bin/", "").replace("/etc/", f"{etc}/")
     assert run_shell(script, tmp_path).splitlines() == [
         f"{etc}/rafterd/rafterd.toml: ok",
