@@ -75,4 +75,5 @@ WRITE_PACE_LEVEL: Final = 6  # shards slow down writes that would outrun a migra
 STATUS_RELAY_LEVEL: Final = 6  # shard 0 passes status reports on to the shard that has asked
 SEARCH_PORTIONS_LEVEL: Final = 6  # a group may suspend a long search, which is then resumed
 SEARCH_RULES_LEVEL: Final = 6  # revised queries and scores; wide schemas; JSON.GET FORMAT
+SHARED_READS_LEVEL: Final = 6  # RAFTER.VERSION can list the changed keys, so reads share rounds
 GATEWAYS_LEVEL: Final = 6  # a Pub/Sub message crosses to a node once, if both nodes support it

@@ -6,6 +6,8 @@ again in fair order, once the connection and the node have room, and are then an
 
 A read can be repeated only while no later command of its connection has taken effect. So the limit
 exempts a read that a write follows, and no later batch overtakes a read that may be deferred.
+
+A read for several connections is refused instead: each of them then asks for its own part.
 """
 
 from collections.abc import Iterable
@@ -14,6 +16,7 @@ from typing import Any, Final, cast
 from rafter_core.entries import new_tuple
 from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.server.front_end.client_memory import WINDOW_BYTES, ClientMemory, MemoryHolder
+from rafter_kv.server.front_end.in_flight.reply_slot import TOO_LARGE_TO_SHARE, SharedSource
 from rafterd.multiraft.engine.interfaces import Buggify
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.command_queue import CommandQueue
@@ -83,6 +86,7 @@ class DeferredReads:
         )
         final: list[int] = []
         granted: list[int] = []
+        shared: list[int] = []
         left = len(writes)
         for at in range(len(slots) - 1, -1, -1):
             source = slots[at].source
@@ -90,7 +94,7 @@ class DeferredReads:
                 later.add(source)
                 left -= 1
             if not isinstance(source, MemoryHolder):  # the server's own
-                final.append(at)
+                (shared if isinstance(source, SharedSource) else final).append(at)
                 continue
             if later and source in later:
                 final.append(at)
@@ -102,16 +106,22 @@ class DeferredReads:
                 granted.append(at)
         if len(final) < len(slots):
             size_bytes = max(WINDOW_BYTES, self.memory.free_bytes // (2 * batches))
+            if shared:
+                size_bytes = WINDOW_BYTES
             total_bytes = size_bytes if outbound.is_unit else BATCH_REPLY_BYTES
             if self._buggify("router.small_replies"):
                 size_bytes = 1
             outbound.limit = new_tuple(ReplyLimit, (size_bytes, total_bytes, final + granted))
-            outbound.final_positions = set(final) if final else ()
+            outbound.final_positions = {*final, *shared} if final or shared else ()
 
     def requeue(self, outbound: OutboundBatch, results: list[Any], now_seconds: float) -> set[int]:
         """Queue the reads that an answered batch has deferred again; return their positions."""
-        final = outbound.final_positions
-        marked = {at for at, each in enumerate(results) if is_deferred(each) and at not in final}
+        marked = {at for at, each in enumerate(results) if is_deferred(each)}
+        if marked:
+            for at in marked:
+                if isinstance(outbound.slots[at].source, SharedSource):
+                    results[at] = TOO_LARGE_TO_SHARE
+            marked.difference_update(outbound.final_positions)
         if not marked:
             return marked
         if any(results[at].startswith(_DROPPED) for at in marked):

@@ -14,6 +14,7 @@ def has_plain_commands_only(plan: Plan) -> bool:
 
 NO_FAULTS = Sim((), has_plain_commands_only, small_with_migrations)
 ORDER = "rafter_kv.server.connection.command_order:CommandOrder."
+READS = "rafter_kv.server.transactions.versioned_reads:VersionedReads."
 
 MUTANTS = (
     Mutant(
@@ -39,13 +40,7 @@ MUTANTS = (
     Mutant(
         "read-not-validated",
         "MGET returns what the groups had at different times",
-        (
-            Change(
-                "rafter_kv.server.transactions.versioned_reads:VersionedRead._answered",
-                "not self._is_validating",
-                "False",
-            ),
-        ),
+        (Change(READS + "_conclude", "(has_changes and request.has_changed())", "False"),),
         NO_FAULTS,
     ),
 )

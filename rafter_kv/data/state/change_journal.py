@@ -46,11 +46,13 @@ class ChangeJournal(KeyObserver):
         self._used = self._count
         return self._count
 
-    def has_changed(self, keys: list[bytes], version: int) -> bool:
-        """Return whether any of the keys may have changed since a version."""
+    def changed_positions(self, keys: list[bytes], version: int) -> list[int]:
+        """Return the positions of the keys that may have changed since a version."""
         if version == self._count:
-            return False
+            return []
+        if version < self._oldest:
+            return [*range(len(keys))]
         newer, older = self._newer, self._older
-        return version < self._oldest or any(
-            (newer.get(key) or older.get(key, 0)) > version for key in keys
-        )
+        return [
+            at for at, key in enumerate(keys) if (newer.get(key) or older.get(key, 0)) > version
+        ]

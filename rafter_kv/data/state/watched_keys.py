@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 WATCHED_MAX: Final = 1 << 16
 """Watched keys per database. Beyond this, the oldest counts as changed."""
+LIST_CHANGES: Final = b" list"
+"""After a version, it asks which keys have changed. Needs feature level 6."""
 
 
 class _Versions(KeyObserver):
@@ -105,20 +107,25 @@ class WatchedKeys:
         """Answer RAFTER.VERSION, given its arguments: a version and keys.
 
         For an empty version, return the current one. Otherwise return OK if no key has changed or
-        expired since, and else CHANGED.
+        expired since, and else CHANGED. With `LIST_CHANGES`, return the positions of those keys
+        instead, unless the version is unknown.
         """
         journal = self._journal_of(keyspace)
         if not words[0]:
             return b"%b %d %d" % (journal.name, journal.version(), now_ms)
-        fields, keys = words[0].split(), words[1:]
+        fields, keys = words[0].removesuffix(LIST_CHANGES).split(), words[1:]
         if len(fields) != 3 or fields[0] != journal.name or not (fields[1] + fields[2]).isdigit():
             return CHANGED
+        changed = journal.changed_positions(keys, int(fields[1]))
         due_ms = keyspace.next_deadline_ms()
         if due_ms is not None and due_ms <= now_ms:
             read_ms = int(fields[2])
-            if any(read_ms < (keyspace.next_change_ms(key) or 0) <= now_ms for key in keys):
-                return CHANGED
-        return CHANGED if journal.has_changed(keys, int(fields[1])) else OK
+            for at, key in enumerate(keys):
+                if read_ms < (keyspace.next_change_ms(key) or 0) <= now_ms:
+                    changed.append(at)
+        if not changed:
+            return OK
+        return [*changed] if words[0].endswith(LIST_CHANGES) else CHANGED
 
     def _journal_of(self, keyspace: KeySpace) -> ChangeJournal:
         for observer in keyspace.observers:

@@ -29,7 +29,7 @@ from rafter_kv.server.transactions.contention import (
 )
 from rafter_kv.server.transactions.division import Division, GroupPart
 from rafter_kv.server.transactions.interactive import InteractiveCommits
-from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, READ_CONFLICT, SLOTS_MOVED
+from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
 from rafter_kv.server.transactions.planner import (
     STEPS_AT_ONCE_MAX,
     Method,
@@ -39,10 +39,11 @@ from rafter_kv.server.transactions.planner import (
     plan,
     planning,
 )
+from rafter_kv.server.transactions.read_requests import DividedRequest, MgetRequest, ReadRequest
 from rafter_kv.server.transactions.single_group import UnitResults, as_block, send_steps
 from rafter_kv.server.transactions.static_commit import StaticCommit
 from rafter_kv.server.transactions.timeouts import Deadlines
-from rafter_kv.server.transactions.versioned_reads import VersionedRead
+from rafter_kv.server.transactions.versioned_reads import VersionedReads
 
 PHASE_SECONDS_MIN: Final = 4.0
 """Backups and large transactions have the timeout, or at least this, for each of their phases."""
@@ -64,6 +65,9 @@ class Coordinator:
         self.deadlines = deadlines = Deadlines(environment.now_seconds, timeout_seconds)
         self._queue = ContentionQueue(front_end, deadlines, self._start, self._settle, call_later)
         self._interactive = InteractiveCommits(environment, deadlines)
+        self._reads = VersionedReads(
+            front_end, deadlines, self._lock_read, self._settle, self._keep_deadline, call_later
+        )
         self.keep_deadline: Callable[[int, CommandSource, float], None] | None = None
         """Gives the commands that a source has just submitted to a group an earlier deadline."""
 
@@ -106,8 +110,10 @@ class Coordinator:
             self._queue.add(Member(transaction, None))
         elif chosen.method is Method.SINGLE_GROUP and not chosen.is_divided:
             self._send(transaction, chosen)
-            if chosen.is_write and not is_first and self.keep_deadline is not None:
-                self.keep_deadline(chosen.group, transaction.source, transaction.deadline_seconds)
+            if chosen.is_write and not is_first:
+                self._keep_deadline(chosen.group, transaction)
+        elif chosen.method is Method.VERSIONED_READ and _is_small_mget(transaction, chosen):
+            self._reads.add(MgetRequest(transaction, front_end.table))
         elif chosen.is_large:
             front_end.slices.begin(self._divide(Division(front_end, transaction), chosen))
         else:
@@ -118,6 +124,11 @@ class Coordinator:
         """Renew leases, and end waits that take too long. Call it about every 0.1 s."""
         self._queue.tick()
         self._interactive.tick()
+        self._reads.tick()
+
+    def _keep_deadline(self, group: int, transaction: Transaction) -> None:
+        if self.keep_deadline is not None:
+            self.keep_deadline(group, transaction.source, transaction.deadline_seconds)
 
     def _settle(
         self, transaction: Transaction, outcome: RequestOutcome, results: list[Result] | None = None
@@ -195,10 +206,12 @@ class Coordinator:
             commands = [[TOGETHER, *part.watched], *part.commands]
             front_end.submit_together(group, commands, chosen.is_write, results, 0)
         elif chosen.method is Method.VERSIONED_READ:
-            end = partial(self._read, division)
-            VersionedRead(
-                front_end, parts, transaction.source, end, is_pipeline(transaction)
-            ).begin()
+            request = DividedRequest(division)
+            names_keys = yield from request.cutting()
+            if names_keys:
+                self._reads.add(request)
+            else:
+                self._lock_read(request)
         else:
             self._queue.add(Member(transaction, division))
 
@@ -215,15 +228,15 @@ class Coordinator:
             part.deliver(results)
             division.succeed()
 
-    def _read(self, division: Division, outcome: RequestOutcome) -> None:
-        if outcome is DONE:
-            division.succeed()
-        elif outcome is READ_CONFLICT or outcome.status is Status.UNKNOWN:
-            self._queue.add(Member(division.transaction, division))
-        else:
-            self._settle(division.transaction, outcome)
-
     # With locks -------------------------------------------------------------------------------
+
+    def _lock_read(self, request: ReadRequest) -> None:
+        if isinstance(request, DividedRequest):
+            self._queue.add(Member(request.transaction, request.division))
+            return
+        chosen = Plan()
+        chosen.method = Method.STATIC_COMMIT
+        self._follow(request.transaction, chosen)
 
     def _start(self, round_: Round) -> None:
         if round_.is_interactive:
@@ -269,6 +282,11 @@ def _is_batched_write(chosen: Plan) -> bool:
 
 def _is_one_command(transaction: Transaction) -> bool:
     return len(transaction.steps) == 1 and not transaction.is_atomic
+
+
+def _is_small_mget(transaction: Transaction, chosen: Plan) -> bool:
+    is_small = _is_one_command(transaction) and not chosen.is_large
+    return is_small and transaction.steps[0].command[0] == b"MGET"
 
 
 def _may_run_in_part(transaction: Transaction, outcome: RequestOutcome) -> bool:

@@ -12,8 +12,6 @@ DONE: Final = RequestOutcome(Status.DONE, OK)
 SLOTS_MOVED: Final = RequestOutcome(Status.MOVED, MOVED)
 WATCH_FAILED: Final = RequestOutcome(Status.WATCH_FAILED, CHANGED)
 """A key that the client watches has changed. Unlike a conflict, this is final: EXEC returns nil."""
-READ_CONFLICT: Final = RequestOutcome(Status.CONFLICT, CHANGED)
-"""A read without locks could not confirm its values."""
 EXPIRED: Final = RequestOutcome(Status.CONFLICT, TOO_LATE)
 TOO_MANY: Final = RequestOutcome(
     Status.REFUSED, "-BUSY Too many transactions over several groups; nothing was executed"

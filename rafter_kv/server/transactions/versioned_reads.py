@@ -1,148 +1,294 @@
 """Atomic reads of several groups, without locks or log entries.
 
-The first round reads the keys and their versions. When all groups have answered, the second round
-asks whether any key has changed. If none has, all values were current between the two rounds. Both
-rounds wait for locked keys, so a transaction is never seen in part.
+A request is answered once all its values are known to have been current at one moment:
+
+- at the start of the first round, if none of its keys has changed since the *kept* versions, which
+  earlier rounds had brought by then;
+- between two rounds, if the second finds none changed since the versions of the first.
+
+Checks wait for locked keys, so a transaction is never seen in part. The requests that gather during
+a first round share the next. No shared round fails a request or keeps it for long: one that lacks
+an answer is repeated alone, under the limits and on the routes of its own connection.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from itertools import islice
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import SHARED_READS_LEVEL
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.slices import Work
-from rafter_kv.data.machine.steps import VERSION, keys_of
-from rafter_kv.data.state.databases import split_database, with_database
-from rafter_kv.results import CHANGED, OK, Result, is_error
-from rafter_kv.server.front_end.in_flight.reply_slot import Answers, CommandSource
-from rafter_kv.server.front_end.in_flight.transaction import End
-from rafter_kv.server.transactions.division import GroupPart
-from rafter_kv.server.transactions.outcomes import (
-    DONE,
-    READ_CONFLICT,
-    SLOTS_MOVED,
-    is_batch_failure,
-    outcome_of,
+from rafter_kv.results import Result
+from rafter_kv.server.front_end.in_flight.reply_slot import (
+    TOO_LARGE_TO_SHARE,
+    Answers,
+    CommandSource,
+    SharedSource,
 )
-from rafter_kv.slot_table import MOVED
+from rafter_kv.server.front_end.in_flight.transaction import Transaction
+from rafter_kv.server.transactions.contention import CallLater, is_pipeline
+from rafter_kv.server.transactions.outcomes import NO_ANSWER, SLOTS_MOVED
+from rafter_kv.server.transactions.read_pages import Page, Pages
+from rafter_kv.server.transactions.read_requests import ReadRequest
+from rafter_kv.server.transactions.timeouts import Deadlines
+from rafter_kv.slot_table import SlotTable
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import Groups
 
-_PAGE_ARGUMENTS: Final = 250
-"""A page ends once it has this many arguments. Also the key limit of one VERSION."""
+ATTEMPTS_MAX: Final = 4
+"""A small request whose keys change in so many attempts takes locks."""
+_ROUND_BYTES: Final = 64 << 10
+"""Requests of this size in sum do not wait for the round in flight."""
+_PATIENCE_ROUNDS: Final = 4
+"""A round is late after this many times the usual answer time, within the next two limits."""
+_PATIENCE_SECONDS_MIN: Final = 0.02
+_PATIENCE_SHARE_MAX: Final = 1 / 16
+"""Of the request timeout."""
+_OVERSIZE_SECONDS: Final = 1.0
+"""How long the reads of a group are not shared after a reply that was too large for that."""
 
 
-class VersionedRead:
-    """Executes parts that only read. It ends with READ_CONFLICT if they need locks after all.
+class _Round:
+    """One exchange with the groups of some requests."""
 
-    With `is_pipeline` a group that is down fails only its own commands.
+    def __init__(
+        self, requests: list[ReadRequest], pages: list[Page], is_first: bool, now_seconds: float
+    ) -> None:
+        self.requests = requests
+        self.pages = pages
+        self.is_first = is_first
+        self.began_seconds = now_seconds
+        self.table = requests[0].table
+        self.is_shared = len(requests) > 1
+        transaction = requests[0].transaction
+        self.source: CommandSource = SharedSource(False) if self.is_shared else transaction.source
+        self.may_fail_in_part = not self.is_shared and is_pipeline(transaction)
+        self.unanswered: dict[Page, None] = dict.fromkeys(pages)
+        self.is_timed = False
+        """Whether a request may wait for it without needing all its keys."""
+
+
+class VersionedReads:
+    """The cross-group reads of a shard.
+
+    A request is answered, or passed to `lock` if it needs locks after all, or to `fail`.
+    `keep_deadline` passes a transaction's deadline on to what it has just submitted to a group.
     """
 
     def __init__(
         self,
         groups: Groups,
-        parts: Mapping[int, GroupPart],
-        source: CommandSource,
-        end: End,
-        is_pipeline: bool,
+        deadlines: Deadlines,
+        lock: Callable[[ReadRequest], None],
+        fail: Callable[[Transaction, RequestOutcome], None],
+        keep_deadline: Callable[[int, Transaction], None],
+        call_later: CallLater | None,
     ) -> None:
         self._groups = groups
-        self._table = groups.table
-        self._parts = parts
-        self._source = source
-        self._end = end
-        self._is_pipeline = is_pipeline
-        # Of each page: group, database, keys, and the version followed by the results.
-        self._pages: list[tuple[int, int, list[bytes], list[Result]]] = []
-        self._waiting = 1
-        self._is_validating = False
-        self._outcome: RequestOutcome = DONE
+        self._deadlines = deadlines
+        self._lock = lock
+        self._fail = fail
+        self._keep_deadline = keep_deadline
+        self._call_later = call_later
+        # By group and database. They say nothing about keys that another table put elsewhere.
+        self._kept: dict[tuple[int, int], bytes] = {}
+        self._kept_table: SlotTable | None = None
+        self._gathered: list[ReadRequest] = []
+        self._gathered_bytes = 0
+        self._awaited: _Round | None = None  # by the gathered requests
+        self._is_scheduled = self._has_timer = False
+        self._timed: dict[_Round, None] = {}
+        self._usual_seconds = 0.0  # until half the pages of a round are answered
+        self._late_pages: dict[Page, None] = {}
+        self._oversize_until: dict[int, float] = {}
 
-    def begin(self) -> None:
-        """Send the first round."""
-        self._groups.slices.begin(self._read())
+    def add(self, request: ReadRequest) -> None:
+        """Begin an attempt. The earlier commands of the request's connection must be answered."""
+        if not request.is_small or self._groups.feature_level < SHARED_READS_LEVEL:
+            self._start_alone(request)
+            return
+        self._gathered.append(request)
+        self._gathered_bytes += request.size_bytes
+        if self._gathered_bytes >= _ROUND_BYTES:
+            self._start_gathered()
+        else:
+            self._schedule()
 
-    def _read(self) -> Work:
-        cost = 0
-        for group, part in self._parts.items():
-            for database, commands in _pages(part.commands):
-                keys = keys_of(commands)
-                if keys is None:
-                    self._outcome = READ_CONFLICT
-                    break
-                request = with_database(database, [VERSION, b"", *islice(keys, _PAGE_ARGUMENTS)])
-                replies = self._send(group, [request, *commands])
-                self._pages.append((group, database, [*keys], replies))
-                cost += len(keys)
-                if cost >= _PAGE_ARGUMENTS:
-                    yield cost
-                    cost = 0
-        self._answered([OK])
+    def tick(self) -> None:
+        """Stop waiting for late rounds. Their silent groups are not shared until they answer."""
+        began_seconds = self._deadlines.now_seconds() - self._patience_seconds()
+        for round_ in [each for each in self._timed if each.began_seconds <= began_seconds]:
+            self._late_pages.update(round_.unanswered)
+            self._release(round_)
+            if round_.is_shared:
+                for page in round_.unanswered:
+                    page.failure = NO_ANSWER
+                self._conclude(round_)
 
-    def _validate(self) -> Work:
-        for group, database, keys, replies in self._pages:
-            version = replies[0]
-            if not isinstance(version, bytes):
-                replies[:] = [version] * len(replies)
-                continue
-            for at in range(0, len(keys), _PAGE_ARGUMENTS):
-                request = [VERSION, version, *keys[at : at + _PAGE_ARGUMENTS]]
-                self._send(group, [with_database(database, request)])
-            if 4 * len(keys) >= _PAGE_ARGUMENTS:
-                yield len(keys)
-        self._answered([OK])
+    # Sharing ----------------------------------------------------------------------------------
 
-    def _send(self, group: int, commands: list[list[bytes]]) -> list[Result]:
-        """Submit reads, and return the list that their results will fill."""
-        if self._groups.table is not self._table:
-            self._outcome = SLOTS_MOVED
-            return []
-        self._waiting += 1
-        answers, submit = Answers(self._source, len(commands), self._answered), self._groups.submit
+    def _schedule(self) -> None:
+        if self._gathered and self._awaited is None and not self._is_scheduled:
+            self._is_scheduled = True
+            self._groups.slices.call_soon(self._start_scheduled)
+
+    def _start_scheduled(self) -> None:
+        self._is_scheduled = False
+        self._start_gathered()
+
+    def _start_gathered(self) -> None:
+        gathered, self._gathered, self._gathered_bytes = self._gathered, [], 0
+        table, unshared = self._groups.table, self._unshared_groups()
+        sharing: list[ReadRequest] = []
+        for request in gathered:
+            if request.table is not table or (unshared and not unshared.isdisjoint(request.groups)):
+                self._start_alone(request)
+            else:
+                sharing.append(request)
+        if sharing:
+            round_ = self._awaited = self._first_round(sharing)
+            self._start(round_)
+
+    def _unshared_groups(self) -> set[int]:
+        groups = {page.group for page in self._late_pages}
+        for group, until_seconds in [*self._oversize_until.items()]:
+            if until_seconds > self._deadlines.now_seconds():
+                groups.add(group)
+            else:
+                del self._oversize_until[group]
+        return groups
+
+    def _patience_seconds(self) -> float:
+        seconds = max(_PATIENCE_SECONDS_MIN, _PATIENCE_ROUNDS * self._usual_seconds)
+        return min(seconds, _PATIENCE_SHARE_MAX * self._deadlines.timeout_seconds)
+
+    def _set_timer(self) -> None:
+        if self._timed and not self._has_timer and self._call_later is not None:
+            self._has_timer = True
+            self._call_later(self._patience_seconds() / 2, self._timer_ended)
+
+    def _timer_ended(self) -> None:
+        self._has_timer = False
+        self.tick()
+        self._set_timer()
+
+    def _release(self, round_: _Round) -> None:
+        self._timed.pop(round_, None)
+        if self._awaited is round_:
+            self._awaited = None
+            self._schedule()
+
+    # Rounds -----------------------------------------------------------------------------------
+
+    def _start_alone(self, request: ReadRequest) -> None:
+        self._start(self._first_round([request]))
+
+    def _first_round(self, requests: list[ReadRequest]) -> _Round:
+        pages = Pages()
+        for request in requests:
+            request.join(pages)
+        return _Round(requests, pages.all, True, self._deadlines.now_seconds())
+
+    def _second_round(self, requests: list[ReadRequest], first: _Round) -> _Round:
+        for page in first.pages:
+            page.keys = []
+        for request in requests:
+            request.check_again()
+        pages = [page for page in first.pages if page.keys]
+        return _Round(requests, pages, False, self._deadlines.now_seconds())
+
+    def _start(self, round_: _Round) -> None:
+        if self._kept_table is not self._groups.table:
+            self._kept, self._kept_table = {}, self._groups.table
+        if round_.is_shared or self._awaited is round_:
+            round_.is_timed = True
+            self._timed[round_] = None
+            self._set_timer()
+        # A version that arrives while the pages are being sent is too new for them.
+        versions = [self._version_to_check(page) for page in round_.pages]
+        if round_.requests[0].is_small:
+            for at, page in enumerate(round_.pages):
+                self._send(round_, page, versions[at])
+        else:
+            self._groups.slices.begin(self._sending(round_, versions))
+
+    def _version_to_check(self, page: Page) -> bytes:
+        return page.version or self._kept.get((page.group, page.database), b"")
+
+    def _sending(self, round_: _Round, versions: list[bytes]) -> Work:
+        for at, page in enumerate(round_.pages):
+            self._send(round_, page, versions[at])
+            yield max(len(page.keys), len(page.commands))
+
+    def _send(self, round_: _Round, page: Page, version: bytes) -> None:
+        if self._groups.table is not round_.table:
+            self._answered(round_, page, [SLOTS_MOVED])
+            return
+        commands = page.reads() if round_.is_first else []
+        if version:
+            commands += page.checks(version, round_.is_shared)
+        request, submit = round_.requests[0], self._groups.submit
+        answers = Answers(round_.source, len(commands), partial(self._answered, round_, page))
         for position, command in enumerate(commands):
-            submit(group, command, False, answers, position)
-        return answers.replies
+            submit(page.group, command, False, answers, position)
+        is_repeated = request.attempts > 1 and not round_.is_shared
+        if is_repeated and not self._deadlines.has_waited(request.transaction):
+            self._keep_deadline(page.group, request.transaction)
 
-    def _answered(self, replies: list[Result]) -> None:
-        if MOVED in replies:
-            self._outcome = SLOTS_MOVED
-        elif replies[0] == CHANGED:
-            self._outcome = READ_CONFLICT
-        elif is_error(replies[0]):
-            is_down = outcome_of(replies[0]).status in (Status.UNAVAILABLE, Status.UNSERVED)
-            if self._is_validating or not (is_down and self._is_pipeline):
-                self._outcome = outcome_of(replies[0])
-        elif not self._is_pipeline:
-            for reply in replies:  # a page may span batches, and each batch can fail alone
-                if is_batch_failure(reply):
-                    self._outcome = outcome_of(reply)
-        self._waiting -= 1
-        if self._waiting:
-            return
-        if self._outcome is DONE and not self._is_validating:
-            self._is_validating, self._waiting = True, 1
-            self._groups.slices.begin(self._validate())
-            return
-        if self._outcome is DONE:
-            results: dict[int, list[Result]] = {group: [] for group in self._parts}
-            for group, _, _, of_page in self._pages:
-                results[group] += of_page[1:]
-            for group, part in self._parts.items():
-                part.deliver(results[group])
-        self._end(self._outcome)
+    def _answered(self, round_: _Round, page: Page, replies: list[Result]) -> None:
+        del round_.unanswered[page]
+        if self._late_pages:
+            self._late_pages.pop(page, None)
+        if round_.is_timed and len(round_.unanswered) == len(round_.pages) // 2:
+            seconds = self._deadlines.now_seconds() - round_.began_seconds
+            seconds = min(seconds, 2 * self._patience_seconds())
+            self._usual_seconds += (seconds - self._usual_seconds) / 4
+        if not round_.requests:
+            return  # it was late
+        if round_.is_first:
+            page.take_reads(replies, round_.may_fail_in_part)
+            if page.version and round_.table is self._kept_table:
+                self._kept[page.group, page.database] = page.version
+        else:
+            page.take_checks(replies)
+        if page.failure is TOO_LARGE_TO_SHARE:
+            self._oversize_until[page.group] = self._deadlines.now_seconds() + _OVERSIZE_SECONDS
+        if not round_.unanswered:
+            self._release(round_)
+            self._conclude(round_)
 
+    def _conclude(self, round_: _Round) -> None:
+        """Answer each request of a round, or decide how it goes on."""
+        requests, round_.requests = round_.requests, []
+        has_failures = any(page.failure is not None for page in round_.pages)
+        has_changes = any(page.changed is not None for page in round_.pages)
+        doubtful: list[ReadRequest] = []
+        for request in requests:
+            failure = request.failure() if has_failures else None
+            if failure is not None:
+                self._failed(request, failure, round_.is_shared)
+            elif not (has_changes and request.has_changed()):
+                request.answer()
+            elif round_.is_first:
+                doubtful.append(request)
+            elif self._may_repeat(request):
+                self.add(request)
+            else:
+                self._lock(request)
+        if doubtful:
+            self._start(self._second_round(doubtful, round_))
 
-def _pages(commands: list[list[bytes]]) -> Iterator[tuple[int, list[list[bytes]]]]:
-    """Yield consecutive commands of one database, with its number."""
-    first = size = current = 0
-    for at, command in enumerate(commands):
-        database = split_database(command)[0]
-        if at and (database != current or size >= _PAGE_ARGUMENTS):
-            yield current, commands[first:at]
-            first, size = at, 0
-        current = database
-        size += len(command)
-    yield current, commands[first:]
+    def _failed(self, request: ReadRequest, failure: RequestOutcome, was_shared: bool) -> None:
+        if was_shared and failure.status is not Status.MOVED:
+            self._start_alone(request)
+        elif failure.status is Status.UNKNOWN:
+            self._lock(request)
+        else:
+            self._fail(request.transaction, failure)
+
+    def _may_repeat(self, request: ReadRequest) -> bool:
+        has_attempts = request.is_small and request.attempts < ATTEMPTS_MAX
+        return has_attempts and not self._deadlines.has_waited(request.transaction)

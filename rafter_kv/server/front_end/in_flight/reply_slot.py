@@ -33,6 +33,7 @@ never the same object as a literal."""
 REPLY_LOST: Final = RequestOutcome(
     Status.UNKNOWN, "-TIMEOUT The transaction was executed, but this reply is lost"
 )
+TOO_LARGE_TO_SHARE: Final = RequestOutcome(Status.REFUSED, "-BUSY The reply is too large to share")
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -113,6 +114,12 @@ class CommandSource:
     def end_block(self) -> None:
         """Go on with the commands behind a blocking one, which has its reply."""
         raise NotImplementedError
+
+
+class SharedSource(CommandSource):
+    """The source of reads for several connections. A large reply becomes `TOO_LARGE_TO_SHARE`."""
+
+    __slots__ = ()
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

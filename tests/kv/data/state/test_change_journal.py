@@ -13,7 +13,7 @@ def test_it_is_exact_for_recent_versions_and_cautious_for_old_ones() -> None:
         assert journal.version() == count - 1
         assert journal.add(changed)
         for version in range(count + 1):
-            found = {key for key in KEYS if journal.has_changed([key], version)}
+            found = {KEYS[at] for at in journal.changed_positions(KEYS, version)}
             assert found >= {*changes[version:count]}
             assert count - version > 8 or found == {*changes[version:count]}
 

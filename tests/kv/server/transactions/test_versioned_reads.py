@@ -38,7 +38,7 @@ def before_validation(client: Client, line: str) -> None:
         ("SET a 1 PX 500", "DBSIZE", None),
     ],
 )
-def test_a_read_is_repeated_under_locks_if_one_of_its_keys_changes(
+def test_a_read_is_repeated_if_one_of_its_keys_changes_and_a_large_one_under_locks(
     before: str, between: str, value: bytes | None, repeats: int
 ) -> None:
     with connected() as client:
@@ -46,7 +46,7 @@ def test_a_read_is_repeated_under_locks_if_one_of_its_keys_changes(
         client.run(before)
         before_validation(client, between)
         assert client.run("MGET" + " a b" * repeats) == [value, None] * repeats
-        assert len(client.requests(DECIDE)) == (value != b"1")
+        assert len(client.requests(DECIDE)) == (value != b"1" and repeats > 1)
 
 
 def test_read_only_pipelines_and_transactions_write_no_entry() -> None:

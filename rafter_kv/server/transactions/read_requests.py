@@ -1,0 +1,176 @@
+"""The requests of a versioned read: how each is spread over pages, and answered from them."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from typing import Final
+
+from rafter_core.sessions.outcome import RequestOutcome, Status
+from rafter_kv.data.machine.steps import keys_of
+from rafter_kv.data.state.databases import split_database
+from rafter_kv.results import Result
+from rafter_kv.server.front_end.in_flight.transaction import Transaction
+from rafter_kv.server.transactions.division import Division
+from rafter_kv.server.transactions.outcomes import DONE
+from rafter_kv.server.transactions.read_pages import PAGE_KEYS, Page, Pages
+from rafter_kv.slot_table import SlotTable
+from rafter_kv.slots import slot_of
+
+_ARGUMENT_BYTES: Final = 16
+_SMALL_BYTES: Final = 16 << 10
+
+
+class ReadRequest:
+    """A transaction that only reads, in pieces that each belong to one group of `table`."""
+
+    def __init__(self, transaction: Transaction, table: SlotTable) -> None:
+        self.transaction = transaction
+        self.table = table
+        self.groups: list[int] = []
+        """The group of each piece."""
+        self.pages: list[Page] = []
+        """The page of each piece in the current attempt."""
+        self.positions: list[int] = []
+        """Where in that page it is."""
+        self.size_bytes = 0
+        self.attempts = 0
+
+    @property
+    def is_small(self) -> bool:
+        """Whether it may share its rounds, and is cheap enough to be repeated."""
+        return self.size_bytes <= _SMALL_BYTES
+
+    def join(self, pages: Pages) -> None:
+        """Begin an attempt: add all pieces to the pages of its first round."""
+        self.attempts += 1
+        self.pages, self.positions = [], []
+        self._add_pieces(pages)
+
+    def failure(self) -> RequestOutcome | None:
+        """Return why one of its pages has no answer. Any other reason precedes a moved slot."""
+        found: RequestOutcome | None = None
+        for page in self.pages:
+            if page.failure is not None and (found is None or found.status is Status.MOVED):
+                found = page.failure
+        return found
+
+    def has_changed(self) -> bool:
+        """Return whether one of its own keys has not passed the last check."""
+        for at, page in enumerate(self.pages):
+            if page.changed is not None and not page.changed.isdisjoint(self._keys_at(at)):
+                return True
+        return False
+
+    def check_again(self) -> None:
+        """Add its keys to the second round, in every group that has given it values."""
+        for at, page in enumerate(self.pages):
+            if page.version:
+                page.keys += self._keys_at(at)
+
+    def answer(self) -> None:
+        """End the transaction with the results in its pages."""
+        raise NotImplementedError
+
+    def _add_pieces(self, pages: Pages) -> None:
+        raise NotImplementedError
+
+    def _keys_at(self, at: int) -> list[bytes]:
+        raise NotImplementedError
+
+
+class MgetRequest(ReadRequest):
+    """One MGET. Its pieces are keys, which join those of other requests in one MGET per page."""
+
+    def __init__(self, transaction: Transaction, table: SlotTable) -> None:
+        super().__init__(transaction, table)
+        self._keys = transaction.steps[0].command[1:]
+        group_by_slot = table.group_by_slot
+        self.groups = [group_by_slot[slot_of(key)] for key in self._keys]
+        self.size_bytes = _size_of(self._keys)
+
+    def answer(self) -> None:
+        positions = self.positions
+        values: list[Result] = [page.values[positions[at]] for at, page in enumerate(self.pages)]
+        self.transaction.finish(DONE, [values])
+
+    def _add_pieces(self, pages: Pages) -> None:
+        database = self.transaction.steps[0].database
+        for at, key in enumerate(self._keys):
+            page = pages.with_room(self.groups[at], database)
+            self.pages.append(page)
+            self.positions.append(len(page.strings))
+            page.strings.append(key)
+            page.keys.append(key)
+
+    def _keys_at(self, at: int) -> list[bytes]:
+        return [self._keys[at]]
+
+
+class DividedRequest(ReadRequest):
+    """Any reads. Its pieces are consecutive commands of one database in a part of `division`."""
+
+    def __init__(self, division: Division) -> None:
+        super().__init__(division.transaction, division.table)
+        self.division = division
+        self._commands: list[list[list[bytes]]] = []
+        self._keys: list[list[bytes]] = []
+
+    def cutting(self) -> Generator[int, None, bool]:
+        """Make the pieces. Return False if a command may read keys that it does not name."""
+        cost = 0
+        for group, part in self.division.parts.items():
+            for commands in _pieces(part.commands):
+                keys = keys_of(commands)
+                if keys is None:
+                    return False
+                self.groups.append(group)
+                self._commands.append(commands)
+                self._keys.append([*keys])
+                if self.is_small:
+                    self.size_bytes += sum([_size_of(each) for each in commands])
+                cost += max(len(keys), len(commands))
+                if cost >= PAGE_KEYS:
+                    yield cost
+                    cost = 0
+        return True
+
+    def answer(self) -> None:
+        parts = self.division.parts
+        results: dict[int, list[Result]] = {group: [] for group in parts}
+        for at, page in enumerate(self.pages):
+            begin = self.positions[at]
+            results[page.group] += page.results[begin : begin + len(self._commands[at])]
+        for group, part in parts.items():
+            part.deliver(results[group])
+        self.division.succeed()
+
+    def _add_pieces(self, pages: Pages) -> None:
+        for at, commands in enumerate(self._commands):
+            page = pages.with_room(self.groups[at], split_database(commands[0])[0])
+            self.pages.append(page)
+            self.positions.append(len(page.commands))
+            page.commands += commands
+            page.keys += self._keys[at]
+
+    def _keys_at(self, at: int) -> list[bytes]:
+        return self._keys[at]
+
+
+def _size_of(arguments: list[bytes]) -> int:
+    size_bytes = _ARGUMENT_BYTES * len(arguments)
+    for argument in arguments:
+        size_bytes += len(argument)
+    return size_bytes
+
+
+def _pieces(commands: list[list[bytes]]) -> Iterator[list[list[bytes]]]:
+    """Yield consecutive commands of one database, about a page at most."""
+    first = size = current = 0
+    for at, command in enumerate(commands):
+        database = split_database(command)[0]
+        if at and (database != current or size >= PAGE_KEYS):
+            yield commands[first:at]
+            first, size = at, 0
+        current = database
+        size += len(command)
+    yield commands[first:]

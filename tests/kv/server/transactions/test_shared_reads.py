@@ -1,0 +1,124 @@
+"""The reads that gather in a shard share their rounds, and only a read's own keys repeat it."""
+
+from typing import Any
+
+import pytest
+
+from rafter_core.features import SHARED_READS_LEVEL
+from rafter_kv.data.machine.steps import DECIDE, VERSION
+from rafter_kv.data.state.watched_keys import LIST_CHANGES
+from rafter_kv.results import WRONG_TYPE
+from rafter_kv.server.transactions.versioned_reads import ATTEMPTS_MAX
+from rafter_kv.slots import slot_of
+from tests.kv.server.transactions.kit import Client, connected, crowd
+
+
+def gathered(clients: list[Client], *pipelines: list[str]) -> list[list[Any]]:
+    """Return the replies to pipelines that arrive while a read of the first client is in flight."""
+    first, others = clients[0], [*zip(clients[1:], pipelines, strict=False)]
+    first.run("MGET {a}0 {b}0 {c}0")
+    first.front.hold()
+    first.post("MGET {a}0 {b}0 {c}0")
+    first.front.submitted.clear()
+    for client, lines in others:
+        client.post(*lines)
+    first.server.call(first.front.release)
+    first.replies(1)
+    return [client.replies(len(lines)) for client, lines in others]
+
+
+def sent(client: Client, name: bytes) -> list[list[bytes]]:
+    return [command[1:] for _, command, _ in client.front.submitted if command[0] == name]
+
+
+def checked(client: Client) -> list[bytes]:
+    return sorted(key for words in sent(client, VERSION) for key in words[1:])
+
+
+def rewrite_before_checks(client: Client, key: bytes) -> None:
+    front: Any = client.front
+    submit = front.submit
+
+    def interrupted(group: int, command: list[bytes], *rest: Any) -> None:
+        if command[0] == VERSION and key in command:
+            front.execute(group, [b"SET", key, b"new"], 0)
+        submit(group, command, *rest)
+
+    front.submit = interrupted
+
+
+def test_gathered_reads_take_one_round_with_one_mget_for_each_group() -> None:
+    with crowd() as clients:
+        clients[0].run("MSET a 1 b 2 c 3")
+        replies = gathered(clients, ["MGET a b"], ["MGET c a a"], ["MGET b {c}x"])
+        assert replies == [[[b"1", b"2"]], [[b"3", b"1", b"1"]], [[b"2", None]]]
+        assert (len(sent(clients[0], b"MGET")), len(sent(clients[0], VERSION))) == (3, 6)
+
+
+def test_each_shared_read_keeps_its_database_and_its_errors() -> None:
+    with crowd() as clients:
+        clients[0].pipeline("SET a 1", "RPUSH b x")
+        clients[2].pipeline("SELECT 1", "MSET a 5 b 6")
+        multi = ["MULTI", "EXISTS a b c", "LLEN b", "EXEC"]
+        *plain, block = gathered(clients, ["MGET a b"], ["MGET a b"], ["GET b", "GET a"], multi)
+        assert plain == [[[b"1", None]], [[b"5", b"6"]], [WRONG_TYPE, b"1"]]
+        assert block[-1] == [2, 1]
+
+
+def test_gathered_reads_may_fill_several_pages() -> None:
+    with crowd() as clients:
+        keys = [f"{{a}}{number}" for number in range(1, 601)]
+        clients[0].run("MSET " + " ".join(f"{key} {key}" for key in keys))
+        replies = gathered(clients, *[["MGET b " + " ".join(keys[at::3])] for at in range(3)])
+        assert replies == [[[None, *map(str.encode, keys[at::3])]] for at in range(3)]
+
+
+def test_a_key_that_keeps_changing_sends_only_its_reader_to_the_locks() -> None:
+    with crowd() as clients:
+        rewrite_before_checks(clients[0], b"a")
+        replies = gathered(clients, ["MGET {a}x c"], ["MGET a b"])
+        assert replies == [[[None, None]], [[b"new", None]]]
+        assert checked(clients[0]) == sorted([b"{a}x", b"c", *[b"a", b"b"] * 2 * ATTEMPTS_MAX])
+        assert len(clients[0].requests(DECIDE)) == 1
+
+
+@pytest.mark.parametrize(("between", "rounds"), [("SET {a}x 1", 1), ("SET a 1", 2)])
+def test_a_key_that_changed_since_the_last_read_has_all_groups_asked_again(
+    between: str, rounds: int
+) -> None:
+    with connected() as client:
+        client.run("MGET a b")
+        client.run(between)
+        client.front.submitted.clear()
+        client.run("MGET a b")
+        assert checked(client) == sorted([b"a", b"b"] * rounds)
+        assert len(sent(client, b"MGET")) == 2
+
+
+def test_no_version_is_kept_across_a_migration() -> None:
+    with connected() as client:
+        client.run("MGET a b c")
+        client.server.call(lambda: client.front.move([slot_of(b"a")], client.front.group_of(b"c")))
+        client.front.submitted.clear()
+        client.front.hold()
+        client.post("MGET a b")
+        assert sent(client, VERSION) == [[b""], [b""]]
+        client.server.call(client.front.release)
+        assert client.replies(1) == [[None, None]]
+
+
+def test_a_group_that_fails_a_shared_round_fails_only_the_commands_that_need_it() -> None:
+    with crowd() as clients:
+        front = clients[0].front
+        clients[0].run("MSET a 1 b 2")
+        error = front.failure = "-CLUSTERDOWN no leader"
+        front.failing_groups = {front.group_of(b"c")}
+        replies = gathered(clients, ["MGET a c"], ["MGET a b"], ["GET c", "GET a"])
+        assert replies == [[error], [[b"1", b"2"]], [error, b"1"]]
+
+
+def test_leaders_of_an_older_release_are_not_asked_to_list_changes() -> None:
+    with crowd() as clients:
+        clients[0].front.feature_level = SHARED_READS_LEVEL - 1
+        assert gathered(clients, ["MGET a b"], ["MGET a b"]) == [[[None, None]]] * 2
+        assert not any(words[0].endswith(LIST_CHANGES) for words in sent(clients[0], VERSION))
