@@ -9,12 +9,17 @@ ETCD_RAFT_URL ?= https://github.com/etcd-io/raft
 
 VENV := .venv
 BIN := $(VENV)/bin
-# The environment has three stages: the server, its compiled modules, and the development tools.
+# The environment has three parts: the server, its compiled modules, and the development tools.
 INTERPRETED := $(VENV)/.interpreted
-RUNNABLE := $(VENV)/.runnable
-STAMP := $(VENV)/.installed
+COMPILED := $(VENV)/.runnable
+DEV_TOOLS := $(VENV)/.installed
+COMPLETE := $(DEV_TOOLS) $(COMPILED)
+# Quick targets use compiled modules if there are any, and wait for them only with RAFTER_COMPILE=1.
+QUICK := $(DEV_TOOLS) $(if $(filter 1,$(RAFTER_COMPILE)),$(COMPILED))
 REWRITTEN := $(VENV)/.rewritten
-PYTEST := $(BIN)/python -m pytest -rsfE
+# Installations wait for each other and for running tests, since `make run` builds in the background.
+LOCK := $(if $(shell command -v flock),flock --close $(VENV))
+PYTEST := $(LOCK:flock=flock --shared) $(BIN)/python -m pytest -rsfE
 WHEEL_CHECK := build/wheel-check
 COVERAGE := build/coverage
 LOWEST := build/lowest
@@ -23,6 +28,9 @@ CONDA := build/conda
 
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PIP_ROOT_USER_ACTION := ignore
+# Only builds that serve or ship, and those of CI, are profile-guided.
+run wheel-compiled: export RAFTER_PROFILE := $(or $(RAFTER_PROFILE),auto)
+export RAFTER_PROFILE ?= $(if $(filter true,$(CI)),auto,0)
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -34,7 +42,7 @@ help:
 	@echo "docs/internals/testing.md lists the other test campaigns."
 
 # Create .venv with everything needed to run, test and lint.
-venv: $(STAMP)
+venv: $(COMPLETE)
 	@echo "$(VENV) is ready"
 
 $(INTERPRETED): pyproject.toml constraints.txt
@@ -51,7 +59,7 @@ $(INTERPRETED): pyproject.toml constraints.txt
 	@RAFTER_COMPILE=0 $(INSTALL) --editable '.[server]'
 	@touch $@
 
-$(RUNNABLE): $(INTERPRETED)
+$(COMPILED): $(INTERPRETED)
 	@echo "Installing the compiler"
 	@$(INSTALL) setuptools 'mypy[mypyc]'
 	$(COMPILE)
@@ -59,54 +67,58 @@ $(RUNNABLE): $(INTERPRETED)
 
 # If compilation is impossible, rafter runs interpreted. RAFTER_COMPILE=1 makes that an error, and
 # RAFTER_COMPILE=0 skips compilation.
-INSTALL := $(BIN)/python -m pip install --quiet --constraint constraints.txt --no-build-isolation
+INSTALL := $(LOCK) $(BIN)/python -m pip install --quiet --constraint constraints.txt --no-build-isolation
 define COMPILE
 @[ "$$RAFTER_COMPILE" = 0 ] || $(BIN)/python -m compiling.compiler || [ "$$RAFTER_COMPILE" != 1 ]
-@echo "Installing rafter in $(VENV)"
+@echo "Installing rafter in $(VENV), once no tests run in it"
 @$(INSTALL) --no-deps --editable .
 endef
 
-compile: $(RUNNABLE) ## Recompile the hot path after an edit; until then rafter runs interpreted
+compile: $(COMPILED) ## Compile the hot path, also after an edit; until then rafter runs interpreted
 	$(COMPILE)
 
-$(STAMP): $(RUNNABLE)
+# Installing '.[dev]' would build rafter again. Most files of these packages are never imported.
+$(DEV_TOOLS): $(INTERPRETED)
 	@echo "Installing the development tools"
-	@$(INSTALL) --editable '.[dev]'
+	@$(BIN)/python -c 'import tomllib; \
+	  extras = tomllib.load(open("pyproject.toml", "rb"))["project"]["optional-dependencies"]; \
+	  print(*(name for name in extras["dev"] + extras["s3"] if not name.startswith("rafter[")), sep="\n")' > $@.txt
+	@$(INSTALL) --no-compile --requirement $@.txt setuptools
 	@touch $@
 
 run: $(INTERPRETED) ## Start a server on 127.0.0.1:7379 in the foreground (Ctrl-C stops it)
-	@[ $(RUNNABLE) -nt $(INTERPRETED) ] || exec $(BIN)/python -m compiling.first_run \
-	  build/compile.log 'make $(RUNNABLE)' $(BIN)/rafterd --banner $(ARGS); \
+	@[ $(COMPILED) -nt $(INTERPRETED) ] || exec $(BIN)/python -m compiling.first_run \
+	  build/compile.log 'make $(COMPILED)' $(BIN)/rafterd --banner $(ARGS); \
 	  exec $(BIN)/rafterd --banner $(ARGS)
 
-cluster: $(RUNNABLE) ## Start three nodes on this machine in the foreground, to try failover
+cluster: $(INTERPRETED) ## Start three nodes on this machine in the foreground, to try failover
 	@exec $(BIN)/python -m rafterd.local_cluster $(ARGS)
 
 # The suite uses three workers on two cores, since many tests wait. Tests selected with ARGS run in
 # one process, so --pdb works. Tests start Python hundreds of times and need its bytecode cache.
 test test-slow test-all: export PYTHONDONTWRITEBYTECODE :=
-test: $(STAMP) tools $(if $(ARGS),,$(REWRITTEN)) ## Run the quick tests, before each commit
+test: $(QUICK) tools $(if $(ARGS),,$(REWRITTEN)) ## Run the quick tests, before each commit
 	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not slow and not long' --durations 5)
 
-test-slow: $(STAMP) tools programs $(REWRITTEN) ## Run the tests that CI adds to `make test`
+test-slow: $(COMPLETE) tools programs $(REWRITTEN) ## Run the tests that CI adds to `make test`
 	$(PYTEST) --numprocesses 3 -m 'slow and not long' $(ARGS)
 
 test-all: export RAFTER_TEST_ALL := 1
 test-all: export PYTEST_TIMEOUT := 600
 test-all: EXTRA_PACKAGES := golang-go golang-etcd-server-dev golang-gopkg-redis.v5-dev php-cli php-predis
-test-all: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run both and the long tests, with more seeds and larger data
+test-all: $(COMPLETE) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run both and the long tests, with more seeds and larger data
 	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not alone')
 	$(if $(ARGS),,$(PYTEST) -m alone tests/cluster)
 
 # Fill pytest's cache of rewritten assertions once, not in every worker. The test run reports errors.
-$(REWRITTEN): $(STAMP)
+$(REWRITTEN): $(DEV_TOOLS)
 	@printf '%s\n' tests/*/ | xargs -P 2 -n 6 $(PYTEST) --collect-only -qq > /dev/null 2>&1 || true
 	@touch $@
 
 # The wheel reuses build/compiled, so this takes seconds after `make compile`.
 test-library: export RAFTER_COMPILE := 1
 # Run a library example on the compiled wheel, installed without extras.
-test-library: $(RUNNABLE)
+test-library: $(COMPILED)
 	set -e; outside=$$(mktemp -d); trap 'rm -rf "$$outside"' EXIT; unset PYTHONPATH; \
 	  $(BIN)/python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$$outside" .; \
 	  $(BIN)/python -m venv "$$outside/venv"; \
@@ -205,14 +217,14 @@ $(PROGRAMS)/.installed: tests/programs/requirements.txt
 	@touch $@
 
 # The mypyc check is skipped if the current sources are already compiled.
-lint: $(STAMP) ## Check formatting, style, types, import layers and mypyc compatibility
+lint: $(QUICK) ## Check formatting, style, types, import layers and mypyc compatibility
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/python -m compiling.compiler --translate-only
 	$(BIN)/lint-imports
 
-format: $(STAMP) ## Format the code and apply automatic lint fixes
+format: $(DEV_TOOLS) ## Format the code and apply automatic lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
@@ -231,7 +243,7 @@ wheel: wheel-compiled wheel-interpreted
 
 wheel-compiled: export RAFTER_COMPILE := 1
 wheel-interpreted: export RAFTER_COMPILE := 0
-wheel-compiled wheel-interpreted: wheel-%: $(STAMP)
+wheel-compiled wheel-interpreted: wheel-%: $(DEV_TOOLS)
 	rm -rf $(WHEEL_CHECK)/$*
 	$(BIN)/python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir $(WHEEL_CHECK)/$*/dist .
 	'$(PYTHON)' -m venv $(WHEEL_CHECK)/$*
@@ -247,7 +259,7 @@ wheel-compiled wheel-interpreted: wheel-%: $(STAMP)
 
 # BASE= names another Debian image. IMAGE= tests an image that buildah has, without a build.
 # Build the image and run the chart's pods in network namespaces (needs root and buildah).
-test-containers: $(STAMP)
+test-containers: $(COMPLETE)
 	[ -d $(CONDA)/containers/bin ] || micromamba create --quiet --yes --prefix '$(CURDIR)/$(CONDA)/containers' \
 	  --override-channels --channel conda-forge kubernetes-helm docker-compose
 	$(if $(IMAGE),,buildah build --isolation chroot --layers --format docker \
@@ -269,66 +281,66 @@ test-wheel-%: wheel-% tools programs
 	cd $(WHEEL_CHECK)/$*/copy && GIT_DIR='$(CURDIR)/.git' ../bin/python -m pytest -rs \
 	  $(or $(ARGS),tests/cluster tests/programs)
 
-bench: $(STAMP) ## Run the component benchmarks; `python -m bench` lists all
+bench: $(COMPLETE) ## Run the component benchmarks; `python -m bench` lists all
 	set -e; for name in core storage transport snapshots idle waiting_clients transactions scripts; do \
 	  $(BIN)/python -m bench $$name; done
 	$(BIN)/python -m bench throughput $(ARGS)
 
 bench-job-queues bench-failover: programs
-bench-compare bench-library bench-job-queues bench-failover: bench-%: $(STAMP)
+bench-compare bench-library bench-job-queues bench-failover: bench-%: $(COMPLETE)
 	@$(BIN)/python -m bench $(subst -,_,$*) $(ARGS)
 
-soak: $(STAMP) tools programs ## Run three nodes under load for 45 minutes; the plot is in build/soak
+soak: $(COMPLETE) tools programs ## Run three nodes under load for 45 minutes; the plot is in build/soak
 	$(BIN)/python -m tests.soak $(ARGS)
 
 # Stress the sleep and wake-up protocol of the shared-memory rings.
-litmus: $(STAMP)
+litmus: $(COMPLETE)
 	$(BIN)/python -m tests.transport.litmus $(ARGS)
 
 # Feed 200,000 generated inputs to each network and disk decoder.
-fuzz: $(STAMP)
+fuzz: $(COMPLETE)
 	$(BIN)/python -m tests.fuzz $(ARGS)
 
 # Run generated scripts under a memory cap, in the runtime and in the level 1 engine.
-fuzz-lua: $(STAMP)
+fuzz-lua: $(COMPLETE)
 	$(BIN)/python -m tests.fuzz.lua runtime $(ARGS)
 	$(BIN)/python -m tests.fuzz.lua level1 $(ARGS)
 
 # Run mutation testing on the Raft core.
-mutate: $(STAMP)
+mutate: $(COMPLETE)
 	$(BIN)/python -m tests.core_mutmut $(ARGS)
 
 SEEDS ?= 1000
 FROM ?= 1
-sim: $(STAMP) ## Simulate SEEDS=1000 clusters under faults, starting at seed FROM=1
+sim: $(COMPLETE) ## Simulate SEEDS=1000 clusters under faults, starting at seed FROM=1
 	$(BIN)/python -m tests.sim --seeds $(SEEDS) --from $(FROM) $(ARGS)
 
 # Simulate cross-group transactions under faults (SEEDS, FROM).
-sim-transactions: $(STAMP)
+sim-transactions: $(COMPLETE)
 	$(BIN)/python -m tests.sim --quick --small --transactions --seeds $(SEEDS) --from $(FROM) $(ARGS)
 
 # Mutants patch the sources, so compiled modules must not be loaded.
 mutants: export RAFTER_COMPILED := 0
-mutants: $(STAMP) ## Inject known bugs one at a time, and check that the tests find each
+mutants: $(DEV_TOOLS) ## Inject known bugs one at a time, and check that the tests find each
 	$(BIN)/python -m tests.mutants $(ARGS)
 
 STATES ?= 5000
 # Recover the storage layer from STATES=5000 simulated crash states.
-crash: $(STAMP)
+crash: $(COMPLETE)
 	$(BIN)/python -m tests.crash.enumeration --states $(STATES) $(ARGS)
 
 KILLS ?= 200
 # Kill a real server at KILLS=200 system calls, and check for lost writes.
-crash-real: $(STAMP) tools
+crash-real: $(COMPLETE) tools
 	$(BIN)/python -m tests.crash.real --kills $(KILLS) $(ARGS)
 
 COMMANDS ?= 200000
 diff-redis: export PYTHONDONTWRITEBYTECODE :=
 # Compare replies and events with redis-server for COMMANDS=200000 random commands.
-diff-redis: $(STAMP) tools
+diff-redis: $(COMPLETE) tools
 	$(BIN)/python -m tests.differential --commands $(COMMANDS) $(ARGS)
 
-docs: $(STAMP) ## Regenerate the command, configuration, CLI and metrics references
+docs: $(DEV_TOOLS) ## Regenerate the command, configuration, CLI and metrics references
 	$(BIN)/python -m tests.kv.commands_page
 	$(BIN)/python -m tests.reference_pages
 	$(BIN)/python -m tests.daemon.supervisor.metrics_page
@@ -338,7 +350,7 @@ commands: docs
 MINUTES ?= 10
 SEED ?= 1
 nemesis: export PYTHONDONTWRITEBYTECODE :=
-nemesis: $(STAMP) tools ## Check real clusters under faults for MINUTES=10 with SEED=1; reports in build/nemesis
+nemesis: $(COMPLETE) tools ## Check real clusters under faults for MINUTES=10 with SEED=1; reports in build/nemesis
 	$(BIN)/python -m tests.nemesis --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
 # Require 98% branch coverage of the core and the storage layer.
@@ -347,7 +359,7 @@ coverage: coverage-core coverage-storage
 coverage-core coverage-storage: export RAFTER_TEST_ALL := 1
 coverage-core: TESTS := $(wildcard tests/core tests/paper tests/replay)
 coverage-storage: TESTS := $(wildcard tests/storage tests/crash)
-coverage-core coverage-storage: coverage-%: $(STAMP)
+coverage-core coverage-storage: coverage-%: $(COMPLETE)
 	@mkdir -p $(COVERAGE)
 	$(BIN)/python -m coverage run --branch --source rafter_$* --data-file $(COVERAGE)/$* \
 	  -m pytest $(TESTS) $(ARGS)

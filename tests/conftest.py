@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-from rafter_kv.compilation import is_compiled
+from rafter_kv.compilation import describe, is_compiled
 from tests.support.garbage import freeze_survivors
 from tests.support.scale import IS_FULL
 
@@ -80,6 +80,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--program-nodes", type=int, choices=(1, 3), default=3, help="the nodes of tests/programs"
     )
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    if not is_compiled():
+        terminalreporter.line(f"rafter ran {describe()}. CI tests what `make compile` builds.")
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
