@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from compiling import profiling
+from compiling.declarations import Declarations
 from compiling.imports import with_imports
 from compiling.literals import name_literals, without_size
 from compiling.toolchain import (
@@ -252,8 +253,9 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
     files, include = json.loads((c_files / "files.json").read_bytes())
     kept.mkdir(exist_ok=True)
     headers = "".join(without_size(path.read_text()) for path in sorted(c_files.glob("*.h")))
+    declarations = Declarations(headers)
     common = _hash(
-        repr((c_compiler(), C_OPTIONS)), run([*c_compiler(), "--version"]), headers,
+        repr((c_compiler(), C_OPTIONS)), run([*c_compiler(), "--version"]),
         importlib.metadata.version("mypy"), sysconfig.get_config_var("EXT_SUFFIX"),
     )  # fmt: skip
     script = ""
@@ -264,7 +266,7 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
         if file.stem.startswith("__native_") and file.stem != f"__native_{GROUP}":
             text, places = name_literals(text, file.stem)
             script += places
-        texts[kept / f"{file.stem}-{_hash(common, text)}.o"] = text
+        texts[kept / f"{file.stem}-{_hash(common, declarations.used_by(text), text)}.o"] = text
     missing = [path for path in texts if not path.exists()]
     # The longest first, so that no processor is left with one at the end.
     missing.sort(key=lambda path: len(texts[path]), reverse=True)
@@ -280,15 +282,15 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
         run([*c_compiler(), *options, *begin, "-c", source, "-o", unfinished])
         unfinished.rename(path)
 
-    done = len(texts) - len(missing)
+    done = 0
     with ThreadPoolExecutor(parallel_jobs()) as pool:
         futures = [pool.submit(compile_one, path) for path in missing]
         try:
             for future in as_completed(futures):
                 future.result()
                 done += 1
-                if done % FILES_PER_PROGRESS_LINE == 0 or done == len(texts):
-                    say(f"compiled {done} of {len(texts)} files")
+                if done % FILES_PER_PROGRESS_LINE == 0 or done == len(missing):
+                    say(f"compiled {done} of {len(missing)} files")
         finally:
             pool.shutdown(cancel_futures=True)
     for path in set(kept.iterdir()) - texts.keys():

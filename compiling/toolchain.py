@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
+import math
 import os
 import shlex
 import subprocess
 import sysconfig
 import tomllib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -45,13 +45,40 @@ def c_compiler() -> list[str]:
     return shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
 
 
-def parallel_jobs(cgroup: Path = Path("/sys/fs/cgroup")) -> int:
-    """Return how many compilers may run: one per core, within the machine or the container."""
-    sizes = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
-    for name in ("memory.max", "memory/memory.limit_in_bytes"):
-        with contextlib.suppress(OSError, ValueError):
-            sizes.append(int((cgroup / name).read_text()))
-    return max(1, min(len(os.sched_getaffinity(0)), min(sizes) // JOB_BYTES))
+def parallel_jobs(root: Path = Path("/")) -> int:
+    """Return how many compilers fit the cores and memory of the machine and of the cgroups."""
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    limits = [len(os.sched_getaffinity(0)), memory // JOB_BYTES]
+    for cgroup in _cgroups(root):
+        sizes = _numbers(cgroup, "memory.max", "memory.high", "memory.limit_in_bytes")
+        limits += [size // JOB_BYTES for size in sizes]
+        match _numbers(cgroup, "cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"):
+            case [quota, period]:
+                limits.append(math.ceil(quota / period))
+    return max(1, min(limits))
+
+
+def _cgroups(root: Path) -> Iterator[Path]:
+    """Yield this process's cgroups and their ancestors. The build cannot import rafterd's code."""
+    for line in _text(root / "proc/self/cgroup").splitlines():
+        _, controllers, name = line.split(":", 2)
+        path = Path(name.lstrip("/"))
+        for controller in controllers.split(","):
+            for level in (path, *path.parents):
+                yield root / "sys/fs/cgroup" / controller / level
+
+
+def _numbers(directory: Path, *names: str) -> list[int]:
+    """Return the numbers in some files, without "max" and -1, which mean no limit."""
+    words = " ".join(_text(directory / name) for name in names).split()
+    return [int(word) for word in words if word.isdigit()]
+
+
+def _text(path: Path) -> str:
+    try:
+        return path.read_text()
+    except OSError:
+        return ""
 
 
 def include_options(directories: Sequence[str]) -> list[str]:

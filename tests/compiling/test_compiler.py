@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import tomllib
 from pathlib import Path
 
@@ -9,7 +10,7 @@ import pytest
 
 from compiling import compiler
 from compiling.toolchain import NotCompiled
-from tests.compiling.project import ROOT, Project
+from tests.compiling.project import COMPILED, ROOT, SOURCES, Project, show
 
 NEEDED_BY_NO_COMMAND = {"__init__", "log_event", "memory_storage", "trace", "sessions.__init__"}
 NEEDED_BY_NO_COMMAND |= {"features", "release"}  # constants
@@ -65,3 +66,22 @@ def test_an_interrupted_build_does_not_translate_again(tmp_path: Path) -> None:
     with pytest.raises(KeyboardInterrupt):
         compiler.compile_packages(tmp_path, interrupt)
     assert not [line for line in project.compile() if line.startswith("translating")]
+
+
+def test_an_edit_recompiles_only_the_modules_that_it_affects(tmp_path: Path) -> None:
+    if reason := compiler.missing_tool():
+        pytest.skip(reason)
+    project = Project(tmp_path)
+    core = tmp_path / "rafter_core/numbers.py"
+    core.write_text(SOURCES["rafter_core/numbers.py"] + "class Step:\n    size: int = 5\n")
+    (tmp_path / "rafterd/numbers.py").write_text(
+        "from rafter_core.numbers import Step\n"
+        "def first(number: int) -> int:\n    return number + Step().size\n"
+    )
+    project.compile()
+    # The attribute moves, which changes the object of its user but not its C file.
+    core.write_text(core.read_text().replace("    size", "    other: int = 100\n    size"))
+    assert "compiled 3 of 3 files" in project.compile()  # with the table of literals
+    wheel, _ = project.build("build_wheel")
+    shutil.unpack_archive(wheel, tmp_path / "installed", "zip")
+    assert show(tmp_path / "installed") == f"{COMPILED} 11"
