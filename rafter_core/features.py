@@ -74,6 +74,7 @@ SHARD_LEADERS_LEVEL: Final = 6  # a change of preferred leaders does not enable 
 WRITE_PACE_LEVEL: Final = 6  # shards slow down writes that would outrun a migration
 STATUS_RELAY_LEVEL: Final = 6  # shard 0 passes status reports on to the shard that has asked
 SEARCH_PORTIONS_LEVEL: Final = 6  # a group may suspend a long search, which is then resumed
+VECTOR_SIGNS_LEVEL: Final = 6  # CONFIG SET exact-vector-search
 SEARCH_RULES_LEVEL: Final = 6  # revised queries and scores; wide schemas; JSON.GET FORMAT
 SHARED_READS_LEVEL: Final = 6  # RAFTER.VERSION can list the changed keys, so reads share rounds
 GATEWAYS_LEVEL: Final = 6  # a Pub/Sub message crosses to a node once, if both nodes support it

@@ -225,6 +225,9 @@ class ClientSection(TlsListener, HostClient, frozen=True):
         "connection"
     )
     """Scope in which pipelined commands take effect in order. `group` is faster for bulk loads."""
+    exact_vector_search: Annotated[bool, Redis("exact-vector-search")] = False
+    """Search `HNSW` fields exactly, like `FLAT` ones. Otherwise large ones are searched faster, and
+    miss a neighbor with a chance of at most one in a million."""
     keepalive_seconds: Annotated[int, Meta(ge=0, le=32767), Redis("tcp-keepalive", False)] = 300
     """TCP keepalive time; 0 disables it. A dead connection is closed after twice this time."""
     idle_seconds: Annotated[int, Meta(ge=0, le=31_536_000), Redis("timeout")] = 0

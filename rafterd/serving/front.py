@@ -82,6 +82,7 @@ def client_limits(config: Config) -> ClientLimits:
         subscriptions_max=client.subscriptions_max,
         subscriber_bytes_max=client.subscriber_bytes_max,
         orders_across_groups=client.pipeline_order == "connection",
+        exact_vector_search=client.exact_vector_search,
         announced_mode=client.announce_mode,
     )
 
@@ -179,7 +180,9 @@ class ClientFront:
         self._budget.configure(self.settings)
         is_ordered = values["pipeline-order"] == "connection"
         self.limits = self.limits._replace(
-            orders_across_groups=is_ordered, announced_mode=self.settings["announce-mode"]
+            orders_across_groups=is_ordered,
+            announced_mode=self.settings["announce-mode"],
+            exact_vector_search=self.settings["exact-vector-search"] == "yes",
         )
         self._limit_scripts(int(values["busy-reply-threshold"]))
         self.watch.configure(

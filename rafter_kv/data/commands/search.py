@@ -149,7 +149,7 @@ class _OneKeySpace(Groups):
 @command(
     SEARCH, -3, READ, _SINCE, "Returns the documents that match a query.", _PER_MATCH,
     **_READ,
-    differs=f"Sees one state of all groups, and is never partial. Vector search is exact. {_GUIDE}",
+    differs=f"Sees one state of all groups, and is never partial. `HNSW` uses no graph. {_GUIDE}",
 )  # fmt: skip
 @command(
     AGGREGATE, -3, READ, _SINCE, "Groups, sorts and transforms the documents that match a query.",

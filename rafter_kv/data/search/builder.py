@@ -97,7 +97,7 @@ class Builder:
             for follower in index_set_of(keyspace).followers.values() if is_indexed else ():
                 if not follower.is_behind:
                     continue
-                work = follower.catching_up(keyspace)
+                work = follower.maintaining(keyspace)
                 cost += _FOLLOWER_COST
                 while True:
                     if machine.is_mid_entry or cost >= STEPS_PER_SLICE:

@@ -9,7 +9,7 @@ from typing import Any, Final
 from rafter_core.features import FEATURE_LEVEL, SEARCH_PORTIONS_LEVEL, SEARCH_RULES_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.search.catalog import NO_SUCH_INDEX, UNKNOWN_TO_DROP, UNKNOWN_TO_INFO
-from rafter_kv.data.search.language.request import REVISED, Request
+from rafter_kv.data.search.language.request import APPROXIMATE, REVISED, Request
 from rafter_kv.data.search.parts import (
     Summary,
     decode,
@@ -56,6 +56,9 @@ class Isolation(Enum):
 
 class Groups:
     """The groups that a search asks. Each context of a search implements it."""
+
+    may_approximate = False
+    """Whether a search of an HNSW field may miss a vector."""
 
     def __init__(self, count: int, has_locks: bool, level: int = FEATURE_LEVEL) -> None:
         self.level = level
@@ -108,7 +111,7 @@ def _gathering(
     has_portions = may_suspend and groups.level >= SEARCH_PORTIONS_LEVEL and name != INFO
     prefix = IN_PORTIONS if has_portions else b""
     if request is not None and groups.level >= SEARCH_RULES_LEVEL:
-        command = [*command[:3], REVISED, *command[3:]]
+        command = [*command[:3], APPROXIMATE if groups.may_approximate else REVISED, *command[3:]]
     step, contexts = ALONE, [b""] * groups.count
     if groups.isolation is not Isolation.ONE_GROUP and name not in (INFO, LIST):
         step = ANSWER

@@ -6,7 +6,12 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import ANNOUNCE_MODE_LEVEL, CLIENT_MEMORY_LEVEL, LEADER_ZONES_LEVEL
+from rafter_core.features import (
+    ANNOUNCE_MODE_LEVEL,
+    CLIENT_MEMORY_LEVEL,
+    LEADER_ZONES_LEVEL,
+    VECTOR_SIGNS_LEVEL,
+)
 from rafter_kv.costs import CHANGE_COST, Incremental
 from rafter_kv.data.algorithms.patterns import parse_pattern
 from rafter_kv.data.command_spec import Trait
@@ -107,7 +112,11 @@ WATCH_FIELDS: Final = {
 _ALIASES: Final = {**OLD_NAMES, "lua-time-limit": "busy-reply-threshold"}
 _LEVELS: Final = dict.fromkeys(
     ("maxmemory-clients", "tracking-table-max-keys"), CLIENT_MEMORY_LEVEL
-) | {"announce-mode": ANNOUNCE_MODE_LEVEL, "leader-zones": LEADER_ZONES_LEVEL}
+) | {
+    "announce-mode": ANNOUNCE_MODE_LEVEL,
+    "leader-zones": LEADER_ZONES_LEVEL,
+    "exact-vector-search": VECTOR_SIGNS_LEVEL,
+}
 """The parameters that older nodes would not apply."""
 _LITERAL_RUN: Final = re.compile(rb"[*?]{0,64}([^*?[\\]{0,64})")
 """Text that every name must contain to match a pattern."""

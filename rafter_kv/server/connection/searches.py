@@ -51,6 +51,7 @@ class _Round(Groups):
         self._connection, self._fiber = connection, fiber
         self._table = connection.groups.table
         super().__init__(len(self._table.groups), False, connection.front_end.feature_level)
+        self.may_approximate = not connection.front_end.limits.exact_vector_search
 
     def asking(self, requests: list[list[bytes]]) -> Incremental[list[Result]]:
         yield len(requests)

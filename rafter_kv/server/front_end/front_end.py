@@ -72,6 +72,7 @@ class ClientLimits(NamedTuple):
     subscriber_bytes_max: int = 32 * 1024 * 1024
     orders_across_groups: bool = True
     announced_mode: str = "cluster"
+    exact_vector_search: bool = False
     fits: Callable[[int, int], bool] | None = None  # see `ParserLimits`
 
 

@@ -47,7 +47,10 @@ class Search:
     ) -> None:
         self._request, self._query, self._schema, self._now_ms = request, query, schema, now_ms
         self._views = views
-        self._matchers = [Matcher(view.index, view.visible, request.language) for view in views]
+        self._matchers = [
+            Matcher(view.index, view.visible, request.language, request.may_approximate)
+            for view in views
+        ]
         loader = Loader(request, query, schema)
         self._targets = {target.name: target for target in query.targets}
         self._scorer = scorer = Scorer(query, request.is_revised)
@@ -163,9 +166,8 @@ class Search:
     def _nearest(self, matcher: Matcher, found: BitMap) -> Incremental[tuple[Array, Array]]:
         """Return the ascending numbers of the nearest documents, and their distances."""
         assert self._query.nearest is not None
-        column, vector = matcher.vectors(self._query.nearest)
         count = self._query.count
-        numbers, distances = yield from column.nearest(found, vector, count)
+        numbers, distances = yield from matcher.nearest(self._query.nearest, found, count)
         if len(numbers) > count:
             ranked = yield from ranking(matcher.index.keys, numbers, distances, count, False)
             positions = np.sort([at for _, _, _, at in ranked])

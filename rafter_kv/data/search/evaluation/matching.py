@@ -11,6 +11,7 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data.search.indexing.arrays import Array, cost_of
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.search.indexing.row_columns import GeoColumn, NumericColumn
+from rafter_kv.data.search.indexing.signed_vectors import SignedColumn
 from rafter_kv.data.search.indexing.spellings import Spellings
 from rafter_kv.data.search.indexing.vectors import VectorColumn, vector_of_blob
 from rafter_kv.data.search.indexing.word_columns import TextColumn, WordColumn
@@ -59,9 +60,15 @@ def bounded(work: Incremental[Value]) -> Incremental[Value]:
 
 
 class Matcher:
-    """Evaluates the nodes of a query on the `visible` documents of an index."""
+    """Evaluates the nodes of a query on the `visible` documents of an index.
 
-    def __init__(self, index: Index, visible: BitMap, language: str) -> None:
+    If it `may_approximate`, sign bits rule out vectors.
+    """
+
+    def __init__(
+        self, index: Index, visible: BitMap, language: str, may_approximate: bool = False
+    ) -> None:
+        self._may_approximate = may_approximate
         self.index = index
         self.visible = visible
         self._language = language or index.schema.language
@@ -124,6 +131,8 @@ class Matcher:
     ) -> Incremental[BitMap]:
         if isinstance(node, Ball):
             vectors, query = self.vectors(node.target)
+            if self._may_approximate and isinstance(vectors, SignedColumn):
+                documents = yield from vectors.perhaps_within(documents, query, node.radius)
             return (yield from vectors.within(documents, query, node.radius))
         column = self.index.columns[node.field.position]
         if isinstance(node, Missing):
@@ -135,6 +144,15 @@ class Matcher:
             return (yield from column.between(documents, node.low, node.high))
         assert isinstance(column, GeoColumn)
         return (yield from column.around(documents, node.longitude, node.latitude, node.meters))
+
+    def nearest(
+        self, target: Target, documents: BitMap, count: int
+    ) -> Incremental[tuple[Array, Array]]:
+        """Do as `VectorColumn.nearest`."""
+        vectors, query = self.vectors(target)
+        if self._may_approximate and isinstance(vectors, SignedColumn):
+            documents = yield from vectors.perhaps_nearest(documents, query, count)
+        return (yield from vectors.nearest(documents, query, count))
 
     def ids(self, term: Term, field: Field) -> Incremental[list[int]]:
         """Return the words of a field that a term stands for."""

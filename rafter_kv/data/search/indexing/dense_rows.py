@@ -11,6 +11,7 @@ from rafter_kv.data.search.indexing.arrays import Array
 from rafter_kv.data.search.indexing.row_columns import FIRST_ROWS, RowColumn
 
 _LINK_BYTES: Final = 8
+_COPIED_SINGLY_MAX: Final = 512
 
 
 class DenseColumn(RowColumn):
@@ -39,12 +40,25 @@ class DenseColumn(RowColumn):
 
     def gathered(self, numbers: Array) -> Array:
         """Return a copy of the first row of each document."""
-        order = self._rows_of(numbers).argsort()
-        blocks = self.blocks_of(numbers[order])
-        return np.concatenate([block.take(rows, 0) for _, block, rows in blocks])[order.argsort()]
+        return self._copies_at(self._rows_of(numbers))
+
+    def _copies_at(self, rows: Array) -> Array:
+        blocks, bits, mask = self._blocks, self._bits, self._mask
+        if len(blocks) == 1:
+            return blocks[0].take(rows, 0)
+        if len(rows) <= _COPIED_SINGLY_MAX:
+            return np.array([blocks[row >> bits][row & mask] for row in rows.tolist()])
+        copies, places = np.empty((len(rows), blocks[0].shape[1]), blocks[0].dtype), rows >> bits
+        for place in np.flatnonzero(np.bincount(places)).tolist():
+            some = np.flatnonzero(places == place)
+            copies[some] = blocks[place].take(rows[some] & mask, 0)
+        return copies
+
+    def _replaced(self, row: int) -> None:
+        """Take note that a row gets the values of another document."""
 
     def _rows_of(self, numbers: Array) -> Array:
-        return np.frombuffer(self._rows, np.uint32)[numbers].astype(np.intp)
+        return np.frombuffer(self._rows, np.uint32).take(numbers).astype(np.intp)
 
     def _row_of(self, number: int) -> int:
         return self._rows[number]
@@ -57,6 +71,7 @@ class DenseColumn(RowColumn):
         if number >= len(self._rows):
             self._rows.frombytes(bytes(self._rows.itemsize * (number + 1 - len(self._rows))))
         self._rows[number], self._numbers[row] = row, number
+        self._replaced(row)
         return row
 
     def _vacate(self, number: int) -> None:
@@ -66,6 +81,7 @@ class DenseColumn(RowColumn):
             if self._gap != last:
                 self._values_at(self._gap)[:] = self._values_at(last)
                 self._rows[moved], self._numbers[self._gap] = self._gap, moved
+                self._replaced(self._gap)
             place, at = last >> self._bits, last & self._mask
             if not at:
                 self._blocks.pop()

@@ -70,9 +70,13 @@ class Follower:
 
     @property
     def is_behind(self) -> bool:
-        """Whether `catching_up` has work."""
+        """Whether `maintaining` has work."""
         is_idle = self._work is None and self.is_built and self.index.is_posted
-        return not self.is_released and (bool(self.stale) or not is_idle)
+        return not self.is_released and (bool(self.stale) or not is_idle or self._needs_signing)
+
+    @property
+    def _needs_signing(self) -> bool:
+        return any(column.needs_signing for column in self.index.signed)
 
     @property
     def _unlisted_share(self) -> float:
@@ -117,12 +121,29 @@ class Follower:
                     continue
                 self._uncounted += cost
                 if self._uncounted > _COUNTED_COST:
+                    cost += self._sign()  # or steady writes would starve the signing
                     self._count()
                 yield cost
         except Exception as error:  # noqa: BLE001 - an index is a cache, and the keys are intact
             self._fail(keyspace, error)
         if self.stale:
             self.history.cancel()  # it would miss the versions in between
+
+    def maintaining(self, keyspace: KeySpace) -> Incremental[None]:
+        """Catch up, and then do the work for which no search waits. It never raises."""
+        yield from self.catching_up(keyspace)
+        try:
+            while not self.is_released and (cost := self._sign()):
+                self._count()
+                yield cost
+        except Exception as error:  # noqa: BLE001 - as in `catching_up`
+            self._fail(keyspace, error)
+
+    def _sign(self) -> int:
+        """Sign a batch of vectors, if any waits; return the cost."""
+        cost = next((column.sign() for column in self.index.signed if column.needs_signing), 0)
+        self._uncounted += cost
+        return cost
 
     def _next_work(
         self, keyspace: KeySpace, is_thorough: bool, stale_max: int
@@ -154,7 +175,9 @@ class Follower:
         if self._full_since is None:
             self._full_since = host.now_seconds()
         if not host.makes_space() or host.now_seconds() > self._full_since + EVICTION_SECONDS:
-            raise MemoryError
+            if not any(column.give_up_signs() for column in self.index.signed):
+                raise MemoryError
+            self._uncounted += 1
         return False
 
     def _fail(self, keyspace: KeySpace, error: Exception) -> None:

@@ -14,8 +14,8 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data.search.indexing.arrays import as_array, as_bitmap, grown
 from rafter_kv.data.search.indexing.extraction import Extract
 from rafter_kv.data.search.indexing.row_columns import GeoColumn, NumericColumn, RowColumn
+from rafter_kv.data.search.indexing.signed_vectors import SignedColumn, vector_column
 from rafter_kv.data.search.indexing.value_codes import NOT_KEPT, ValueCodes
-from rafter_kv.data.search.indexing.vectors import VectorColumn
 from rafter_kv.data.search.indexing.word_columns import TagColumn, TextColumn
 from rafter_kv.data.search.language.schema import Field, Kind, Schema
 from rafter_kv.data.search.parts import Failure
@@ -33,7 +33,7 @@ _DOCUMENT_COST: Final = 16
 
 def _column(field: Field, schema: Schema) -> Column:
     if field.vector is not None:
-        return VectorColumn(field.vector)
+        return vector_column(field.vector)
     if field.kind is Kind.TEXT:
         return TextColumn("" if b"NOSTEM" in field.flags else schema.language)
     if field.kind is Kind.TAG:
@@ -54,6 +54,7 @@ class Index:
             if field.kind in (Kind.TAG, Kind.NUMERIC) or b"SORTABLE" in field.flags
         }
         self._texts = [column for column in self.columns if isinstance(column, TextColumn)]
+        self.signed = [column for column in self.columns if isinstance(column, SignedColumn)]
         self.keys: list[bytes] = []
         self.live = BitMap()
         """The documents that can be found."""

@@ -116,9 +116,10 @@ class RowColumn:
             yield numbers, self._blocks[first], rows & self._mask
             return
         borders = rows.searchsorted(np.arange(first, last + 2) << self._bits).tolist()
+        rows = rows & self._mask
         for place, (begin, end) in enumerate(pairwise(borders), first):
             if begin < end:
-                yield numbers[begin:end], self._blocks[place], rows[begin:end] & self._mask
+                yield numbers[begin:end], self._blocks[place], rows[begin:end]
 
     def selecting(self, documents: BitMap, test: Callable[[Array], Array]) -> Incremental[BitMap]:
         """Return the documents of which any row passes a test."""

@@ -12,6 +12,7 @@ from typing import Any, Final
 import numpy as np
 from pyroaring import BitMap
 
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import Incremental
 from rafter_kv.data.search.indexing.arrays import (
     Array,
@@ -28,6 +29,8 @@ _BLOB_TYPES: Final = {b"FLOAT16": "<f2", b"FLOAT32": "<f4", b"FLOAT64": "<f8"}
 _DENSE_SHARE: Final = 4
 """If more than one in so many rows of a block is wanted, all are multiplied: copying costs more."""
 _MEASURED_ELEMENTS: Final = 1 << 17
+_MEASURED_DIRECTLY: Final = 1 << 13
+"""So many elements are measured faster than they are ruled out."""
 _NORMS: Final = (1e-12, 1e12)
 """Beyond these lengths a product might overflow or underflow, and rules nothing out."""
 
@@ -56,6 +59,20 @@ def vector_of_numbers(numbers: Array, form: VectorFormat) -> Array | None:
     return vector_of_blob(rounded.astype("<u2").tobytes(), form)
 
 
+def norms_of(vectors: Array) -> Array:
+    """Return the length of each vector; NaN if it is extreme."""
+    with np.errstate(all="ignore"):
+        norms = np.sqrt(np.einsum("ij,ij->i", vectors, vectors), dtype=np.float64)
+    return np.where((norms > _NORMS[0]) & (norms < _NORMS[1]), norms, np.nan)
+
+
+def _products(block: Array, rows: Array, query: Array) -> Array:
+    begin, end = int(rows[0]), int(rows[-1]) + 1
+    is_dense = end - begin < _DENSE_SHARE * len(rows)
+    products: Array = (block[begin:end] if is_dense else block.take(rows, 0)) @ query
+    return products if len(products) == len(rows) else products[rows - begin]
+
+
 class VectorColumn(DenseColumn):
     """The vectors of one field. Those of 16 bits are stored in 32, which numpy multiplies fast."""
 
@@ -78,18 +95,16 @@ class VectorColumn(DenseColumn):
     ) -> Incremental[tuple[Array, Array]]:
         """Return ascending numbers, with their distances: the closest `count`, and any that tie."""
         numbers = as_array(documents & self.present if count else BitMap())
-        if len(numbers) > count:
-            numbers = yield from self._candidates(documents, numbers, query, count)
+        if len(numbers) > count + _MEASURED_DIRECTLY // len(query):
+            yield from self._measure_norms(documents)
+            numbers = yield from self._candidates(numbers, query, count)
         distances = yield from self.distances(numbers, query)
         if len(numbers) <= count:
             return numbers, distances
         is_kept = distances <= np.partition(distances, count - 1)[count - 1]
         return numbers[is_kept], distances[is_kept]
 
-    def _candidates(
-        self, documents: BitMap, numbers: Array, query: Array, count: int
-    ) -> Incremental[Array]:
-        yield from self._measure_norms(documents)
+    def _candidates(self, numbers: Array, query: Array, count: int) -> Incremental[Array]:
         kept: list[tuple[Array, Array]] = []
         best, bound = np.zeros(0), np.inf
         for span in spans_of(self.in_row_order(numbers)):
@@ -124,11 +139,7 @@ class VectorColumn(DenseColumn):
             self._norms = grown(self._norms, 2 * wanted.max() + 2)
         for numbers, block, rows in self.blocks_of(self.in_row_order(as_array(wanted))):
             vectors = block.take(rows, 0)
-            with np.errstate(all="ignore"):
-                norms = np.sqrt(np.einsum("ij,ij->i", vectors, vectors), dtype=np.float64)
-            self._norms[numbers] = np.where(
-                (norms > _NORMS[0]) & (norms < _NORMS[1]), norms, np.nan
-            )
+            self._norms[numbers] = norms_of(vectors)
             self._norms[as_array(as_bitmap(numbers) & self.several)] = np.nan
             yield cost_of(vectors.size // 4)
         self._unmeasured -= wanted
@@ -136,16 +147,15 @@ class VectorColumn(DenseColumn):
     def _estimates(self, numbers: Array, query: Array) -> Incremental[tuple[Array, Array]]:
         """Return a lower and an upper bound of each distance; both are NaN where unknown."""
         parts: list[Array] = []
-        for _, block, rows in self.blocks_of(numbers):
-            begin, end = int(rows[0]), int(rows[-1]) + 1
+        pending = [*self.blocks_of(numbers)][::-1]
+        while pending:
+            cost = 0
             with np.errstate(all="ignore"):
-                if end - begin == len(rows):
-                    parts.append(block[begin:end] @ query)
-                elif end - begin < _DENSE_SHARE * len(rows):
-                    parts.append((block[begin:end] @ query)[rows - begin])
-                else:
-                    parts.append(block.take(rows, 0) @ query)
-            yield cost_of(len(rows) * len(query) // 8)
+                while pending and cost < STEPS_PER_SLICE:
+                    _, block, rows = pending.pop()
+                    parts.append(_products(block, rows, query))
+                    cost += cost_of(len(rows) * len(query) // 8)
+            yield cost
         products, norms = np.concatenate(parts), self._norms[numbers]
         with np.errstate(all="ignore"):
             norm = float(np.linalg.norm(query.astype(np.float64)))

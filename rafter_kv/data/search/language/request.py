@@ -17,6 +17,8 @@ REVISED: Final = b"RAFTER.REVISED"
 
 Without it a group parses, scores and loads as release 0.5 does, since other groups may run that.
 """
+APPROXIMATE: Final = b"RAFTER.APPROXIMATE"
+"""In place of REVISED, it also lets a group rule out vectors by their sign bits."""
 
 NORM: Final = b"BM25STD.NORM"
 TANH: Final = b"BM25STD.TANH"
@@ -59,7 +61,8 @@ class Request:
         self.highlights: list[Highlight] = []
         self.summaries: list[Summarize] = []
 
-        self.is_revised = REVISED in command[3:4]
+        self.may_approximate = APPROXIMATE in command[3:4]
+        self.is_revised = self.may_approximate or REVISED in command[3:4]
         reader = Reader(command[self.is_revised :], 3)
         while reader:
             option = reader.keyword("an option")
