@@ -1,7 +1,8 @@
 """The CPU time of indexing and searching in one group, beside SQLite and numpy.
 
 A document is a hash with two tags, a number, 40 words and a vector of 384 dimensions. The words
-follow Zipf's law, and each value of the selective tag has ten documents. SQLite has the same fields
+follow Zipf's law, and each value of the selective tag has ten documents. The vectors lie in
+clusters, and are indexed as FLAT, and a second time as HNSW. SQLite has the same fields
 in memory, with an index on each tag and the number, and FTS5. A search is measured from its
 arguments to its encoded reply, in this process. Only the comparison with HGETALL uses a real node,
 since most of an HGETALL is the way to the data. Each ratio is the median of alternating rounds.
@@ -22,6 +23,7 @@ from typing import Any
 os.environ["OPENBLAS_NUM_THREADS"] = "1"
 
 import numpy as np
+from numpy.typing import NDArray
 
 from bench import search_json
 from bench.compare.members import directory_of
@@ -40,6 +42,7 @@ from rafter_kv.results import LongResult, Result, finish
 from tests.cluster.kit import running_cluster
 from tests.cluster.searching import wait_until_built
 from tests.cluster.workload import connect
+from tests.support.vectors import clustered
 
 DIMENSIONS = 384
 VOCABULARY = 20_000
@@ -50,6 +53,7 @@ CREATE = (
     b"FT.CREATE i SCHEMA owner TAG color TAG price NUMERIC body TEXT "
     b"v VECTOR FLAT 6 TYPE FLOAT32 DIM %d DISTANCE_METRIC COSINE" % DIMENSIONS
 ).split()
+_KNN = [b"FT.SEARCH", b"i", b"*=>[KNN %d @v $q]" % RESULTS, b"NOCONTENT", b"PARAMS", b"2", b"q"]
 _PAGE = 1000
 _TWO_WORDS = [(f"word{rank}", f"word{rank + 7}") for rank in (10, 30, 100, 300)]
 
@@ -59,9 +63,10 @@ def documents(count: int) -> Iterator[list[bytes]]:
     rng = np.random.default_rng(1)
     words = [b"word%d" % rank for rank in range(VOCABULARY)]
     shares = 1 / np.arange(1, VOCABULARY + 1)
+    embeddings = clustered(count, DIMENSIONS)
     for begin in range(0, count, _PAGE):
         ranks = rng.choice(VOCABULARY, (_PAGE, WORDS), p=shares / shares.sum()).tolist()
-        vectors = rng.standard_normal((_PAGE, DIMENSIONS), np.float32)
+        vectors = embeddings[begin : begin + _PAGE]
         for number, row, vector in zip(range(begin, count), ranks, vectors, strict=False):
             yield [
                 b"HSET", b"doc:%d" % number, b"owner", b"o%d" % (number // RESULTS),
@@ -76,6 +81,8 @@ def tag_query(owner: int) -> list[bytes]:
 
 class Rafter(Groups):
     """One keyspace with the documents."""
+
+    may_approximate = True
 
     def __init__(self, count: int) -> None:
         super().__init__(1, False)
@@ -101,10 +108,16 @@ class Rafter(Groups):
 
         return finish(work, between)
 
+    def declare(self, algorithm: bytes) -> None:
+        """Create the index again, with another algorithm for its vectors."""
+        create = [algorithm if word == b"FLAT" else word for word in CREATE]
+        for command in ([b"FT.DROPINDEX", b"i"], create):
+            OPERATIONS[command[0]](self.keyspace, command, 1)
+
     def build(self, is_watched: bool = False) -> None:
         """Index all documents, as after a restart."""
         (follower,) = followers_of(self.keyspace)
-        (self._run if is_watched else finish)(follower.catching_up(self.keyspace))
+        (self._run if is_watched else finish)(follower.maintaining(self.keyspace))
         self.index_bytes = follower.index.used_bytes
 
     def search(self, command: list[bytes], is_watched: bool = False) -> Any:  # noqa: ANN401 - a reply
@@ -174,6 +187,22 @@ def _tag_microseconds(rafter: Rafter, rounds: int) -> float:
     return statistics.median(measure() for _ in range(rounds))
 
 
+def _nearest_figures(
+    rafter: Rafter, matrix: NDArray[Any], algorithm: str, target: str, rounds: int
+) -> list[Figure]:
+    def ours(query: NDArray[Any]) -> set[bytes]:
+        return {*rafter.search([*_KNN, query.tobytes()])[1:]}
+
+    def theirs(query: NDArray[Any]) -> NDArray[Any]:
+        return np.argpartition(matrix @ query, -RESULTS)[-RESULTS:]
+
+    queries = [*matrix[:10].copy()]
+    if any(ours(each) != {b"doc:%d" % number for number in theirs(each)} for each in queries):
+        raise RuntimeError(f"the nearest vectors of {algorithm} differ from those of numpy")
+    name = f"ten nearest vectors, {algorithm} ÷ numpy"
+    return _compared(name, target, _each(ours, queries), _each(theirs, queries), rounds)
+
+
 def in_process(count: int, factor: int, rounds: int) -> list[Figure]:
     """Measure at one size; unless `factor` is 1, also check at so many times that size."""
     rafter, commands = Rafter(count), [*documents(count)]
@@ -196,22 +225,12 @@ def in_process(count: int, factor: int, rounds: int) -> list[Figure]:
     sqlite.database.close()
 
     matrix = np.array([np.frombuffer(each[11], np.float32) for each in commands])
-    matrix /= np.linalg.norm(matrix, axis=1, keepdims=True)
-    knn = [b"FT.SEARCH", b"i", b"*=>[KNN %d @v $q]" % RESULTS, b"NOCONTENT", b"PARAMS", b"2", b"q"]
-    queries = [matrix[at].copy() for at in range(10)]
-
-    def nearest(query: Any) -> Any:  # noqa: ANN401 - arrays
-        return np.argpartition(matrix @ query, -RESULTS)[-RESULTS:]
-
-    found = rafter.search([*knn, queries[0].tobytes()])[1:]
-    if sorted(found) != sorted(b"doc:%d" % number for number in nearest(queries[0])):
-        raise RuntimeError("the nearest vectors differ from those of numpy")
-    ours = _each(lambda query: rafter.search([*knn, query.tobytes()]), queries)
-    figures += _compared(
-        "ten nearest vectors ÷ numpy", "≤ 1.2", ours, _each(nearest, queries), rounds
-    )
+    figures += _nearest_figures(rafter, matrix, "FLAT", "≤ 1.2", rounds)
     tag_microseconds = _tag_microseconds(rafter, rounds)
     figures.append(Figure("selective tag, sorted", tag_microseconds, "µs", ""))
+    rafter.declare(b"HNSW")
+    figures.append(Figure("index a document, HNSW", _built(rafter), "µs", ""))
+    figures += _nearest_figures(rafter, matrix, "HNSW", "≤ 0.35", rounds)
 
     if factor > 1:
         commands.clear()
@@ -222,12 +241,15 @@ def in_process(count: int, factor: int, rounds: int) -> list[Figure]:
         )
         ratio = _tag_microseconds(rafter, rounds) / tag_microseconds
         figures.append(Figure(f"selective tag, {factor} times the size", ratio, "times", "1"))
+    rafter.declare(b"HNSW")
     rafter.keyspace.drop_indexes()
     rafter.build(is_watched=True)
     for line in (b"* SORTBY color", b"word0|word19*", b"@price:[5 5000] SORTBY price"):
         query, _, order = line.partition(b" SORTBY ")
         rafter.search([b"FT.SEARCH", b"i", query, *([b"SORTBY", order] if order else [])], True)
-    rafter.search([*knn, queries[0].tobytes()], is_watched=True)
+    for may_approximate in (True, False):
+        rafter.may_approximate = may_approximate
+        rafter.search([*_KNN, matrix[0].tobytes()], is_watched=True)
     rafter.search(b"FT.AGGREGATE i @price<999 GROUPBY 1 @color REDUCE AVG 1 @price".split(), True)
     return [*figures, Figure("longest step", rafter.pause_seconds * 1000, "ms", "≤ 50")]
 

@@ -13,6 +13,13 @@ def clustered(count: int, dimensions: int, seed: int = 1) -> NDArray[np.float32]
     vectors = np.zeros((1, dimensions), np.float32)
     for size, share in ((1, 0.2), (1 + count // 200, 0.25), (1 + count // 20, 0.25), (count, 0.3)):
         vectors = vectors[rng.integers(len(vectors), size=size)]
-        vectors += share**0.5 * rng.standard_normal(vectors.shape, np.float32)
-    vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)
+        for page in _pages_of(vectors):
+            page[:] += share**0.5 * rng.standard_normal(page.shape, np.float32)
+    for page in _pages_of(vectors):
+        page[:] /= np.linalg.norm(page, axis=1, keepdims=True)
     return vectors
+
+
+def _pages_of(vectors: NDArray[np.float32]) -> list[NDArray[np.float32]]:
+    """Return views, so that a million vectors need no temporary copy."""
+    return np.array_split(vectors, 1 + len(vectors) // 4096)
