@@ -117,7 +117,7 @@ def measure(clusters: Sequence[Cluster], load: Load, turns: int) -> Turns:
     found: Turns = [[] for _ in clusters]
     with ExitStack() as stack:
         sides = [
-            (stack.enter_context(load(cluster[1])), shards(cluster), own)
+            (stack.enter_context(load(cluster)), shards(cluster), own)
             for cluster, own in zip(clusters, found, strict=True)
         ]
         for _ in range(turns + 1):

@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from typing import NamedTuple
 
-from tests.cluster.kit import HOST, Node
+from tests.cluster.kit import HOST, Cluster, Node
 from tests.programs.environment import MODULES, ask, node_with, running
 from tests.support.raw_client import RawClient, request
 
@@ -27,7 +27,7 @@ class Turn(NamedTuple):
     run: Callable[[], int]
 
 
-Load = Callable[[Node], AbstractContextManager[Turn]]
+Load = Callable[[Cluster], AbstractContextManager[Turn]]
 
 
 def fill(node: Node) -> None:
@@ -44,7 +44,9 @@ def _key(number: int) -> bytes:
 
 
 @contextmanager
-def lock_step(name: bytes, clients: int, depth: int, rounds: int, node: Node) -> Iterator[Turn]:
+def lock_step(
+    name: bytes, clients: int, depth: int, rounds: int, cluster: Cluster
+) -> Iterator[Turn]:
     """In each round, every client sends `depth` GETs or SETs; then all wait for their replies.
 
     The keys are random, and the same for every version. Raises ValueError for a wrong reply.
@@ -68,11 +70,37 @@ def lock_step(name: bytes, clients: int, depth: int, rounds: int, node: Node) ->
         return clients * depth * rounds
 
     with ExitStack() as stack:
-        connections = [
-            stack.enter_context(socket.create_connection((HOST, node.client_port), SECONDS))
-            for _ in range(clients)
-        ]
+        connections = [_connect(stack, cluster[1]) for _ in range(clients)]
         yield Turn(prepare, run)
+
+
+@contextmanager
+def publishing(clients: int, depth: int, rounds: int, cluster: Cluster) -> Iterator[Turn]:
+    """As `lock_step`, with PUBLISH to a channel that has one subscriber on each node."""
+    pipeline = request(b"PUBLISH", b"news", VALUE) * depth
+    messages = request(b"message", b"news", VALUE) * depth * clients
+
+    def run() -> int:
+        for _ in range(rounds):
+            for connection in publishers:
+                connection.sendall(pipeline)
+            for connection in publishers:
+                _expect(connection, b":%d\r\n" % len(subscribers) * depth)
+            for connection in subscribers:
+                _expect(connection, messages)
+        return clients * depth * rounds
+
+    with ExitStack() as stack:
+        publishers = [_connect(stack, cluster[1]) for _ in range(clients)]
+        subscribers = [_connect(stack, node) for node in cluster]
+        for connection in subscribers:
+            connection.sendall(request(b"SUBSCRIBE", b"news"))
+            _expect(connection, b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
+        yield Turn(lambda: None, run)
+
+
+def _connect(stack: ExitStack, node: Node) -> socket.socket:
+    return stack.enter_context(socket.create_connection((HOST, node.client_port), SECONDS))
 
 
 def _expect(connection: socket.socket, expected: bytes) -> None:
@@ -85,8 +113,9 @@ def _expect(connection: socket.socket, expected: bytes) -> None:
 
 
 @contextmanager
-def bullmq(node: Node) -> Iterator[Turn]:
+def bullmq(cluster: Cluster) -> Iterator[Turn]:
     """BullMQ's workers empty a queue that was filled while it was paused."""
+    node = cluster[1]
     log = node.directory / "bullmq.log"
     with running(
         log, node_with("bullmq"), "bullmq_load.js", "turns", WORKERS, JOBS,
@@ -102,6 +131,8 @@ LOADS: dict[str, Load] = {
     "get-64": partial(lock_step, b"GET", 64, 1, 15),
     "set-50x16": partial(lock_step, b"SET", 50, 16, 4),
     "get-50x16": partial(lock_step, b"GET", 50, 16, 6),
+    "publish-1": partial(publishing, 1, 1, 50),
+    "publish-50x16": partial(publishing, 50, 16, 2),
     "bullmq": bullmq,
 }
 """By command and number of clients; `x16` means pipelines of 16 commands."""
