@@ -232,12 +232,13 @@ class CommandDispatcher:
     def _choose_order(self, connection: ClientConnection) -> int:
         """Set `order`, and return the only group of the cluster, or 0."""
         groups = connection.front_end.groups
-        if len(groups) > 1 and is_ordered(connection):
+        count = len(groups)
+        if count > 1 and is_ordered(connection):
             if self.order is None:
                 self.order = CommandOrder(connection, self._replies.slots)
         elif self.order is not None and not self._replies.slots:
             self.order = None
-        return groups[0] if len(groups) == 1 else 0
+        return groups[0] if count == 1 else 0
 
     def _is_barrier(self, connection: ClientConnection, command: list[bytes]) -> bool:
         may_wait = self.order is not None or self._messages is not None

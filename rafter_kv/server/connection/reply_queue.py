@@ -28,6 +28,7 @@ WINDOW_COMMANDS_MAX: Final = 256
 """A window lets this many commands with replies of unknown size be executed at a time."""
 WINDOW_SCALE_MAX: Final = 64
 """While memory is free, the window of a long pipeline grows by up to this factor."""
+_COMMANDS_PER_SCALE: Final = WINDOW_COMMANDS_MAX // 4
 _BYTES_SCALE_MAX: Final = 8
 _FREE_BYTES_PER_SCALE: Final = 128 << 20
 """Leaves 512 KiB for each reply of a scaled window, in case they suddenly get larger."""
@@ -93,16 +94,18 @@ class ReplyQueue:
         if count:
             self.awaited -= count
             self._pipelined += count
-            scale = self._window_scale()
-            grown = max(self.window + 3 * count, WINDOW_COMMANDS_FIRST)
-            grown = min(grown, WINDOW_COMMANDS_MAX * scale)
-            window_bytes = WINDOW_BYTES * min(scale, _BYTES_SCALE_MAX)
+            window_max, window_bytes = WINDOW_COMMANDS_MAX, WINDOW_BYTES
+            if self._pipelined > _COMMANDS_PER_SCALE:
+                scale = self._window_scale()
+                window_max *= scale
+                window_bytes *= min(scale, _BYTES_SCALE_MAX)
+            grown = min(max(self.window + 3 * count, WINDOW_COMMANDS_FIRST), window_max)
             fitting = window_bytes * count // (1 + slot.held_bytes + slot.sent_bytes)
             self.window = max(1, min(grown, fitting))
 
     def _window_scale(self) -> int:
         """Return a factor for the window's limits, by the pipeline's length and the free memory."""
-        wanted = min(4 * self._pipelined // WINDOW_COMMANDS_MAX, WINDOW_SCALE_MAX)
+        wanted = min(self._pipelined // _COMMANDS_PER_SCALE, WINDOW_SCALE_MAX)
         if wanted <= 1:
             return 1
         return max(1, min(wanted, self._memory.free_share_bytes // _FREE_BYTES_PER_SCALE))
@@ -135,8 +138,8 @@ class ReplyQueue:
         slot.began_seconds = connection.last_seconds
         slot.database = connection.database
         if self._pipelined and not self.commands:
-            # Memory may have run short since the last pipeline.
-            self.window = min(self.window, WINDOW_COMMANDS_MAX * self._window_scale())
+            if self.window > WINDOW_COMMANDS_MAX:  # memory may have run short meanwhile
+                self.window = min(self.window, WINDOW_COMMANDS_MAX * self._window_scale())
             self._pipelined = 0
         self.slots.append(slot)
         self.commands += count
