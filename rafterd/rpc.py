@@ -51,10 +51,12 @@ class RpcTracker(Generic[State]):
     def begin(self, number: int, peers: Iterable[Hashable], state: State) -> None:
         """Wait for the answers of `peers`. Without any, the request finishes at once."""
         waiting = set(peers)
+        if not waiting:
+            self._finish(state, {})
+            return
         self._requests[number] = state, waiting, {}
-        if waiting - {LOCAL}:
+        if LOCAL not in waiting or len(waiting) > 1:
             self._call_later(self._timeout_seconds, self._expire, number)
-        self._stop_waiting(number, ())
 
     def awaiting(self, number: int, peer: Hashable) -> State | None:
         """Return the state of a request if it still waits for `peer`."""
@@ -68,7 +70,8 @@ class RpcTracker(Generic[State]):
             request[2][peer] = value
             request[1].remove(peer)
             if not request[1]:
-                self._stop_waiting(number, ())
+                del self._requests[number]
+                self._finish(request[0], request[2])
 
     def link_lost(self, peer: Hashable) -> None:
         """Stop waiting for a peer."""

@@ -14,37 +14,48 @@ from rafterd.pubsub.interest import OthersInterest, Peer
 from rafterd.pubsub.peers import UNCOUNTED, Item, Peers
 from rafterd.pubsub.publications import Message, Publications
 
-_MESSAGE_TYPES: Final[list[type]] = [int, int, int, bytes, bytes]
-_TYPES_BY_TAG: Final[dict[int, list[type]]] = {
-    Item.MESSAGE: _MESSAGE_TYPES,
-    Item.SPREAD: [*_MESSAGE_TYPES, int, int],
-    Item.PASSED_ON: [*_MESSAGE_TYPES, int, int, int, int],
+_MESSAGE_LENGTH: Final = 5
+_SPREAD_LENGTH: Final = _MESSAGE_LENGTH + 2
+_LENGTHS: Final[dict[int, int]] = {
+    int(Item.MESSAGE): _MESSAGE_LENGTH,
+    int(Item.SPREAD): _SPREAD_LENGTH,
+    int(Item.PASSED_ON): _SPREAD_LENGTH + 2,
 }
-"""Messages are checked against these, since `match` would cost more than their delivery."""
+"""Of the items with a message, by tag. `match` would cost more than their delivery."""
+_RECEIVERS: Final = int(Item.RECEIVERS)
+_MALFORMED: Final = "a Pub/Sub message has fields of the wrong number or type"
 
 
 class Arrivals:
     """Runs on the event loop of its shard. Counts are sent together, by `flush`."""
 
     def __init__(
-        self, hub: MessageHub, peers: Peers, others: OthersInterest, publications: Publications
+        self,
+        hub: MessageHub,
+        peers: Peers,
+        others: OthersInterest,
+        publications: Publications,
+        shards: int,
     ) -> None:
+        self._has_sisters = shards > 1
         self._hub = hub
         self._peers = peers
         self._others = others
         self._publications = publications
         self._epochs: dict[Peer, tuple[int, int]] = {}  # by publisher: its run and newest epoch
         self._unfenced: dict[Peer, set[Peer]] = defaultdict(set)  # by publisher: see Item.FENCE
-        self._counts: dict[Peer, list[object]] = defaultdict(lambda: [Item.RECEIVERS])
+        self._counts: dict[Peer, list[Any]] = defaultdict([_RECEIVERS].copy)
 
     def receive(self, peer: Peer, item: object) -> bool:
         """Handle a message, a fence or counts; return False for others. Raises PayloadError."""
-        if type(item) is list and item and type(item[0]) is int and item[0] in _TYPES_BY_TAG:
-            self._receive_message(peer, item)
-            return True
+        if type(item) is list and item and type(item[0]) is int:
+            if item[0] in _LENGTHS:
+                self._receive_message(peer, item)
+                return True
+            if item[0] == _RECEIVERS:
+                self._receive_counts(peer, item)
+                return True
         match item:
-            case [Item.RECEIVERS, *numbers]:
-                self._receive_counts(peer, numbers)
             case [Item.FENCE, int(number), int(is_deep)]:
                 unfenced = self._unfenced.pop(peer, set())
                 sisters = self._peers.sisters(self._others.subscribed() if is_deep else unfenced)
@@ -62,37 +73,53 @@ class Arrivals:
             self._peers.post(*self._counts.popitem())
 
     def _receive_message(self, peer: Peer, item: list[Any]) -> None:
-        if [*map(type, item)] != _TYPES_BY_TAG[item[0]] or not 0 <= item[2] < KINDS:
-            raise PayloadError("a Pub/Sub message has fields of the wrong number or type")
-        _, number, kind, channel, text, *route = item
-        answer: Callable[[int], None] = partial(self._answer, peer, number)
-        hub, is_overtaken = self._hub, False
-        if len(route) > 2:
-            is_overtaken = self._is_overtaken((route[2], route[3]), route[0], route[1])
-        elif route:
-            is_overtaken = self._is_overtaken(peer, route[0], route[1])
-            if sisters := self._peers.sisters(self._others.listeners(kind, channel)):
-                if number == UNCOUNTED:
-                    self._unfenced[peer].update(sisters)
-                then = None if number == UNCOUNTED else partial(self._answer, peer, number)
-                answer = self._publications.spread(
-                    sisters, Item.PASSED_ON, [*item[2:], *peer], then
-                )
-        if is_overtaken or hub.backlog.is_full:
+        length = len(item)
+        if length != _LENGTHS[item[0]]:
+            raise PayloadError(_MALFORMED)
+        number, kind, channel, text = item[1:5]
+        is_typed = type(number) is type(kind) is int and type(channel) is type(text) is bytes
+        if not (is_typed and 0 <= kind < KINDS):
+            raise PayloadError(_MALFORMED)
+        hub, answer = self._hub, None
+        is_overtaken = length > _MESSAGE_LENGTH and self._is_overtaken(peer, item)
+        if length == _SPREAD_LENGTH and self._has_sisters:
+            answer = self._spread(peer, item)
+        must_wait = hub.must_wait(kind, channel)
+        if is_overtaken or (must_wait and hub.backlog.is_full):
             self._publications.dropped_total += 1
-            answer(0)
-        elif hub.must_wait(kind, channel):
-            hub.backlog.add(
-                self._delivering((kind, channel, text), answer), len(channel) + len(text)
-            )
+            count = 0
+        elif must_wait:
+            answer = answer or partial(self._answer, peer, number)
+            work = self._delivering((kind, channel, text), answer)
+            hub.backlog.add(work, len(channel) + len(text))
+            return
         else:
-            answer(hub.subscriptions.deliver(kind, channel, text))
+            count = hub.subscriptions.deliver(kind, channel, text)
+        if answer is None:
+            self._answer(peer, number, count)
+        else:
+            answer(count)
+
+    def _spread(self, peer: Peer, item: list[Any]) -> Callable[[int], None] | None:
+        """Pass a SPREAD on, if other shards want it. Then return what takes this shard's count."""
+        number, listeners = item[1], self._others.listeners(item[2], item[3])
+        if not (listeners and (sisters := self._peers.sisters(listeners))):
+            return None
+        if number == UNCOUNTED:
+            self._unfenced[peer].update(sisters)
+        then = None if number == UNCOUNTED else partial(self._answer, peer, number)
+        return self._publications.spread(sisters, Item.PASSED_ON, [*item[2:], *peer], then)
 
     def _delivering(self, message: Message, answer: Callable[[int], None]) -> Work:
         answer((yield from self._hub.subscriptions.delivering(*message)))
         self.flush()
 
-    def _is_overtaken(self, publisher: Peer, run: int, epoch: int) -> bool:
+    def _is_overtaken(self, peer: Peer, item: list[Any]) -> bool:
+        """Return whether a SPREAD or PASSED_ON comes after a message of a later epoch."""
+        run, epoch = item[5], item[6]
+        publisher = (item[7], item[8]) if len(item) > _SPREAD_LENGTH else peer
+        if not type(run) is type(epoch) is type(publisher[0]) is type(publisher[1]) is int:
+            raise PayloadError(_MALFORMED)
         newest = self._epochs.get(publisher)
         if newest is not None and newest[0] == run and newest[1] > epoch:
             return True
@@ -105,11 +132,11 @@ class Arrivals:
         if number != UNCOUNTED:
             self._counts[peer] += number, count
 
-    def _receive_counts(self, peer: Peer, numbers: list[object]) -> None:
-        if len(numbers) % 2:
+    def _receive_counts(self, peer: Peer, item: list[object]) -> None:
+        if not len(item) % 2:
             raise PayloadError("receivers are pairs of a message and a count")
-        pairs = iter(numbers)
-        for number, count in zip(pairs, pairs, strict=True):
+        for at in range(1, len(item), 2):
+            number, count = item[at], item[at + 1]
             if type(number) is not int or type(count) is not int or count < 0:
                 raise PayloadError("receivers are numbers")
             self._publications.requests.answer(number, peer, count)

@@ -67,7 +67,7 @@ class MessageExchange(MessageHub):
         self._announcements = Announcements(self._others, peers, call_soon, now_seconds)
         self._publications = Publications(peers, now_seconds)
         self._gateways = self._publications.gateways
-        self._arrivals = Arrivals(self, peers, self._others, self._publications)
+        self._arrivals = Arrivals(self, peers, self._others, self._publications, shared.shards)
         self.caches = Invalidations(shared, peers, self._summaries, table, now_seconds)
         self.tracked_keys = self.caches.tracked_keys
         self._surveys = Surveys(self, peers, slices, now_seconds)
@@ -104,16 +104,16 @@ class MessageExchange(MessageHub):
         return PENDING if self._publications.publish(peers, message, then) else count
 
     def forward_uncounted(self, kind: int, channel: bytes, message: bytes) -> None:
-        for peer in self._listeners(kind, channel):
-            self._publications.send(peer, UNCOUNTED, (kind, channel, message))
+        if peers := self._listeners(kind, channel):
+            self._publications.send(peers, UNCOUNTED, (kind, channel, message))
 
     def tell_before_reply(
-        self, message: Message, group: int, origins: Collection[Peer | None]
+        self, message: Message, group: int, origins: Callable[[int], Collection[Peer | None]]
     ) -> None:
         """Publish the message of a script, whose client may publish again once it has the reply.
 
-        That message may take other gateways. So the group's replies to `origins` wait until this
-        one has reached the shards behind its gateways.
+        That message may take other gateways. So the group's replies to `origins(group)` wait until
+        this one has reached the shards behind its gateways.
         """
         kind, channel, text = message
         self.tell(channel, text, kind)
@@ -123,7 +123,7 @@ class MessageExchange(MessageHub):
             if peer not in self._unfenced:
                 self._call_soon(partial(self._fence, peer))
             releases = self._unfenced.setdefault(peer, {})
-            for origin in origins:
+            for origin in origins(group):
                 if (group, origin) not in releases:
                     releases[group, origin] = self._hold_replies(group, origin)
 
@@ -132,11 +132,10 @@ class MessageExchange(MessageHub):
 
     def known_receivers(self, kind: int, channel: bytes) -> int:
         """Count the receivers on this node, and one for each other node that may have any."""
-        own = self._peers.place[0]
-        return self.subscriptions.receivers(kind, channel) + sum(
-            self._summaries.receivers(shard, kind, channel) if node == own else 1
-            for node, shard in self._listeners(kind, channel)
-        )
+        own, count = self._peers.place[0], self.subscriptions.receivers(kind, channel)
+        for node, shard in self._listeners(kind, channel):
+            count += self._summaries.receivers(shard, kind, channel) if node == own else 1
+        return count
 
     def find_names(self, kind: int, pattern: bytes, slot: Replies, position: int) -> Result:
         peers = self._subscribed()

@@ -26,14 +26,12 @@ class Gateways:
 
     def select(self, interested: Collection[Peer]) -> list[Peer]:
         """Return the connected shards to send to, given those that have announced interest."""
-        if not interested:
-            return [*self._stand_ins.values()]
-        by_node, connected = self.by_node, self._peers.connected
-        found = [
-            each for each in interested if each in connected and by_node.get(each[0], each) == each
-        ]
+        found = []
+        for each in interested:  # a comprehension would cost a call for each message
+            if each in self._peers.connected and self.by_node.get(each[0], each) == each:
+                found.append(each)  # noqa: PERF401
         if self._stand_ins:
-            found += [each for each in self._stand_ins.values() if each not in found]
+            return [*dict.fromkeys([*found, *self._stand_ins.values()])]
         return found
 
     def link_changed(self, peer: Peer) -> None:

@@ -149,6 +149,8 @@ class OthersInterest:
 
     def listeners(self, kind: int, channel: bytes) -> frozenset[Peer] | set[Peer]:
         """Return the shards that may want a message. The caller does not change the set."""
+        if not self._peers:
+            return _NOBODY
         peers = self._peers.get(_slot_of(kind, channel), _NOBODY)
         if kind != CHANNEL or ALL_CHANNELS not in self._peers:
             return peers

@@ -16,6 +16,7 @@ from rafterd.rpc import Answers, RpcTracker, State, TickTimers
 
 MESSAGES_VERSION: Final = 5
 """The first peer protocol version with the MESSAGES channel."""
+_CHANNEL: Final = Channel.MESSAGES  # looking up a member of an enum is slow
 
 WAIT_SECONDS: Final = 1.0
 """How long a command waits for the answers of other shards."""
@@ -167,14 +168,14 @@ class Peers:
 
     def post(self, peer: Peer, item: list[object]) -> bool:
         """Queue one item; False if it was refused. A post to a shard without a link dials it."""
-        if not self._links.post(*peer, Channel.MESSAGES, item):
+        if not self._links.post(peer[0], peer[1], _CHANNEL, item):
             return False
         self._schedule()
         return True
 
     def pending_bytes(self, peer: Peer) -> int:
         """Return the bytes that wait for a shard."""
-        return self._links.pending_bytes(*peer)
+        return self._links.pending_bytes(peer[0], peer[1])
 
 
 class Requests(Generic[State]):
@@ -194,11 +195,13 @@ class Requests(Generic[State]):
         self.relayed = RpcTracker(finish, GATEWAY_WAIT_SECONDS, self._timers[1].call_later)
         self.own.on_timeout = self.relayed.on_timeout = peers.timed_out
         self.next_number = self.own.next_number
+        self._node = peers.place[0]
 
     def answer(self, number: int, peer: Peer, value: object = None) -> None:
         """Handle an answer to a request of either kind."""
         self.own.answer(number, peer, value)
-        self.relayed.answer(number, peer, value)
+        if peer[0] == self._node:  # a gateway asks only the shards of its node
+            self.relayed.answer(number, peer, value)
 
     def link_lost(self, peer: Peer) -> None:
         """Stop waiting for a shard."""

@@ -27,6 +27,9 @@ heartbeats must not come late."""
 LATE_SECONDS: Final = 60.0
 """How long a message that was not confirmed in time counts as in flight."""
 _HELD_ITEM_BYTES: Final = 300
+# Plain numbers are faster to look up and to encode.
+_MESSAGE: Final = int(Item.MESSAGE)
+_SPREAD: Final = int(Item.SPREAD)
 
 Message: TypeAlias = tuple[int, bytes, bytes]
 """Kind, channel and text."""
@@ -71,7 +74,7 @@ class Publications:
     def publish(self, peers: Iterable[Peer], message: Message, then: Counted) -> bool:
         """Send a message of this shard. Returns whether `then` will be called, in a later turn."""
         number = self.requests.next_number()
-        sent = [peer for peer in peers if self.send(peer, number, message)]
+        sent = self.send(peers, number, message)
         awaited = self._peers.responsive(sent)
         if awaited:
             self.requests.own.begin(number, awaited, (then, sent))
@@ -79,12 +82,19 @@ class Publications:
             self.note_late()
         return bool(awaited)
 
-    def send(self, peer: Peer, number: int, message: Message) -> bool:
-        """Send a message of this shard. If the link is down or full, drop it and return False."""
-        if peer[0] not in self.gateways.by_node:
-            return self._post(peer, [Item.MESSAGE, number, *message])
-        self._used.add(peer[0])
-        return self._post(peer, [Item.SPREAD, number, *message, self._run, self._epoch])
+    def send(self, peers: Iterable[Peer], number: int, message: Message) -> list[Peer]:
+        """Send a message of this shard. Returns the peers whose links were up and not full."""
+        kind, channel, text = message
+        sent = []
+        for peer in peers:
+            if peer[0] in self.gateways.by_node:
+                self._used.add(peer[0])
+                item = [_SPREAD, number, kind, channel, text, self._run, self._epoch]
+            else:
+                item = [_MESSAGE, number, kind, channel, text]
+            if self._post(peer, item):
+                sent.append(peer)
+        return sent
 
     def spread(
         self, sisters: Iterable[Peer], kind: Item, fields: list[object], then: Counted | None
@@ -107,10 +117,8 @@ class Publications:
 
     def _finish(self, request: _Request, counts: Answers) -> None:
         then, sent = request
-        connected = self._peers.connected
-        is_late = len(counts) - (LOCAL in counts) < len(sent) and any(
-            each not in counts and each in connected for each in sent
-        )
+        is_incomplete = len(counts) - (LOCAL in counts) < len(sent)
+        is_late = is_incomplete and bool(self._peers.connected.keys() & ({*sent} - counts.keys()))
         then(sum(counts.values()), is_late)
 
     def _gateway_changed(self, node: int, before: Peer | None) -> None:

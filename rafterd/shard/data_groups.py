@@ -121,7 +121,7 @@ class DataGroups:
         self._tell(group, CHANNEL_KINDS[command[0]], command[1], command[2])
 
     def _tell(self, group: int, kind: int, channel: bytes, text: bytes) -> None:
-        self.messages.tell_before_reply((kind, channel, text), group, self._origins(group))
+        self.messages.tell_before_reply((kind, channel, text), group, self._origins)
 
     def _keep_image(self, group: int, machine: KeyValueMachine, name: bytes) -> None:
         """Keep a snapshot for a backup, if this node proposed the entry that requests it.

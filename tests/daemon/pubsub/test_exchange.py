@@ -206,7 +206,7 @@ def test_the_reply_to_a_script_waits_only_for_the_shards_that_carry_its_messages
     world.freeze((2, 2))
     leader, thaw = world.shards[1, 0], world.freeze(busy)
     for channel in (b"other", b"news", b"news"):
-        leader.hub.tell_before_reply((CHANNEL, channel, b"x"), 1, [None, (1, 1)])
+        leader.hub.tell_before_reply((CHANNEL, channel, b"x"), 1, lambda _: [None, (1, 1)])
     world.run(steps=10)
     assert leader.holds == [(1, None), (1, (1, 1))]
     thaw()
@@ -219,6 +219,6 @@ def test_scripts_wait_for_a_frozen_gateway_once() -> None:
     world.subscribe_all(b"news")
     world.freeze((2, 0))
     for steps in (110, 1):
-        world.shards[1, 0].hub.tell_before_reply((CHANNEL, b"news", b"x"), 1, [None])
+        world.shards[1, 0].hub.tell_before_reply((CHANNEL, b"news", b"x"), 1, lambda _: [None])
         world.run(steps=steps)
         assert not world.shards[1, 0].holds
