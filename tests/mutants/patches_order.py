@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Sim
 from tests.mutants.patching import Change
-from tests.sim.plans import Plan, small_with_migrations
+from tests.sim.plans import Plan, light, small_with_migrations, with_readers
 
 
 def has_plain_commands_only(plan: Plan) -> bool:
@@ -12,6 +12,12 @@ def has_plain_commands_only(plan: Plan) -> bool:
     return plan.nodes > 1 and not small_with_migrations(plan).has_transactions
 
 
+def mostly_readers(plan: Plan) -> Plan:
+    """Leave little beside the crowd of readers and its writer."""
+    return with_readers(light(plan, 4, 10))
+
+
+CROWD = Sim((), change=mostly_readers)
 NO_FAULTS = Sim((), has_plain_commands_only, small_with_migrations)
 ORDER = "rafter_kv.server.connection.command_order:CommandOrder."
 READS = "rafter_kv.server.transactions.versioned_reads:VersionedReads."
@@ -42,5 +48,26 @@ MUTANTS = (
         "MGET returns what the groups had at different times",
         (Change(READS + "_conclude", "(has_changes and request.has_changed())", "False"),),
         NO_FAULTS,
+    ),
+    Mutant(
+        "kept-version-too-new",
+        "keys are checked against a kept version that had not arrived when their round began",
+        (
+            Change(
+                READS + "_answered",
+                "self._kept[page.group, page.database] = page.version",
+                "self._kept[page.group, page.database] = page.version\n"
+                "            if page.changed and page.failure is None:\n"
+                "                round_.unanswered[page] = None\n"
+                "                self._send(round_, page, self._kept[page.group, page.database])",
+            ),
+        ),
+        CROWD,
+    ),
+    Mutant(
+        "second-round-in-changed-group",
+        "the second round of a read leaves out the groups that have passed the first",
+        (Change(READS + "_second_round", "if page.keys]", "if page.keys and page.changed]"),),
+        CROWD,
     ),
 )

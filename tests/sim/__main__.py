@@ -22,6 +22,7 @@ from tests.sim.plans import (
     with_migrations,
     with_moves,
     with_moving_connections,
+    with_readers,
     with_repairs,
     with_searches,
     with_shape,
@@ -43,6 +44,7 @@ from tests.sim.simulation import Simulation
 @click.option("--moves", is_flag=True, help="All of them with nodes that come and go.")
 @click.option("--transactions", is_flag=True, help="All of them with transactions over groups.")
 @click.option("--searches", is_flag=True, help="All of them with clients that search.")
+@click.option("--readers", is_flag=True, help="All of them with cross-group reads that gather.")
 @click.option("--migrations", is_flag=True, help="All of them with slots that move between groups.")
 @click.option("--repairs", is_flag=True, help="All of them with replicas that are damaged.")
 @click.option("--checks", is_flag=True, help="All of them with an integrity check each second.")
@@ -64,6 +66,7 @@ def main(
     moves: bool,
     transactions: bool,
     searches: bool,
+    readers: bool,
     migrations: bool,
     repairs: bool,
     checks: bool,
@@ -83,6 +86,7 @@ def main(
         (with_moves, moves),
         (functools.partial(with_migrations, has_moves=moves), migrations),
         (with_searches, searches),
+        (with_readers, readers),
         (quick, is_quick and not (moves or migrations)),  # which have few operations anyway
     )
     change = functools.partial(changed, changes=[each for each, is_wanted in wanted if is_wanted])

@@ -81,6 +81,8 @@ class Plan:
     """Whether slots move between groups all the time. Clients then start once the cluster is up."""
     has_searches: bool = False
     """Whether further clients change documents and search them."""
+    has_readers: bool = False
+    """Whether a crowd on one node reads keys of several groups, while another client sets them."""
     has_observers: bool = False
     """Whether transactions have one writer, and clients that keep reading its single keys."""
     moves_connections: bool = False
@@ -147,6 +149,7 @@ class Plan:
             f"{', moves' if self.has_moves else ''}"
             f"{', migrations' if self.has_migrations else ''}"
             f"{', searches' if self.has_searches else ''}"
+            f"{', readers' if self.has_readers else ''}"
             f"{', transactions' if self.has_transactions else ''}; "
             f"faults: {', '.join(self.fault_kinds) or 'none'}"
         )
@@ -255,6 +258,11 @@ def small_with_migrations(plan: Plan) -> Plan:
 def with_searches(plan: Plan) -> Plan:
     """Return a plan with clients that search."""
     return dataclasses.replace(plan, starts_old=False, has_searches=True)
+
+
+def with_readers(plan: Plan) -> Plan:
+    """Return a plan in which reads of several groups share their rounds."""
+    return dataclasses.replace(plan, groups=max(plan.groups, 4), starts_old=False, has_readers=True)
 
 
 def host_of(node: int) -> str:

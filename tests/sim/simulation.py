@@ -38,6 +38,7 @@ from tests.sim.nodes import SimNode, newest_map
 from tests.sim.operator import Operator
 from tests.sim.pipelines import Pipelines
 from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan
+from tests.sim.readers import Readers
 from tests.sim.scripts import cancel_fibers
 from tests.sim.searchers import Searchers
 from tests.sim.takers import Takers
@@ -143,6 +144,7 @@ class Cluster:
         self.clients: list[SimClient] = []
         self._pipelines: Pipelines | None = None
         self._census: Census | None = None
+        self._readers: Readers | None = None
         self._searchers: Searchers | None = None
         self._mover = self._make_mover() if plan.has_moves else None
         self._transactors = self._make_transactors() if plan.has_transactions else None
@@ -168,13 +170,14 @@ class Cluster:
         world, plan = self.world, self.plan
         for node in self.nodes.values():
             world.after(world.draw.uniform(0.0, 0.5), node.start)
-        if plan.has_migrations or plan.is_calm:
+        if plan.has_migrations or plan.is_calm or plan.has_readers:
             self._await_start()
         self.clients = [self._make_client(number) for number in range(plan.clients)]
         takers = self._make_takers()
         if self._transactors is not None:
             self._transactors.begin()
         self._begin_searches()
+        self._begin_readers()
         migrator = self._begin_migrations() if plan.has_migrations else None
         world.run_until(max(world.now, LEAD_SECONDS * world.draw.random()))
         self.faults.start()
@@ -231,6 +234,17 @@ class Cluster:
             loop = self._make_loop("of searches")
             self._searchers = Searchers(self.world, loop, self.plan, self.nodes)
 
+    def _begin_readers(self) -> None:
+        if self.plan.has_readers:
+            loop = self._make_loop("of readers")
+            self._readers = Readers(self.world, loop, self.plan, self.nodes, self.workload.tags)
+
+    def _race_handover(self) -> None:
+        if self._pipelines is not None:
+            self._pipelines.race()
+        if self._readers is not None:
+            self._readers.burst()
+
     def _begin_migrations(self) -> Migrator:
         migrator = Migrator(
             self.world, self.plan, self.nodes, self.checks.ownership, self.faults,
@@ -238,7 +252,7 @@ class Cluster:
         )  # fmt: skip
         loop = self._make_loop("of pipelines")
         self._pipelines = Pipelines(self.world, loop, self.plan, self.nodes, self.workload.tags)
-        migrator.begin(self.clients, self._pipelines.race)
+        migrator.begin(self.clients, self._race_handover)
         if self.world.chance(CENSUS_CHANCE):
             self._census = Census(self.world, self._make_loop("census"), self.plan, self.nodes)
         return migrator
@@ -472,6 +486,8 @@ class Cluster:
             self._pipelines.finish(2 * DRAIN_SECONDS)
         if self._census is not None:
             self._census.finish(DRAIN_SECONDS)
+        if self._readers is not None:
+            self._readers.finish(2 * DRAIN_SECONDS)
         if self._searchers is not None:
             self._searchers.finish(2 * DRAIN_SECONDS)
 

@@ -6,7 +6,12 @@ from rafter_core.features import REPLY_LIMIT_LEVEL
 from rafter_kv.data.machine.batch_rules import KV_RULES
 from rafter_kv.server.front_end.client_memory import MemoryHolder
 from rafter_kv.server.front_end.connection_state import Event
-from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.front_end.in_flight.reply_slot import (
+    TOO_LARGE_TO_SHARE,
+    Answers,
+    ReplySlot,
+    SharedSource,
+)
 from rafter_transport.payload import PayloadError
 from rafterd.kv_service.deferred_reads import within_limit
 from rafterd.multiraft.routing.requests import decode_request, encode_request
@@ -128,3 +133,13 @@ def test_a_malformed_limit_is_refused(bench, limit):
     item = encode_request(bench.taken()[0].request)
     with pytest.raises(PayloadError, match="reply limit"):
         decode_request(item[:-3] + limit, (1, 0), KV_RULES)
+
+
+def test_a_large_reply_for_several_connections_is_refused_even_with_free_memory(bench):
+    bench.router.deferred.memory.limit_bytes = 1 << 40
+    results = []
+    answers = Answers(SharedSource(False), 2, results.extend)
+    for at, key in enumerate([b"large", b"small"]):
+        bench.router.submit(GROUP, [b"GET", key], False, answers, at)
+    assert serve(bench) == ["GET large", "GET small"]
+    assert results == [TOO_LARGE_TO_SHARE, b"v"]
