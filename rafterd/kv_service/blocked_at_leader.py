@@ -49,7 +49,6 @@ from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.chains import SKIPPED, chain_length
 from rafter_kv.data.machine.keyed_machine import KeyedMachine
-from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.results import Arguments
 from rafter_kv.server.front_end.in_flight.key_waiter import AwaitedKeys
@@ -187,9 +186,7 @@ class WaitingList:
         return sum([line.size for line in self._lines.get(place, {}).values() if line.claim_ms < 0])
 
     def without_overtaking(self, batch: Batch) -> Batch:
-        """Return a batch whose chains end before a pop that could take a waiter's member."""
-        if batch.commands[0][0] == TOGETHER:
-            return batch
+        """Return a plain batch whose chains end before a pop that could take a waiter's member."""
         commands: list[Arguments] | None = None
         pops: dict[_Line, int] = {}
         end = 0

@@ -10,9 +10,9 @@ from typing import Final
 
 from rafter_kv.data.machine.feed_writer import can_append
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, TOGETHER, step_of
+from rafter_kv.data.machine.steps import HoldStep, Unit
 from rafter_kv.data.slot_transfer.commands import prepared_handover
-from rafterd.kv_service.lock_admission import LockedKeys, keys_of_request
+from rafterd.kv_service.lock_admission import LockedKeys, ended_by, keys_of_request
 from rafterd.multiraft.routing.requests import Request
 
 UNLOCKED: Final = 0
@@ -37,15 +37,11 @@ class FeedPauses:
         if streams := self.unpaused(transaction, keys):
             self._pauses.setdefault(transaction, set()).update(streams)
 
-    def admit(self, request: Request, is_next: bool) -> bool:
+    def admit(self, request: Request, unit: Unit, is_next: bool) -> bool:
         """Pause what a batch locks or watches; return False if it must wait until it `is_next`."""
-        commands = request.batch.commands
-        if commands[0][0] != TOGETHER:
-            return True
-        name, number = step_of(commands)
-        keys: Collection[bytes] | None = commands[0][2::3]
-        if name == HOLD:
-            keys = keys_of_request(request)
+        keys: Collection[bytes] | None = unit.watched_keys
+        if isinstance(unit, HoldStep):
+            number, keys = unit.number, keys_of_request(request)
         else:
             number = UNLOCKED
         if is_next:
@@ -59,9 +55,9 @@ class FeedPauses:
 
         `has_evaluated` tells whether the effects of scripts await a later entry.
         """
-        steps = [step_of(request.batch.commands) for request in writes]
+        numbers = [ended_by(request) for request in writes]
         handover = prepared_handover(self._machine.holds)  # whose entry must change no key
-        ending = [each for name, each in steps if name in (DECIDE, FINISH) and each != handover]
+        ending = [each for each in numbers if each and each != handover]
         paused = self._paused([])
         staying = (
             self._paused(ending if has_evaluated else [UNLOCKED, *ending]) if paused else paused

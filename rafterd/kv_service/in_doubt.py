@@ -10,9 +10,17 @@ and then forgets it. All steps are idempotent.
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, cast
+from typing import Final
 
-from rafter_kv.data.machine.steps import FINISH, RESOLVE, TOGETHER, UNKNOWN, timing
+from rafter_kv.data.machine.steps import (
+    RESOLVE,
+    TOGETHER,
+    UNKNOWN,
+    Ending,
+    decode_resolution,
+    finish_command,
+    timing,
+)
 from rafter_kv.data.state.transactions import CommittedTransaction
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.server.front_end.in_flight.transaction_lanes import (
@@ -57,8 +65,8 @@ class InDoubtTransactions:
                     self._leasing.append(group)
                 self._resolve_expired(group, service, executed)
                 for number, outcome in service.old_outcomes(OUTCOME_MILLISECONDS):
-                    if ending := self._begin(group, number):
-                        ending.finish(outcome, outcome.timestamp_ms - service.time.ahead_ms)
+                    if recovery := self._begin(group, number):
+                        recovery.finish(outcome, outcome.timestamp_ms - service.time.ahead_ms)
 
     def tick(self) -> None:
         """Start resolving the prepared parts whose leases have expired since the last check."""
@@ -71,24 +79,24 @@ class InDoubtTransactions:
         self, group: int, service: KvService, executed: set[tuple[int, int]]
     ) -> None:
         for number, coordinator in service.expired_locks():
-            if ending := self._begin(group, number):
+            if recovery := self._begin(group, number):
                 is_patient = not service.has_leases and (group, number) not in executed
-                ending.resolve(coordinator, self._found_executed if is_patient else None)
+                recovery.resolve(coordinator, self._found_executed if is_patient else None)
 
-    def _begin(self, group: int, number: int) -> "_Ending | None":
+    def _begin(self, group: int, number: int) -> "_Recovery | None":
         """Return a new recovery, unless one is in flight."""
         if (group, number) in self._in_flight:
             return None
         self._in_flight.add((group, number))
         end = partial(self._in_flight.discard, (group, number))
-        return _Ending(self._lanes, self._lanes.take(), group, number, end)
+        return _Recovery(self._lanes, self._lanes.take(), group, number, end)
 
     def _found_executed(self, group: int, number: int) -> None:
         self._executed.add((group, number))
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class _Ending:
+class _Recovery:
     """The recovery of one transaction, by a group that has its prepared part or its outcome."""
 
     _lanes: TransactionLanes
@@ -111,17 +119,16 @@ class _Ending:
         self._submit(coordinator, words, self._resolved)
 
     def _resolved(self, _coordinator: int, results: list[Result]) -> None:
-        answer, timestamp_ms = results[1], results[-1]
-        self._timestamp_ms = timestamp_ms if isinstance(timestamp_ms, int) else 0
-        if isinstance(answer, list) and answer[0] and self._found_executed is not None:
+        resolution = decode_resolution(results)
+        if resolution is None:  # no leader, or no space: the next check begins again
+            self._leave()
+        elif resolution.ending is not Ending.ABORTED and self._found_executed is not None:
             self._found_executed(self._group, self._number)
             self._leave()
-        elif isinstance(answer, list):
-            words = [FINISH, b"%d" % self._number, b"1" if answer[0] else b"0"]
-            commands = cast("list[list[bytes]]", answer[1] if answer[0] else [])
-            self._submit(self._group, words, self._freed, commands)
-        else:  # the coordinator group has no leader, or no space: the next look begins again
-            self._leave()
+        else:
+            self._timestamp_ms = resolution.timestamp_ms
+            words = finish_command(self._number, resolution.ending)
+            self._submit(self._group, words, self._freed, resolution.commands)
 
     def _freed(self, _group: int, _results: list[Result]) -> None:
         self._leave()
@@ -137,7 +144,7 @@ class _Ending:
         if self._others:
             group = self._others[-1]
             commands = [[*command] for command in self._commands.get(group, ())]
-            words = [FINISH, b"%d" % self._number, b"1"]
+            words = finish_command(self._number, Ending.AWAITED)
             self._submit(group, words, self._finished, commands)
         else:
             self._lanes.forget(self._group, self._number)

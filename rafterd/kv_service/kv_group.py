@@ -31,16 +31,28 @@ from rafter_kv.data.machine.admission import (
     without_writes,
 )
 from rafter_kv.data.machine.batch_rules import without_growth
+from rafter_kv.data.machine.direct_requests import (
+    DIRECT_TYPES,
+    DirectRequest,
+    Lease,
+    ReadIndex,
+    Recall,
+)
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, step_of
+from rafter_kv.data.machine.steps import (
+    NOT_STARTED,
+    TOGETHER,
+    CommitStep,
+    DecideStep,
+    HoldStep,
+    Unit,
+    decode_unit,
+)
 from rafter_kv.data.machine.wall_times import with_group_times, with_wall_times
 from rafter_kv.data.script_requests import (
-    DIRECT_REQUESTS,
     KILL,
     LEASE,
     PREPARED,
-    READ_INDEX,
-    RECALL,
     RENEW,
     RUN,
     has_scripts,
@@ -145,7 +157,13 @@ class KvService(GroupService):
 
     def submit(self, request: Request) -> None:
         """Like `GroupService.submit`, with memory limits, key locks and scripts."""
-        may_wait = request.batch.commands[0][0] not in _URGENT
+        commands = request.batch.commands
+        name = commands[0][0]
+        if name == TOGETHER:
+            request.step = decode_unit(commands)
+        elif name in DIRECT_TYPES:
+            request.step = DIRECT_TYPES[name](commands[0])
+        may_wait = name not in _URGENT
         if may_wait and self._level_gate.holds(self, request):
             return
         if may_wait and self._checks.is_busy:
@@ -155,9 +173,9 @@ class KvService(GroupService):
             self._receive(request)
 
     def _receive(self, request: Request) -> None:
-        scripts = self.scripts
-        if scripts is not None and request.batch.commands[0][0] in DIRECT_REQUESTS:
-            self._receive_direct(request, scripts)
+        scripts, step = self.scripts, request.step
+        if step is not None and scripts is not None and isinstance(step, DirectRequest):
+            self._receive_direct(request, step, scripts)
             return
         if not self.replica.is_leader:
             self.answer(request, ReplyStatus.NOT_LEADER)
@@ -168,7 +186,7 @@ class KvService(GroupService):
         if request.is_read:
             self._accept(request, False)
             return
-        if len(self.waiting):
+        if step is None and len(self.waiting):
             request.batch = self.waiting.without_overtaking(request.batch)
         batch = request.batch
         is_limited = self.is_full() or has_full_feed(self.machine.databases.feeds)
@@ -182,11 +200,13 @@ class KvService(GroupService):
 
     def _check(self, request: Request) -> Work:
         """Refuse the commands of a write that exceed a limit, and accept the request."""
+        batch = request.batch
         if self.is_full():
-            request.batch = yield from without_growth(request.batch)
-        if len(request.batch.blob) > BATCH_BYTES_MAX and not self.claims.fits(request.batch):
-            request.batch = yield from without_writes(request.batch)
-        request.batch = yield from within_feed_limits(request.batch, self.machine.databases.feeds)
+            batch = yield from without_growth(batch)
+        if len(batch.blob) > BATCH_BYTES_MAX and not self.claims.fits(batch):
+            batch = yield from without_writes(batch)
+        batch = yield from within_feed_limits(batch, self.machine.databases.feeds)
+        request.replace(batch)
         needs_evaluation = False
         if needs_check(request.batch):
             pending = self.pending_writes()
@@ -238,19 +258,18 @@ class KvService(GroupService):
             request.admitted_ms = self.now_ms()
         super()._push(request)
 
-    def _receive_direct(self, request: Request, scripts: ScriptHooks) -> None:
-        name = request.batch.commands[0][0]
-        if name == RECALL:
+    def _receive_direct(self, request: Request, step: DirectRequest, scripts: ScriptHooks) -> None:
+        if isinstance(step, Recall):
             if self.is_settled:
-                self._reports().recall(request)
+                self._reports().recall(request, step.attempt)
         elif not self.is_settled:
             self.answer(request, ReplyStatus.NOT_LEADER)
-        elif name == READ_INDEX:
-            count = min(int(request.batch.commands[0][1]), BATCH_COMMANDS_MAX)
+        elif isinstance(step, ReadIndex):
+            count = min(step.count, BATCH_COMMANDS_MAX)
             self.replica.words[GroupCounter.COMMANDS_TOTAL] += count
             self._push(request)
-        elif name == LEASE:
-            self._reports().renew(request)
+        elif isinstance(step, Lease):
+            self._reports().renew(request, step.numbers)
         else:
             if self._lingering:
                 self._end_lingering()
@@ -288,8 +307,10 @@ class KvService(GroupService):
     def _is_late_at(self, request: Request, elapsed_ms: int) -> bool:
         if not 0 < request.start_by_ms < elapsed_ms or request.refusal:
             return False
-        name, number = step_of(request.batch.commands)
-        return not name or (name == DECIDE and not self.locked_keys.is_held(number))
+        step = request.step
+        if isinstance(step, DecideStep):
+            return not self.locked_keys.is_held(step.number)
+        return not isinstance(step, CommitStep)
 
     def report_waiting(self, request: Request) -> None:
         """See `GroupService`. Newer routers can tell this from progress."""
@@ -355,9 +376,10 @@ class KvService(GroupService):
         They cannot move before it is executed, since a handover locks all keys. Writes are refused
         in the log, where the session knows whether an earlier attempt was executed.
         """
-        is_outdated = request.epoch < self.machine.epoch
-        if is_outdated and step_of(request.batch.commands)[0] in (b"", HOLD, DECIDE):
-            refuse(request, MOVED)
+        if request.epoch < self.machine.epoch:
+            step = request.step
+            if isinstance(step, (HoldStep, DecideStep)) or not isinstance(step, CommitStep):
+                refuse(request, MOVED)
 
     def _join_earlier_attempt(self, request: Request) -> bool:
         """Let one reply answer a waiting attempt and this one; return whether the first stays.
@@ -372,7 +394,7 @@ class KvService(GroupService):
             return False
         if request.attempt < earlier.attempt:  # delayed on a link that has broken since
             return True
-        if step_of(request.batch.commands)[0]:
+        if isinstance(request.step, CommitStep):
             earlier.join(request)
             return True
         if waiting is None:
@@ -544,8 +566,9 @@ class KvService(GroupService):
         """Evaluate reads, long ones incrementally, or delay them: see `ReadBarrier`."""
         rest: list[Request] = []
         for request in requests:
-            if request.batch.commands[0][0] == READ_INDEX:
-                self._answer_index(request)
+            step = request.step
+            if step is not None and isinstance(step, ReadIndex):
+                self._answer_index(request, step)
             elif rest or not self._try_read(request):
                 rest.append(request)
         last_writes = self.pending_writes() if self._scheduler.is_disk_full else None
@@ -553,8 +576,8 @@ class KvService(GroupService):
         if len(self._barrier.waiting) > WAITING_MAX:
             self._refuse_delayed_reads()
 
-    def _answer_index(self, request: Request) -> None:
-        touch_reported(self.machine.databases, request.batch.commands[0])
+    def _answer_index(self, request: Request, step: ReadIndex) -> None:
+        touch_reported(self.machine.databases, step.used)
         self.answer(request, ReplyStatus.DONE, [[self.replica.node.commit, request.admitted_ms]])
 
     def _try_read(self, request: Request) -> bool:
@@ -629,20 +652,20 @@ class KvService(GroupService):
         have, it is refused in the log, since an earlier attempt may have been executed. `now_ms`
         will be the timestamp of the entry. For the streams of feeds, see `FeedPauses`.
         """
-        header, node = request.batch.commands[0], self.replica.node
-        if header[0] != TOGETHER or request.timestamp_ms:
+        unit, node = request.step, self.replica.node
+        if unit is None or not isinstance(unit, Unit) or request.timestamp_ms:
             return True
-        if len(header) > 1 and not self.machine.are_unchanged(header[1:], now_ms):
+        if unit.watched and not self.machine.are_unchanged(unit.watched, now_ms):
             refuse(request, CHANGED)
             return True
         if self.machine.databases.feeds.feeds:
             is_next = node.applied == node.last_index and not writes
-            if not self.feed_pauses.admit(request, is_next):
+            if not self.feed_pauses.admit(request, unit, is_next):
                 return False
-        if len(header) == 1:
+        if not unit.watched:
             return True
         keys = self._entry_keys = self._entry_keys or EntryKeys()
-        return node.applied == node.last_index and not keys.touch(writes, header[2::3])
+        return node.applied == node.last_index and not keys.touch(writes, unit.watched_keys)
 
     def _expiry_ms(self, now_ms: int) -> int:
         if self.machine.holds and prepared_handover(self.machine.holds):

@@ -10,8 +10,9 @@ from functools import partial
 from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
+from rafter_kv.data.machine.direct_requests import Execute, Open
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.script_requests import EXECUTE, OPEN, has_scripts
+from rafter_kv.data.script_requests import has_scripts
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.routing.clock import Clock
 from rafterd.multiraft.routing.group_service import GroupService
@@ -46,8 +47,7 @@ class LevelGate:
             return True
         if self._machine.feature_level() >= EFFECTS_LEVEL or not service.replica.is_leader:
             return False
-        commands = request.batch.commands
-        if commands[0][0] not in (OPEN, EXECUTE) and not has_scripts(commands):
+        if not (isinstance(request.step, (Open, Execute)) or has_scripts(request.batch.commands)):
             return False
         if not self._held:
             self._poll_later(service, self._clock.elapsed_ms() + self._timeout_ms)

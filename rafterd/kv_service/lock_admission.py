@@ -19,15 +19,16 @@ from rafter_kv.data.machine.batch_rules import refuse_all
 from rafter_kv.data.machine.keyed_machine import KeyedMachine
 from rafter_kv.data.machine.steps import (
     BEHIND_SCRIPT,
-    DECIDE,
-    FINISH,
     HELD,
-    HOLD,
     TOGETHER,
     TOO_LATE,
+    CommitStep,
+    DecideStep,
+    Ending,
+    FinishStep,
+    HoldStep,
+    Unit,
     keys_of,
-    step_of,
-    wait_limit_ms,
 )
 from rafter_kv.data.script_requests import LOST, reserve_seconds
 from rafter_kv.data.state.databases import Databases
@@ -90,7 +91,7 @@ class LockedKeys:
 
     def concerns(self, request: Request) -> bool:
         """Whether a request must go through `admit`."""
-        return not self._locks.is_idle or step_of(request.batch.commands)[0] != b""
+        return not self._locks.is_idle or isinstance(request.step, CommitStep)
 
     def holder_of(self, keys: Iterable[bytes]) -> int:
         """Return the undecided transaction that locks any of these keys, or 0."""
@@ -99,16 +100,17 @@ class LockedKeys:
 
     def admit(self, request: Request, now_ms: int) -> list[Request]:
         """Return the requests that may be proposed now, in this order; none if this one waits."""
-        locks, commands = self._locks, request.batch.commands
-        name, number = step_of(commands)
+        locks, commands, step = self._locks, request.batch.commands, request.step
         request.waits_since_ms = now_ms
-        if name:
-            request.waits_until_ms = now_ms + self._wait_of(request, wait_limit_ms(commands))
-        if name == HOLD:
+        if not isinstance(step, CommitStep):
+            return locks.enter(request, keys_of(commands, KEYS_MAX), in_order=True)
+        number = step.number
+        request.waits_until_ms = now_ms + self._wait_of(request, step.wait_ms)
+        if isinstance(step, HoldStep):
             # It may lock some of the keys, or all if an earlier attempt is in the log already.
             is_known = locks.is_held(number)
             keys = keys_of(commands) if is_known else keys_of(commands, KEYS_MAX)
-            may_wait = commands[1][3] != b"1"
+            may_wait = step.may_wait
             if is_known:
                 is_refused = not locks.extend(number, keys)
             else:
@@ -119,11 +121,13 @@ class LockedKeys:
             request.prepares = number
             self._admitted[number] = self._admitted.get(number, 0) + 1
             return [request] if is_known else locks.hold(request, number, keys, now_ms, may_wait)
-        if name and (name != DECIDE or locks.is_held(number)):
-            if name == DECIDE or (name == FINISH and commands[1][2] != b"0"):
-                self._ending.add(number)
-            return [request]
-        return locks.enter(request, keys_of(commands, KEYS_MAX), in_order=not name)
+        if isinstance(step, DecideStep):
+            if not locks.is_held(number):
+                return locks.enter(request, keys_of(commands, KEYS_MAX), in_order=False)
+            self._ending.add(number)
+        elif isinstance(step, FinishStep) and step.ending is not Ending.ABORTED:
+            self._ending.add(number)
+        return [request]
 
     def lock(
         self,
@@ -175,12 +179,9 @@ class LockedKeys:
 
     def may_linger(self, request: Request) -> bool:
         """Whether a newly admitted request, and the keys that it unlocks, have no waiters."""
-        name, _ = step_of(request.batch.commands)
-        return (
-            name == FINISH
-            and request.batch.commands[1][2] == b"2"
-            and not self._locks.waiting_count
-        )
+        step = request.step
+        is_unawaited = isinstance(step, FinishStep) and step.ending is Ending.UNAWAITED
+        return is_unawaited and not self._locks.waiting_count
 
     def find(self, request: Request) -> Request | None:
         """Return the earlier attempt of a request if that still waits here."""
@@ -198,9 +199,11 @@ class LockedKeys:
         ]
         return repeated, self._without_late(self._locks.withdraw(repeated, now_ms), now_ms)
 
-    def recall(self, recall: Request, now_ms: int) -> tuple[list[Request], list[Request]]:
+    def recall(
+        self, recall: Request, attempt: int, now_ms: int
+    ) -> tuple[list[Request], list[Request]]:
         """Handle a RECALL. Return the removed and the unblocked requests."""
-        route, attempt = self._locks.route_of(recall), int(recall.batch.commands[0][1])
+        route = self._locks.route_of(recall)
         if not route or route[-1].ticket != recall.ticket or route[-1].attempt != attempt:
             return [], []
         return route, self._without_late(self._locks.withdraw(route, now_ms), now_ms)
@@ -232,7 +235,7 @@ class LockedKeys:
         """Return which commands of a request touch locked keys: see `BRIEF_LOCK`."""
         commands = request.batch.commands
         found: list[int] = []
-        is_unit = len(commands) > BATCH_COMMANDS_MAX or commands[0][0] == TOGETHER
+        is_unit = len(commands) > BATCH_COMMANDS_MAX or isinstance(request.step, Unit)
         for at in range(1 if is_unit else len(commands)):
             lock = self._locks.lock_on(keys_of(commands if is_unit else [commands[at]], KEYS_MAX))
             if lock is not None:
@@ -283,8 +286,7 @@ class LockedKeys:
                 if not self._admitted[number]:
                     del self._admitted[number]
             else:
-                name, finished = step_of(request.batch.commands)
-                number = finished if name in (FINISH, DECIDE) else 0
+                number = ended_by(request)
                 self._ending.discard(number)
             if request.prepares:
                 self._renewed_ms[number] = now_ms
@@ -324,6 +326,12 @@ def refuse(request: Request, error: str) -> None:
     """Have the log record that nothing of a request is executed, nor of its retries."""
     request.refusal = error
     request.replace(refuse_all(request.batch, error))
+
+
+def ended_by(request: Request) -> int:
+    """Return the transaction that a request ends in this group, or 0."""
+    step = request.step
+    return step.number if isinstance(step, (DecideStep, FinishStep)) else 0
 
 
 def keys_of_hold(hold: Hold) -> dict[bytes, None] | None:

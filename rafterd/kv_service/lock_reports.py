@@ -34,9 +34,9 @@ class LockReports:
         """Record a request that waits for a lock. A step holds up no connection."""
         self._schedule(is_soon=not request.waits_until_ms)
 
-    def recall(self, recall: Request) -> None:
+    def recall(self, recall: Request, attempt: int) -> None:
         """Hand back the batches that a RECALL asks for."""
-        recalled, ready = self._held.recall(recall, self._answers.now_ms())
+        recalled, ready = self._held.recall(recall, attempt, self._answers.now_ms())
         self.hand_back(recalled)
         self._enqueue(ready)
 
@@ -46,10 +46,8 @@ class LockReports:
             locks = self._held.locks_of(request, self._answers.now_ms())
             self._answers.answer(request, ReplyStatus.RECALLED, [locks])
 
-    def renew(self, request: Request) -> None:
+    def renew(self, request: Request, numbers: list[int]) -> None:
         """Answer a LEASE."""
-        words = request.batch.commands[0][1:]
-        numbers = [int(word) for word in words if len(word) < 20 and word.isdigit()]
         self._held.renew(numbers, self._answers.now_ms())
         self._answers.answer(request, ReplyStatus.DONE, [OK])
 

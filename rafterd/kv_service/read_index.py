@@ -46,7 +46,7 @@ class IndexRequests:
         return Batch(batch.group, 0, 0, 0, [words], [], NO_WRITES)
 
 
-def touch_reported(databases: Databases, request: Arguments) -> None:
-    """Mark the keys in a request as used."""
-    for at in range(3, len(request), 2):
-        databases.find(DATABASE_NUMBERS.get(request[at - 1], 0)).touch(request[at])
+def touch_reported(databases: Databases, used: Arguments) -> None:
+    """Mark the keys of a `ReadIndex` as used."""
+    for at in range(1, len(used), 2):
+        databases.find(DATABASE_NUMBERS.get(used[at - 1], 0)).touch(used[at])

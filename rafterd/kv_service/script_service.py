@@ -37,10 +37,11 @@ from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.table import names_with
 from rafter_kv.data.machine.admission import measured_positions
 from rafter_kv.data.machine.batch_rules import REFUSED
+from rafter_kv.data.machine.direct_requests import Execute, Kill, WorkspaceRequest
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER, step_of
+from rafter_kv.data.machine.steps import NOT_STARTED, CommitStep, Unit
 from rafter_kv.data.machine.wall_times import with_group_times
-from rafter_kv.data.script_requests import EXECUTE, KILL, LOST, has_scripts
+from rafter_kv.data.script_requests import LOST, has_scripts
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.data.state.string_limit import limit_at
 from rafter_kv.results import Arguments, LongCommand, Result, in_parts
@@ -135,8 +136,8 @@ class ScriptService(ScriptHooks):
             requests.pop()
         assert requests, "an evaluation began without a script"
         fiber = self._begin()
-        batch = requests[0].batch
-        has_no_effects = bool(step_of(batch.commands)[0]) or self.feature_level() < EFFECTS_LEVEL
+        batch, is_step = requests[0].batch, isinstance(requests[0].step, CommitStep)
+        has_no_effects = is_step or self.feature_level() < EFFECTS_LEVEL
         if has_no_effects and not has_scripts(batch.writes()):
             fiber.start(partial(self._dry_run, requests[0], now_ms, fiber))
         else:
@@ -167,7 +168,7 @@ class ScriptService(ScriptHooks):
             timed = with_group_times(batch, evaluator.ahead_ms) if evaluator.ahead_ms else batch
             tried = evaluator.rewrite(timed.commands, measured_positions(batch))
             claims.reserve(request, evaluator.overlay.grown_bytes + evaluator.reply_bytes)
-            if batch.commands[0][0] == TOGETHER and tried[0][0] == REFUSED:
+            if isinstance(request.step, Unit) and tried[0][0] == REFUSED:
                 refuse(request, tried[0][1].decode())
             else:
                 pairs = zip(tried, batch.commands, strict=True)
@@ -243,21 +244,22 @@ class ScriptService(ScriptHooks):
     # Cross-group transactions -----------------------------------------------------------------
 
     def receive(self, request: Request) -> None:
-        header = request.batch.commands[0]
-        if header[0] == KILL:
-            kind = int(header[1])
+        step = request.step
+        if isinstance(step, Kill):
+            kind = step.long_kind
             count = self._environment.kill(kind) + self._workspaces.kill(kind)
             self._service.answer(request, ReplyStatus.DONE, [count])
             return
         self._keep_ticking()
-        if header[0] != EXECUTE:
-            self._workspaces.receive(request, self._evaluator)
+        if isinstance(step, WorkspaceRequest):
+            self._workspaces.receive(request, step, self._evaluator)
             return
+        assert isinstance(step, Execute), "the service answers the other direct requests"
         first = self._executing.setdefault((request.origin, request.ticket), request)
         first.attempt = max(first.attempt, request.attempt)
         if first is request:
             self._environment.workspaces[self._replica.group] = self._workspaces
-            self._environment.execute_here(header, partial(self._executed, request))
+            self._environment.execute_here(step, partial(self._executed, request))
 
     def _executed(self, request: Request, report: Result) -> None:
         if self._executing.get((request.origin, request.ticket)) is request:
@@ -321,11 +323,11 @@ class ScriptService(ScriptHooks):
 
 def _may_follow(request: Request) -> bool:
     """Return whether a batch can join an evaluation: overlays know no WATCH, steps or feeds."""
-    commands = request.batch.commands
-    if commands[0][0] == TOGETHER and (len(commands[0]) > 1 or step_of(commands)[0]):
-        return False
-    if commands[0][0] == TOGETHER and split_database(commands[-1])[1][0] in _ESCAPING:
-        return False
+    step = request.step
+    if isinstance(step, Unit):
+        last_name = split_database(request.batch.commands[-1])[1][0]
+        if step.watched or isinstance(step, CommitStep) or last_name in _ESCAPING:
+            return False
     return request.size_bytes <= ENTRY_BYTES_MAX
 
 

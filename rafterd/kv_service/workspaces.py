@@ -27,18 +27,24 @@ from typing import Any, Final
 from rafter_core.slices import STEPS_PER_TURN, Slices, Work
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
+from rafter_kv.data.machine.direct_requests import (
+    Call,
+    CallReport,
+    Close,
+    Open,
+    OpenReport,
+    Renew,
+    WorkspaceRequest,
+)
 from rafter_kv.data.machine.effects import EFFECTS, pack_effects, time_of
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import HELD, TOGETHER, keys_of, step_of
+from rafter_kv.data.machine.steps import HELD, TOGETHER, CommitStep, keys_of
 from rafter_kv.data.machine.wall_times import in_group_time
 from rafter_kv.data.script_requests import (
-    CALL,
-    CLOSE,
     CROSS_GROUP,
     KILLED,
     LOCKED_KEYS_MAX,
     LOST,
-    OPEN,
     RUN,
 )
 from rafter_kv.data.state.databases import split_database
@@ -121,49 +127,50 @@ class Workspaces(LocalWorkspaces):
             for each in self._open.values()
         )
 
-    def receive(self, request: Request, make_evaluator: MakeEvaluator) -> None:
+    def receive(
+        self, request: Request, step: WorkspaceRequest, make_evaluator: MakeEvaluator
+    ) -> None:
         """Answer OPEN, CALL, RENEW or CLOSE, now or later."""
-        header = request.batch.commands[0]
-        name, number = header[0], int(header[1])
+        number = step.number
         workspace = self._open.get(number)
         earlier = None if workspace is None else workspace.request
         if earlier is not None and earlier.ticket == request.ticket:
             earlier.attempt = request.attempt
-        elif name == OPEN:
-            self._lock(request, number)
+        elif isinstance(step, Open):
+            self._lock(request, step)
         elif workspace is None:
-            if name == CLOSE:
+            if isinstance(step, Close):
                 self._service.enqueue(self._held.cancel_lock(number, self._service.now_ms()))
             self._answer(request, LOST)
-        elif name == CLOSE:
-            self._close(request, workspace)
+        elif isinstance(step, Close):
+            self._close(request, step, workspace)
         elif workspace.is_killed:
             self._answer(request, KILLED)
-        elif name != CALL:
-            workspace.heard_ms, workspace.long_kind = self._service.now_ms(), int(header[2])
+        elif isinstance(step, Renew):
+            workspace.heard_ms, workspace.long_kind = self._service.now_ms(), step.long_kind
             self._answer(request, OK)
-        elif workspace.call is not None or int(header[2]) != workspace.token:
-            self._answer(request, LOST)
-        else:
+        elif isinstance(step, Call) and workspace.call is None and step.token == workspace.token:
             fiber = Fiber(self._slices, self._gate)
-            workspace.call, workspace.long_kind = (request, fiber), int(header[3])
-            fiber.start(partial(self._call, request, workspace, fiber, make_evaluator))
+            workspace.call, workspace.long_kind = (request, fiber), step.long_kind
+            fiber.start(partial(self._call, request, step, workspace, fiber, make_evaluator))
+        else:
+            self._answer(request, LOST)
 
     def _answer(self, request: Request, result: Result) -> None:
         self._service.answer(request, ReplyStatus.DONE, [result] * len(request.batch.commands))
 
     # Locks ------------------------------------------------------------------------------------
 
-    def _lock(self, request: Request, number: int) -> None:
-        earlier, header = self._held.find(request), request.batch.commands[0]
+    def _lock(self, request: Request, step: Open) -> None:
+        earlier, number = self._held.find(request), step.number
         if earlier is not None:
             earlier.join(request)
         elif self._held.is_held(number):
             self._answer(request, LOST)
         else:
-            may_wait, now_ms = header[2] == b"1", self._service.now_ms()
+            now_ms = self._service.now_ms()
             self._service.enqueue(
-                self._held.lock(request, number, _named(header), may_wait, now_ms)
+                self._held.lock(request, number, step.keys, step.may_wait, now_ms)
             )
 
     def lock_wait_ended(self, request: Request) -> None:
@@ -175,7 +182,9 @@ class Workspaces(LocalWorkspaces):
             self._answer(request, request.refusal)
             return
         workspace = self._open[number] = _Workspace(number, 1 + self._new_number() // 8, now_ms)
-        workspace.keys = _named(request.batch.commands[0])
+        step = request.step
+        assert isinstance(step, Open), "only an OPEN opens a workspace"
+        workspace.keys = None if step.keys is None else dict.fromkeys(step.keys)
         self._find_blockers(workspace, workspace.keys)
         if workspace.blockers and may_expire(self._machine.databases, workspace.keys, 0, _NEVER_MS):
             fiber = Fiber(self._slices, self._gate)
@@ -193,7 +202,7 @@ class Workspaces(LocalWorkspaces):
     def _answer_open(self, request: Request, workspace: _Workspace) -> None:
         service = self._service
         wall_ms = workspace.now_ms - service.time.ahead_ms
-        self._answer(request, [workspace.token, wall_ms, int(service.is_full())])
+        self._answer(request, [*OpenReport(workspace.token, wall_ms, int(service.is_full()))])
 
     def _claim(self, workspace: _Workspace, keys: Iterable[bytes] | None) -> bool:
         """Lock further keys unless that means waiting; then wait until they are up to date."""
@@ -256,13 +265,18 @@ class Workspaces(LocalWorkspaces):
     # Commands ---------------------------------------------------------------------------------
 
     def _call(
-        self, request: Request, workspace: _Workspace, fiber: Fiber, make_evaluator: MakeEvaluator
+        self,
+        request: Request,
+        step: Call,
+        workspace: _Workspace,
+        fiber: Fiber,
+        make_evaluator: MakeEvaluator,
     ) -> None:
         service, commands = self._service, request.batch.commands
         evaluator, is_locked_late = workspace.evaluator, False
         if evaluator is None:
             opened_ms = workspace.now_ms
-            workspace.now_ms = self._group_time(int(commands[0][4]), int(commands[0][5]))
+            workspace.now_ms = self._group_time(step.wall_ms, step.age_ms)
             is_locked_late = bool(workspace.blockers) or workspace.now_ms < opened_ms
             evaluator = make_evaluator(workspace.now_ms, fiber, partial(self._claim, workspace))
             workspace.evaluator = evaluator
@@ -273,7 +287,7 @@ class Workspaces(LocalWorkspaces):
             if is_locked_late and not self._await_unexpired(workspace, workspace.keys):
                 raise CommandError(HELD)
             results += [self._execute(workspace, evaluator, each) for each in commands[1:]]
-            results[0] = [workspace.token, int(evaluator.overlay.written_bytes > 0)]
+            results[0] = [*CallReport(workspace.token, int(evaluator.overlay.written_bytes > 0))]
         except (CommandError, ScriptStopped) as error:
             results = [error.line] * len(commands)
         if any(isinstance(result, PagedArray) for result in results):
@@ -339,9 +353,9 @@ class Workspaces(LocalWorkspaces):
 
     def prepare(self, request: Request) -> None:
         """See `ScriptHooks`. The locks pass to the step of two-phase commit."""
-        commands = request.batch.commands
-        workspace = self._open.get(step_of(commands)[1])
-        if workspace is None or int(commands[-1][1]) != workspace.token:
+        commands, step = request.batch.commands, request.step
+        workspace = self._named_by(step) if isinstance(step, CommitStep) else None
+        if workspace is None:
             refuse(request, LOST)
         elif workspace.is_killed:
             refuse(request, KILLED)
@@ -353,8 +367,12 @@ class Workspaces(LocalWorkspaces):
             self._prepared[workspace.number] = workspace.now_ms
             self._discard(workspace)
 
-    def _close(self, request: Request, workspace: _Workspace) -> None:
-        is_current = int(request.batch.commands[0][2]) == workspace.token
+    def _named_by(self, step: CommitStep) -> _Workspace | None:
+        workspace = self._open.get(step.number)
+        return workspace if workspace is not None and workspace.token == step.token else None
+
+    def _close(self, request: Request, step: Close, workspace: _Workspace) -> None:
+        is_current = step.token == workspace.token
         self._unlock(workspace)
         if workspace.is_killed or not is_current:
             self._answer(request, KILLED if workspace.is_killed else LOST)
@@ -428,11 +446,6 @@ class Workspaces(LocalWorkspaces):
             times.append(self._held.expiry_ms(self._machine.databases, now_ms))
         kept = [hold.commands[0] for hold in self._machine.holds.values() if hold.commands]
         return min(times + [time_of(command) for command in kept if command[0] == EFFECTS])
-
-
-def _named(header: Arguments) -> dict[bytes, None] | None:
-    """Return the keys that an OPEN asks for; None for all."""
-    return None if header[3] == b"1" else dict.fromkeys(header[4:])
 
 
 class EntryGate(Gate):

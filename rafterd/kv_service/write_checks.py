@@ -9,15 +9,13 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.slices import Work
-from rafter_kv.data.script_requests import READ_INDEX, RECALL
+from rafter_kv.data.machine.direct_requests import ReadIndex, Recall
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.routing.clock import Clock
 from rafterd.multiraft.routing.group_service import KEEPALIVE_MILLISECONDS, GroupService
 from rafterd.multiraft.routing.requests import ReplyStatus, Request
 
 SLICES_AT_ONCE: Final = 64
-_UNREPORTED: Final = (READ_INDEX, RECALL)
-"""These have the ticket of another batch, for which their keepalives would be taken."""
 
 Receive = Callable[[Request], None]
 
@@ -86,7 +84,8 @@ class WriteChecks:
 
     def _report_waiting(self, service: GroupService) -> None:
         for each in [*self.waiting]:
-            if each.batch.commands[0][0] not in _UNREPORTED:
+            # These have the ticket of another batch, for which their keepalives would be taken.
+            if not isinstance(each.step, (ReadIndex, Recall)):
                 service.report_waiting(each)
 
     def refuse_all(self, service: GroupService) -> None:

@@ -26,7 +26,18 @@ from rafter_core.sessions.batch import (
 )
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.effects import EFFECTS
-from rafter_kv.data.machine.steps import FINISH, FORGET, HOLD, RESOLVE, step_of
+from rafter_kv.data.machine.steps import (
+    FINISH,
+    HOLD,
+    TOGETHER,
+    Ending,
+    FinishStep,
+    ForgetStep,
+    ResolveStep,
+    decode_unit,
+    finish_command,
+    step_of,
+)
 from rafter_kv.data.slot_transfer.commands import ADOPT, HANDOVER
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.results import Arguments
@@ -203,14 +214,15 @@ def _settles_ownership(log: CopiedLog, index: int, commands: Sequence[Arguments]
 
 def _refuse(commands: Sequence[Arguments], dropped: list[str]) -> list[Arguments]:
     """Return the commands that replace those of a batch, and describe the loss in `dropped`."""
-    step, number = step_of(commands)
-    if step in (RESOLVE, FORGET) or (step == FINISH and commands[1][2] == b"0"):
+    step = decode_unit(commands) if commands[0][0] == TOGETHER else None
+    is_abort = isinstance(step, FinishStep) and step.ending is Ending.ABORTED
+    if is_abort or isinstance(step, (ResolveStep, ForgetStep)):
         return [*commands]  # these execute no client command
     kept: list[Arguments] = []
-    if step == FINISH:
+    if isinstance(step, FinishStep):
         # Abort instead: a refused commit would leave the keys locked, and be proposed again.
-        kept = [commands[0], (FINISH, commands[1][1], b"0")]
-        dropped.append(f"this group's part of transaction {number}; other groups keep theirs")
+        kept = [commands[0], finish_command(step.number, Ending.ABORTED)]
+        dropped.append(f"this group's part of transaction {step.number}; other groups keep theirs")
     rest = commands[len(kept) :]
     dropped += [_describe(command) for command in rest if command[0] != REFUSED]
     return kept + [_REFUSAL] * len(rest)

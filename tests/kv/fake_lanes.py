@@ -12,8 +12,10 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.batch_rules import check_commands
+from rafter_kv.data.machine.direct_requests import Execute
 from rafter_kv.data.machine.effects import pack_effects
-from rafter_kv.data.machine.steps import TOGETHER, begin_batch, fit_results, step_of
+from rafter_kv.data.machine.step_execution import begin_batch, fit_results
+from rafter_kv.data.machine.steps import TOGETHER, step_of
 from rafter_kv.data.script_requests import (
     CALL,
     CLOSE,
@@ -102,7 +104,7 @@ class FakeLanes(TransactionLanes):
         elif commands[0][0] == EXECUTE:
             self.traffic.append((group, commands, []))
             execute = self._front.coordinator.environment.execute_here
-            execute(commands[0], lambda report: deliver([slot], [0], [report]))
+            execute(Execute(commands[0]), lambda report: deliver([slot], [0], [report]))
             return
         else:
             results = self._answer(group, commands)

@@ -68,7 +68,7 @@ MUTANTS = (
             Change(
                 "rafterd.kv_service.workspaces:Workspaces.receive",
                 "elif workspace is None:",
-                "elif workspace is None and name == CLOSE: self._answer(request, OK)\n"
+                "elif workspace is None and isinstance(step, Close): self._answer(request, OK)\n"
                 "    elif workspace is None:",
             ),
         ),

@@ -32,7 +32,7 @@ MUTANTS = (
         "what a group has held is executed each time that it is told to finish",
         (
             Change(
-                "rafter_kv.data.machine.steps:begin_batch",
+                "rafter_kv.data.machine.step_execution:begin_batch",
                 "hold = transactions.holds.pop(number, None)",
                 "hold = transactions.holds.get(number)",
             ),
@@ -145,9 +145,9 @@ MUTANTS = (
         "a group that has asked home drops its part of a transaction that home has executed",
         (
             Change(
-                "rafterd.kv_service.in_doubt:_Ending._resolved",
-                'b"1" if answer[0] else b"0"',
-                'b"0"',
+                "rafterd.kv_service.in_doubt:_Recovery._resolved",
+                "self._number, resolution.ending",
+                "self._number, Ending.ABORTED",
             ),
         ),
         CRASHES,
@@ -245,7 +245,7 @@ MUTANTS = (
         "home commits although a watched key of another group has expired",
         (
             Change(
-                "rafter_kv.data.machine.steps:begin_batch",
+                "rafter_kv.data.machine.step_execution:begin_batch",
                 "0 < given_ms <= now_ms",
                 "False",
             ),

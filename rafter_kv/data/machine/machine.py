@@ -46,15 +46,13 @@ from rafter_kv.data.machine.feed_writer import FeedWriter
 from rafter_kv.data.machine.growth import COPYING, Allowance, destination_first
 from rafter_kv.data.machine.key_watch import KeyWatch
 from rafter_kv.data.machine.machine_state import MachineState
+from rafter_kv.data.machine.step_execution import as_tuples, begin_batch, fit_results
 from rafter_kv.data.machine.steps import (
     HOLD,
     TOGETHER,
     TRANSACTION,
     VERSION,
     WATCH,
-    as_tuples,
-    begin_batch,
-    fit_results,
     step_of,
 )
 from rafter_kv.data.script_requests import RUN

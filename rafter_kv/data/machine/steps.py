@@ -1,4 +1,4 @@
-"""The commands of two-phase commit, as a group executes them.
+"""The commands of two-phase commit, and the types into which they are decoded.
 
 See docs/internals/transactions.md. Each step is a batch of its own that begins with TOGETHER and
 its command. Clients cannot send these commands, and their results depend only on the log.
@@ -35,9 +35,8 @@ the wait for locks, in milliseconds; 0 stands for none given, also in `time`.
 from __future__ import annotations
 
 from enum import Enum
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from rafter_kv.costs import INLINE_BUDGET, Incremental, pages_of
 from rafter_kv.data.command_spec import Routing
 from rafter_kv.data.commands.scripts import LOW_MEMORY, WITHOUT_KEYS
 from rafter_kv.data.commands.table import DATA_COMMANDS
@@ -45,12 +44,10 @@ from rafter_kv.data.legacy.interface import touches_only_keys
 from rafter_kv.data.machine.effects import EFFECTS, locked_keys
 from rafter_kv.data.script_requests import PEEK, PREPARED, RUN
 from rafter_kv.data.slot_transfer.commands import HANDOVER
-from rafter_kv.data.state.databases import DATABASE_NUMBERS, Databases, split_database
-from rafter_kv.data.state.transactions import CommittedTransaction, Hold, Transactions
-from rafter_kv.results import CHANGED, OK, Result
+from rafter_kv.data.state.databases import split_database
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from rafter_kv.results import Arguments
 
@@ -127,132 +124,120 @@ class Ending(Enum):
     """It has committed, and the step may wait to share an entry."""
 
 
-def begin_batch(
-    transactions: Transactions, commands: Sequence[Arguments], now_ms: int, databases: Databases
-) -> tuple[list[Result], Sequence[Arguments]]:
-    """Start a batch that begins with TOGETHER, and apply its commit step, if any.
+class Unit:
+    """The decoded head of a batch that begins with TOGETHER."""
 
-    Returns the results known so far and the commands to execute now, whose results follow.
-    Remaining positions get OK. Sets `transactions.timestamp_ms` if the commands must run at a time
-    other than `now_ms`.
-    """
-    if len(commands) == 1 or commands[1][0] not in LEAST_ARGUMENTS:
-        return [OK], commands[1:]
-    is_timed = len(commands) > 2 and commands[2][0] == TIMING
-    following = commands[3:] if is_timed else commands[2:]
-    given_ms = int(commands[2][1]) if is_timed else 0
-    told_ms = now_ms
-    name, *words = commands[1]
-    number, *others = map(int, words)
-    results: list[Result] = [OK, OK]
-    waiting: Sequence[Arguments] = ()
-    if name == HOLD:
-        coordinator, _, count = others
-        kept, watched = [*map(tuple, following[count:])], tuple(commands[0][1:])
-        keys = keys_of(following[:count])
-        taken = None if keys is None else tuple(keys)
-        transactions.holds[number] = Hold(coordinator, now_ms, kept, watched, taken)
-        waiting = following[:count]
-        told_ms = _first_expiry_ms(databases, watched)
-    elif name == DECIDE:
-        if number in transactions.aborted:
-            return [ABORTED] * len(commands), ()
-        if 0 < given_ms <= now_ms:
-            return [CHANGED] * len(commands), ()
-        own, of_others = _divide(following)
-        transactions.outcomes[number] = CommittedTransaction(now_ms, others, of_others)
-        waiting = _with_held(transactions.holds.pop(number, None), own)
-    elif name == FINISH:
-        hold = transactions.holds.pop(number, None)
-        if hold is None:
-            return [UNKNOWN] * len(commands), ()
-        if others[0]:
-            waiting = _with_held(hold, following)
-            transactions.timestamp_ms = _timestamp_ms(hold, min(given_ms, now_ms), databases)
-    elif name == RESOLVE:
-        outcome = transactions.outcomes.get(number)
-        if outcome is not None:
-            results[1] = [1, [[*command] for command in outcome.commands.get(others[0], ())]]
-            told_ms = outcome.timestamp_ms
-        elif not transactions.abort(number, now_ms):
-            results[1] = NO_SPACE
-        else:
-            results[1] = [0]
-    elif name == FORGET:
-        transactions.forget([number, *others])
-    else:
-        waiting = following
-    return [*results, told_ms] if is_timed else results, waiting
+    def __init__(self, commands: Sequence[Arguments]) -> None:
+        self.watched = commands[0][1:]
+        """Database, key and token of each key that the client watches."""
+
+    @property
+    def watched_keys(self) -> Arguments:
+        """The watched keys alone."""
+        return self.watched[1::3]
 
 
-def as_tuples(commands: Sequence[Arguments]) -> Incremental[Sequence[Arguments]]:
-    """Convert many commands to the form that HOLD stores, which `begin_batch` would do at once."""
-    if len(commands) <= INLINE_BUDGET:
-        return commands
-    converted: list[Arguments] = []
-    for page in pages_of(commands):
-        converted += map(tuple, page)
-        yield len(page)
-    return converted
+class CommitStep(Unit):
+    """A step of the transaction `number`. A MIGRATE has no further fields, and no subclass."""
+
+    def __init__(self, commands: Sequence[Arguments]) -> None:
+        super().__init__(commands)
+        self.number = int(commands[1][1])
+        following = commands[2][0] if len(commands) > 2 else b""
+        self.time_ms = int(commands[2][1]) if following == TIMING else 0
+        self.wait_ms = int(commands[2][2]) if following == TIMING else None
+        """How long it may wait for locks: 0 for no limit, None without TIMING."""
+        self.token = int(commands[2][1]) if following == PREPARED else None
+        """The token of the workspace that has its effects, if there is one."""
+
+
+class HoldStep(CommitStep):
+    """Prepares a participant."""
+
+    def __init__(self, commands: Sequence[Arguments]) -> None:
+        super().__init__(commands)
+        words = commands[1]
+        self.coordinator = int(words[2])
+        self.may_wait = words[3] != b"1"
+        self.read_count = int(words[4])
+
+
+class DecideStep(CommitStep):
+    """Commits at the coordinator group."""
+
+    def __init__(self, commands: Sequence[Arguments]) -> None:
+        super().__init__(commands)
+        self.participants = [int(word) for word in commands[1][2:]]
+
+
+class FinishStep(CommitStep):
+    """Commits or aborts at a participant."""
+
+    def __init__(self, commands: Sequence[Arguments]) -> None:
+        super().__init__(commands)
+        self.ending = _ENDINGS.get(int(commands[1][2]), Ending.AWAITED)
+
+
+class ResolveStep(CommitStep):
+    """Asks the coordinator group how a participant has to finish."""
+
+    def __init__(self, commands: Sequence[Arguments]) -> None:
+        super().__init__(commands)
+        self.participant = int(commands[1][2])
+
+
+class ForgetStep(CommitStep):
+    """Drops the outcomes of finished transactions."""
+
+    def __init__(self, commands: Sequence[Arguments]) -> None:
+        super().__init__(commands)
+        self.numbers = [int(word) for word in commands[1][1:]]
+
+
+_ENDINGS: Final = {ending.value: ending for ending in Ending}
+_STEP_TYPES: Final[dict[bytes, Callable[[Sequence[Arguments]], Unit]]] = {
+    HOLD: HoldStep,
+    DECIDE: DecideStep,
+    FINISH: FinishStep,
+    RESOLVE: ResolveStep,
+    FORGET: ForgetStep,
+    MIGRATE: CommitStep,
+}
+
+
+def decode_unit(commands: Sequence[Arguments]) -> Unit:
+    """Decode the head of a valid batch that begins with TOGETHER."""
+    decode = _STEP_TYPES.get(commands[1][0]) if len(commands) > 1 else None
+    return Unit(commands) if decode is None else decode(commands)
+
+
+class Resolution(NamedTuple):
+    """What a RESOLVE reports: the ending, time and further commands of the participant's FINISH."""
+
+    ending: Ending
+    timestamp_ms: int
+    commands: list[list[bytes]]
+
+
+def decode_resolution(results: list[Any]) -> Resolution | None:
+    """Decode the results of a RESOLVE; return None if it has failed."""
+    report, time_ms = results[1], results[-1]
+    if not isinstance(report, list):
+        return None
+    timestamp_ms = time_ms if isinstance(time_ms, int) else 0
+    if report[0]:
+        return Resolution(Ending.AWAITED, timestamp_ms, report[1])
+    return Resolution(Ending.ABORTED, timestamp_ms, [])
+
+
+def finish_command(number: int, ending: Ending) -> list[bytes]:
+    """Return a FINISH command."""
+    return [FINISH, b"%d" % number, b"%d" % ending.value]
 
 
 def timing(time_ms: int = 0, wait_ms: int = 0) -> list[bytes]:
     """Return a TIMING command."""
     return [TIMING, b"%d" % time_ms, b"%d" % wait_ms]
-
-
-def wait_limit_ms(step: Sequence[Arguments]) -> int | None:
-    """Return how long a step wants to wait for locks: 0 for no limit, None without TIMING."""
-    return int(step[2][2]) if len(step) > 2 and step[2][0] == TIMING else None
-
-
-def _first_expiry_ms(databases: Databases, watched: Arguments) -> int:
-    """Return when the first of some watched keys, or of their fields, expires; -1 for never."""
-    first_ms = -1
-    for at in range(0, len(watched), 3):
-        due_ms = databases.find(DATABASE_NUMBERS[watched[at]]).next_change_ms(watched[at + 1])
-        if due_ms is not None and not 0 <= first_ms <= due_ms:
-            first_ms = due_ms
-    return first_ms
-
-
-def _timestamp_ms(hold: Hold, given_ms: int, databases: Databases) -> int:
-    """Return the nearest time at which the keys were locked and no watched key had expired.
-
-    That is `given_ms` itself, unless the clocks of the groups disagree. 0 stays 0.
-    """
-    if not given_ms:
-        return 0
-    due_ms = _first_expiry_ms(databases, hold.watched)
-    return max(hold.timestamp_ms, given_ms if due_ms < 0 else min(given_ms, due_ms - 1))
-
-
-def fit_results(results: list[Result], count: int) -> list[Result]:
-    """Truncate the results to the batch's length, or pad them with OK."""
-    return results[:count] if len(results) >= count else results + [OK] * (count - len(results))
-
-
-def _divide(
-    commands: Sequence[Arguments],
-) -> tuple[Sequence[Arguments], dict[int, list[Arguments]]]:
-    """Return the coordinator's commands, and those of each participant."""
-    of_others: dict[int, list[Arguments]] = {}
-    end = len(commands)
-    current: list[Arguments] = []
-    for position, command in enumerate(commands):
-        if command[0] == OTHER:
-            end = min(end, position)
-            current = of_others[int(command[1])] = []
-        elif position > end:
-            current.append(tuple(command))
-    return commands[:end], of_others
-
-
-def _with_held(hold: Hold | None, commands: Sequence[Arguments]) -> Sequence[Arguments]:
-    """Return the prepared commands, followed by those that are not result placeholders."""
-    if hold is None:
-        return commands
-    return [*hold.commands, *[command for command in commands if command[0] != RESULT]]
 
 
 def is_step(command: Arguments) -> bool:

@@ -26,6 +26,7 @@ from rafter_kv.data.lua_runtime.runtime import (
     load_script,
     run_script,
 )
+from rafter_kv.data.machine.direct_requests import Execute
 from rafter_kv.data.machine.effects import MESSAGES
 from rafter_kv.data.script_requests import FUNCTION_KIND, REPORTS_CALLS, REPORTS_READS, SCRIPT_KIND
 from rafter_kv.data.search.protocol import deletes_documents
@@ -146,7 +147,7 @@ def _nothing_free() -> int:
     return 0
 
 
-def _decline(_request: Arguments, answer: Callable[[Result], None]) -> None:
+def _decline(_request: Execute, answer: Callable[[Result], None]) -> None:
     answer([])
 
 
@@ -174,7 +175,7 @@ class ScriptEnvironment:
         self.running: list[ScriptRun] = []
         self.buggify: Callable[[str], bool] = _never
         """Lets the simulator force rare paths."""
-        self.execute_here: Callable[[Arguments, Callable[[Result], None]], None] = _decline
+        self.execute_here: Callable[[Execute, Callable[[Result], None]], None] = _decline
         """Answers EXECUTE, now or later. The coordinator sets it."""
 
     def kill(self, kind: int) -> int:

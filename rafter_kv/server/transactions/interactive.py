@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL
 from rafter_core.sessions.outcome import RequestOutcome, Status
@@ -12,10 +12,11 @@ from rafter_core.sessions.session import kept_bytes
 from rafter_kv.data.commands.scripts import SOURCE
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
+from rafter_kv.data.machine.direct_requests import Execute
 from rafter_kv.data.machine.steps import ABORTED, HELD, TOO_LATE
 from rafter_kv.data.script_requests import CROSS_GROUP, EXECUTE, LOST
 from rafter_kv.data.state.transactions import HOLD_SECONDS_MAX
-from rafter_kv.results import Arguments, PagedArray, Result, in_parts
+from rafter_kv.results import PagedArray, Result, in_parts
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers, CommandSource
 from rafter_kv.server.front_end.in_flight.transaction import End, Step
 from rafter_kv.server.script_effects.fiber import Fiber
@@ -23,6 +24,14 @@ from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.server.transactions import relocation
 from rafter_kv.server.transactions.cluster_data import ClusterData, Prediction, UnknownScript
 from rafter_kv.server.transactions.contention import INTERACTIVE_ROUNDS_MAX, Member, Round
+from rafter_kv.server.transactions.execution_reports import (
+    Declined,
+    Executed,
+    MemberReport,
+    Report,
+    decode_report,
+    encode_report,
+)
 from rafter_kv.server.transactions.level1_participants import Level1Participants
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
 from rafter_kv.server.transactions.participants import (
@@ -80,20 +89,20 @@ class InteractiveCommits:
         del self._running[commit]
         end(outcome)
 
-    def _execute_here(self, request: Arguments, answer: Callable[[Result], None]) -> None:
+    def _execute_here(self, request: Execute, answer: Callable[[Result], None]) -> None:
         """Answer EXECUTE."""
         front_end = self._environment.front_end
         has_level = front_end.feature_level >= DEADLINES_LEVEL  # nodes learn it at different times
-        is_current = has_level and int(request[1]) == front_end.table.epoch
+        is_current = has_level and request.epoch == front_end.table.epoch
         round_ = None
         if is_current and len(self._running) < INTERACTIVE_ROUNDS_MAX:
-            round_ = relocation.unpack_round(request[-1], self._deadlines)
+            round_ = relocation.unpack_round(request.packed_round, self._deadlines)
         if round_ is None:
-            answer([])
+            answer(encode_report(Declined.NOT_NOW))
             return
-        round_.expects_conflict = request[3] == b"1"
+        round_.expects_conflict = request.expects_conflict
         commit = _InteractiveCommit(self._environment, self._deadlines, round_, None)
-        commit.lease_seconds = max(1, min(int(request[2]), HOLD_SECONDS_MAX))
+        commit.lease_seconds = max(1, min(request.lease_seconds, HOLD_SECONDS_MAX))
         self._running[commit] = None
         commit.fiber.start_soon(partial(self._run, commit, partial(_report, commit, answer)))
 
@@ -101,7 +110,7 @@ class InteractiveCommits:
 def _report(
     commit: _InteractiveCommit, answer: Callable[[Result], None], end: RequestOutcome
 ) -> None:
-    answer(commit.report if end is DONE else [end.status.name, end.line])
+    answer(encode_report(commit.report if end is DONE else end))
 
 
 class _InteractiveCommit:
@@ -122,7 +131,7 @@ class _InteractiveCommit:
         self._homes = homes
         self.fiber = Fiber(front_end.slices)
         self.lease_seconds = 1
-        self.report: list[Any] = []
+        self.report: Report = Declined.NOT_NOW
         self._table, self._locks = front_end.table, LockSet()
         self._runner = StepRunner(environment)
         has_copies = front_end.feature_level >= DEADLINES_LEVEL
@@ -342,28 +351,29 @@ class _InteractiveCommit:
         """Have the leader of a group execute the members, and take over its workspaces."""
         round_, members = self._round, [*self._round.members]
         round_.is_open = False
-        report: list[Any] = []
+        report: Report = Declined.NOT_NOW
         if relocation.may_relocate(members):
             numbers = [self._table.epoch, self.lease_seconds, int(round_.expects_conflict)]
             packed = relocation.pack_round(members, self._deadlines)
-            report = participants.ask(home, [EXECUTE, *[b"%d" % n for n in numbers], packed])
-        if len(report) == 2:
-            raise Failure(RequestOutcome(Status[report[0]], report[1]))
-        if len(report) < 2:
+            request = [EXECUTE, *[b"%d" % n for n in numbers], packed]
+            report = decode_report(participants.ask(home, request))
+        if isinstance(report, RequestOutcome):
+            raise Failure(report)
+        if isinstance(report, Declined):
             self._may_relocate = False
-            if report:
+            if report is Declined.LARGE_RESULTS:
                 homes.forbid(relocation.home_key(members[0]))
             raise Restart(RELOCATE)
-        participants.adopt(report[0])
-        self._runner.steps = report[1]
-        self._postpone([member for at, member in enumerate(members) if not report[2][at]])
-        for member, row in zip(members, report[2], strict=True):
-            if row:
-                renewals, line, member.results = row
+        participants.adopt(report.workspaces)
+        self._runner.steps = report.steps
+        self._postpone([member for at, member in enumerate(members) if report.members[at] is None])
+        for member, row in zip(members, report.members, strict=True):
+            if row is not None:
+                member.results = row.results
                 member.outcome = (
-                    RequestOutcome(Status.REFUSED, line) if member.results is None else DONE
+                    RequestOutcome(Status.REFUSED, row.line) if row.results is None else DONE
                 )
-                if renewals:
+                if row.renewals:
                     self._renew_deadline(member)
 
     def _hand_back(self, participants: Participants) -> None:
@@ -372,13 +382,15 @@ class _InteractiveCommit:
         results = [result for each in members for result in each.results or []]
         is_paged = any(isinstance(result, PagedArray) for result in results)
         if is_paged or kept_bytes(results) > relocation.BYTES_MAX:
-            self.report = [None]
+            self.report = Declined.LARGE_RESULTS
         else:
             rows = [
-                [each.renewals, each.outcome.line, each.results] if each in members else []
+                MemberReport(each.renewals, each.outcome.line, each.results)
+                if each in members
+                else None
                 for each in self._received
             ]
-            self.report = [participants.hand_over(), self._runner.steps, rows]
+            self.report = Executed(participants.hand_over(), self._runner.steps, rows)
 
 
 def _earliest(members: list[Member]) -> float:

@@ -9,6 +9,7 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
+from rafter_kv.data.machine.direct_requests import CallReport, OpenReport
 from rafter_kv.data.machine.steps import (
     HELD,
     TOGETHER,
@@ -166,8 +167,9 @@ class Participants:
         for group, answer in zip(groups, answers, strict=True):
             opened: Any = answer.replies[0]
             if isinstance(opened, list):
-                self._open[group] = _Participant(opened[0], bool(opened[2]), answer)
-                latest_ms = max(latest_ms, opened[1])
+                report = OpenReport(*opened)
+                self._open[group] = _Participant(report.token, bool(report.is_full), answer)
+                latest_ms = max(latest_ms, report.wall_ms)
             elif answer.outcome not in (HELD, MOVED):
                 # The router resends slow requests, so another copy may hold or await the locks.
                 self.lane.call(group, [[CLOSE, self._name, b"0"]])
@@ -212,9 +214,9 @@ class Participants:
             _check_call(answer.outcome)
         results: dict[int, list[Result]] = {}
         for group, answer in zip(commands, answers, strict=True):
-            state: Any = answer.replies[0]
-            participant = self._open[group]
-            participant.token, participant.has_writes = state[0], bool(state[1])
+            fields: Any = answer.replies[0]
+            participant, report = self._open[group], CallReport(*fields)
+            participant.token, participant.has_writes = report.token, bool(report.has_writes)
             results[group] = answer.replies[1:]
             for result in answer.replies:
                 self.moved_bytes += len(result) if isinstance(result, bytes) else 0

@@ -88,6 +88,9 @@ class Request:
     `left_ms` is how much longer its router waits, or 0 for about the whole timeout. A write does
     not start after `start_by_ms` on the leader's monotonic clock. `running` is the position of
     the command that its keepalives name. `replied_bytes` count against `limit`.
+
+    `step` is what the service has decoded from the head of the batch on arrival, such as a step of
+    a transaction. It is None for plain commands, and once a refusal has replaced that head.
     """
 
     __slots__ = (
@@ -112,6 +115,7 @@ class Request:
         "running",
         "size_bytes",
         "start_by_ms",
+        "step",
         "ticket",
         "timestamp_ms",
         "waits_since_ms",
@@ -127,6 +131,7 @@ class Request:
         self.origin = origin
         self.is_read = batch.write_positions == []
         self.size_bytes = len(batch.blob)
+        self.step: object = None
         self.epoch = 0
         self.confirmation: tuple[int, int] | None = None
         self.refusal = ""
@@ -146,6 +151,8 @@ class Request:
 
     def replace(self, batch: Batch) -> None:
         """Replace the batch to propose, and clear `has_scripts`."""
+        if self.step is not None and batch.commands[0][0] != self.batch.commands[0][0]:
+            self.step = None
         self.batch = batch
         self.size_bytes = len(batch.blob)
         self.has_scripts = False

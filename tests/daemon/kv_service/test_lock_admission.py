@@ -9,7 +9,7 @@ from rafter_core.state_machine import Update
 from rafter_kv.data.legacy import script_reach
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import HELD, TOGETHER, TOO_LATE
+from rafter_kv.data.machine.steps import HELD, TOGETHER, TOO_LATE, decode_unit
 from rafterd.kv_service.lock_admission import KEYS_MAX, WAIT_MILLISECONDS_MAX, LockedKeys
 from rafterd.multiraft.routing.requests import Request
 
@@ -29,7 +29,9 @@ class Leader:
             words = [[TOGETHER], [b"RAFTER." + words[0][0], *words[0][1:]], *words[1:]]
         self._index += 1
         ticket = ticket or self._index
-        return Request(Batch(1, self._index, 1, 1, words), ticket, attempt, None)
+        request = Request(Batch(1, self._index, 1, 1, words), ticket, attempt, None)
+        request.step = decode_unit(words) if words[0][0] == TOGETHER else None
+        return request
 
     def admit(self, text: str, now_ms: int = 0) -> list[Request]:
         return self.held.admit(self.request(text), now_ms)

@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from rafter_kv.data.machine.direct_requests import Execute
 from rafter_kv.data.machine.steps import ABORTED, DECIDE
 from rafter_kv.data.script_requests import EXECUTE, LOST
 from rafter_kv.server.transactions.relocation import BYTES_MAX, unpack_round
@@ -58,5 +59,6 @@ def test_a_node_that_has_not_learned_the_feature_level_declines() -> None:
     with connected(level=1) as client:
         reports: list[Any] = []
         execute = client.front.coordinator.environment.execute_here
-        client.server.call(lambda: execute([EXECUTE, b"0", b"1", b"0", packed], reports.append))
+        request = Execute([EXECUTE, b"0", b"1", b"0", packed])
+        client.server.call(lambda: execute(request, reports.append))
         assert reports == [[]]

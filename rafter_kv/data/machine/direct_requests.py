@@ -1,0 +1,138 @@
+"""The requests that bypass a leader's queue, and their reports, as named types.
+
+`rafter_kv.data.script_requests` describes their format. Each request is made from a header that has
+passed `is_direct_request`. A report travels as the list of its fields.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from rafter_kv.data.script_requests import (
+    CALL,
+    CLOSE,
+    EXECUTE,
+    KILL,
+    LEASE,
+    OPEN,
+    READ_INDEX,
+    RECALL,
+    RENEW,
+)
+from rafter_kv.results import Arguments
+
+
+class DirectRequest:
+    """The decoded header of one of the DIRECT_REQUESTS."""
+
+
+class WorkspaceRequest(DirectRequest):
+    """A request for the workspace of the transaction `number`."""
+
+    def __init__(self, header: Arguments) -> None:
+        self.number = int(header[1])
+
+
+class Open(WorkspaceRequest):
+    """Locks `keys`, or with None the whole group, and opens a workspace."""
+
+    def __init__(self, header: Arguments) -> None:
+        super().__init__(header)
+        self.may_wait = header[2] == b"1"
+        self.keys: Arguments | None = None if header[3] == b"1" else header[4:]
+
+
+class OpenReport(NamedTuple):
+    """The result of an `Open`."""
+
+    token: int
+    wall_ms: int
+    is_full: int
+
+
+class Call(WorkspaceRequest):
+    """Runs the rest of its batch in a workspace, at a time that was taken `age_ms` ago."""
+
+    def __init__(self, header: Arguments) -> None:
+        super().__init__(header)
+        self.token = int(header[2])
+        self.long_kind = int(header[3])
+        self.wall_ms = int(header[4])
+        self.age_ms = int(header[5])
+
+
+class CallReport(NamedTuple):
+    """The result of a `Call`, with the token for the next request."""
+
+    token: int
+    has_writes: int
+
+
+class Renew(WorkspaceRequest):
+    """Extends the lease of a workspace."""
+
+    def __init__(self, header: Arguments) -> None:
+        super().__init__(header)
+        self.long_kind = int(header[2])
+
+
+class Close(WorkspaceRequest):
+    """Discards a workspace, and confirms its reads if `token` is current."""
+
+    def __init__(self, header: Arguments) -> None:
+        super().__init__(header)
+        self.token = int(header[2])
+
+
+class Kill(DirectRequest):
+    """Stops the long-running scripts of a kind."""
+
+    def __init__(self, header: Arguments) -> None:
+        self.long_kind = int(header[1])
+
+
+class Lease(DirectRequest):
+    """Extends the leases of prepared transactions."""
+
+    def __init__(self, header: Arguments) -> None:
+        self.numbers = [int(word) for word in header[1:] if len(word) < 20 and word.isdigit()]
+
+
+class Recall(DirectRequest):
+    """Takes back an attempt that waits for locks, and those before it on its route."""
+
+    def __init__(self, header: Arguments) -> None:
+        self.attempt = int(header[1])
+
+
+class ReadIndex(DirectRequest):
+    """Asks for the index at which a follower may answer `count` reads."""
+
+    def __init__(self, header: Arguments) -> None:
+        self.count = int(header[1])
+        self.used = header[2:]
+        """Database and key of a sample of the reads."""
+
+
+class Execute(DirectRequest):
+    """Runs an interactive commit for another shard."""
+
+    def __init__(self, header: Arguments) -> None:
+        self.epoch = int(header[1])
+        self.lease_seconds = int(header[2])
+        self.expects_conflict = header[3] == b"1"
+        self.packed_round = header[-1]
+
+
+DIRECT_TYPES: Final[dict[bytes, Callable[[Arguments], DirectRequest]]] = {
+    OPEN: Open,
+    CALL: Call,
+    RENEW: Renew,
+    CLOSE: Close,
+    KILL: Kill,
+    LEASE: Lease,
+    RECALL: Recall,
+    READ_INDEX: ReadIndex,
+    EXECUTE: Execute,
+}
