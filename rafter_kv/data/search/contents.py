@@ -18,6 +18,7 @@ from rafter_kv.data.values.packed_array import decode
 from rafter_kv.data.values.packed_collection import EMPTY_HASH, PackedCollection, type_of
 
 ROOT: Final = b"$"
+_FIELDS_AT_ONCE_MAX: Final = 32
 _TYPE_NAMES: Final = ("hash", "ReJSON-RL")
 
 Content: TypeAlias = dict[bytes, bytes] | HashValue | Document
@@ -56,8 +57,10 @@ def loading_all(content: Content, now_ms: int) -> Incremental[Loaded]:
         return {ROOT: (yield from content.text())}
     if isinstance(content, dict):
         return {**content}
-    loaded: Loaded = {}
     has_expired = 0 < content.first_deadline_ms() <= now_ms
+    if len(content) <= _FIELDS_AT_ONCE_MAX and not has_expired:
+        return dict(content.table.items())
+    loaded: Loaded = {}
     content.readers += 1
     try:
         for page in pages_of(content.table.items()):

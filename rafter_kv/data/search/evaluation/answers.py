@@ -157,7 +157,7 @@ class Search:
         else:
             ranked = yield from ranking(keys, numbers, values, end, request.is_descending)
         pages = yield from self.pager.taking(
-            view, matcher, ranked[skipped:], numbers, scores, seconds
+            view, matcher, ranked[skipped:], numbers, scores, seconds, known
         )
         return Part(
             total, skipped, nearest, pages, float(scores.max()) if self._is_normalized else 0.0
@@ -179,8 +179,8 @@ class Search:
     def _sort_values(
         self, view: View, matcher: Matcher, name: bytes, numbers: Array, known: dict[bytes, Array]
     ) -> Incremental[Values]:
-        if name in known:
-            return known[name]
         if name in self._targets:
-            return (yield from distances_to(matcher, self._targets[name], numbers))
+            if name not in known:
+                known[name] = yield from distances_to(matcher, self._targets[name], numbers)
+            return known[name]
         return values_of(view, self._schema.fields[name], numbers, self._now_ms)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from rafter_kv.costs import Incremental
 from rafter_kv.data.json.nodes import root_of
 from rafter_kv.data.search.contents import (
@@ -23,6 +25,9 @@ from rafter_kv.data.search.language.tokens import folded
 from rafter_kv.data.search.parts import check_size
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.document import Document
+
+_NAME_BYTES_MAX: Final = 64
+"""Each row repeats the names, so with more the size of a page has to be watched."""
 
 
 class Loader:
@@ -60,6 +65,12 @@ class Loader:
         """Those whose distances are wanted."""
         sources = [each for each in wanted.values() if each not in targets and each != KEY]
         self._reads_content = self._is_whole or bool(sources)
+        self.wants_only_distances = (
+            not self._is_whole
+            and targets.issuperset(wanted.values())
+            and sum(map(len, wanted)) <= _NAME_BYTES_MAX
+        )
+        """Whether `distance_columns` has all values, as for NOCONTENT."""
         self.fields: dict[bytes, Field] | None = None
         """By name, the wanted fields, if an aggregation wants nothing else."""
         are_fields = len(sources) == len(wanted) and schema.fields.keys() >= {*sources}
@@ -76,6 +87,17 @@ class Loader:
     def content_at(self, keyspace: KeySpace, key: bytes, now_ms: int) -> Content | None:
         """Return the value of a key, if `loading` needs it."""
         return content_at(keyspace, key, self._schema, now_ms) if self._reads_content else None
+
+    def distance_columns(
+        self, distances: dict[bytes, list[float]]
+    ) -> dict[bytes, list[bytes | float | None]]:
+        """Return the values of several documents by name, if it `wants_only_distances`."""
+        return {name: [*map(self._printed, distances[source])] for name, source in self._wanted}
+
+    def _printed(self, distance: float) -> bytes | float | None:
+        if distance != distance:
+            return None
+        return distance if self._is_typed else b"%.12g" % distance
 
     def converting(self, name: bytes, stored: bytes) -> Incremental[bytes | float | None]:
         """Return the value of one of the `fields` that is not NUMERIC, given its stored form."""
@@ -94,8 +116,7 @@ class Loader:
         size_bytes = 0
         for name, source in self._wanted:
             if source in distances:
-                value = distances[source]
-                value = None if value != value else value if self._is_typed else b"%.12g" % value
+                value = self._printed(distances[source])
             elif source == KEY:
                 value = key
             elif parts and source in self._places:

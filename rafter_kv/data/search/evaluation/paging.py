@@ -41,6 +41,10 @@ class _Batch:
     distances: dict[bytes, list[float]] = field(default_factory=dict)
     columns: dict[bytes, list[Any]] = field(default_factory=dict)
     documents: dict[int, Document | Loaded] = field(default_factory=dict)
+    loaded_bytes: int = 0
+    """The size of the `documents` that are loaded."""
+    has_json: bool = False
+    """Whether any is not."""
 
     def distances_of(self, row: int) -> dict[bytes, float]:
         return {name: each[row] for name, each in self.distances.items()} if self.distances else {}
@@ -73,23 +77,33 @@ class Pager:
         numbers: Array,
         scores: Array,
         seconds: dict[int, Rank],
+        known: dict[bytes, Array],
     ) -> Incremental[list[bytes]]:
-        """Return a list that has the pages of these documents after `finishing`."""
+        """Return a list that has the pages of these documents after `finishing`.
+
+        `known` has the distances of all `numbers` to some of the targets, by name.
+        """
         pages: list[bytes] = []
         if self._highlighter is not None:
             yield from self.finishing()  # with the words of the previous view
             yield from bounded(self._highlighter.learning(matcher))
-        columns, reading = Columns(self._loader, view.index), self._reading
+        columns = None if self._loader.fields is None else Columns(self._loader, view.index)
+        reading = self._reading
         for begin in range(0, len(ranked), PAGE_ROWS):
             items = ranked[begin : begin + PAGE_ROWS]
             positions = np.array([item[3] for item in items])
             batch = _Batch(pages, items, scores[positions].tolist(), seconds)
             wanted, unknown = numbers[positions], [*range(len(items))]
             for target in self._loader.targets:
+                if target.name in known:
+                    batch.distances[target.name] = known[target.name][positions].tolist()
+                    continue
                 ascending = np.sort(wanted)
                 found = yield from distances_to(matcher, target, ascending)
                 batch.distances[target.name] = found[ascending.searchsorted(wanted)].tolist()
-            if columns.has_all:
+            if self._loader.wants_only_distances and self._highlighter is None:
+                batch.columns, unknown = self._loader.distance_columns(batch.distances), []
+            elif columns is not None and columns.has_all:
                 batch.columns, unknown = yield from columns.taking(wanted)
             yield from self._taking_documents(view, batch, unknown)
             reading.copied_bytes += _VALUE_BYTES * len(items) * len(batch.columns)
@@ -106,13 +120,14 @@ class Pager:
             key = batch.ranked[row][2]
             content = loader.content_at(view.keyspace, key, now_ms)
             if isinstance(content, Document):
-                batch.documents[row] = content
+                batch.documents[row], batch.has_json = content, True
                 # A longer text is shared with the keyspace.
                 reading.copied_bytes += 2 * _OBJECT_BYTES + min(len(content), PACKED_TEXT_BYTES_MAX)
             else:
                 loaded = yield from loader.loading(content, key, batch.distances_of(row), now_ms)
                 batch.documents[row], size_bytes = loaded, _size_of(loaded)
                 reading.copied_bytes += size_bytes + _OBJECT_BYTES * (1 + len(loaded))
+                batch.loaded_bytes += size_bytes
                 self._taken_bytes += size_bytes
                 check_size(size_bytes=self._taken_bytes)
             if not (row + 1) % _ROWS_PER_YIELD:
@@ -126,8 +141,10 @@ class Pager:
 
     def _encoding(self, batch: _Batch) -> Incremental[None]:
         rows, documents = batch.rows(), batch.documents
-        if not documents and sum([len(item[2]) for item in batch.ranked]) <= PAGE_BYTES:
-            yield self._add_page(batch, 0, rows)
+        is_complete = not batch.has_json and self._highlighter is None
+        key_bytes = sum([len(item[2]) for item in batch.ranked])
+        if is_complete and key_bytes + batch.loaded_bytes <= PAGE_BYTES:
+            yield self._add_page(batch, 0, [*map(documents.get, range(len(rows)), rows)])
             return
         page: list[Loaded] = []
         size_bytes = 0

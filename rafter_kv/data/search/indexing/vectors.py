@@ -7,6 +7,7 @@ precision and row by row, which gives the same distance in every group.
 
 from __future__ import annotations
 
+import math
 from typing import Any, Final
 
 import numpy as np
@@ -109,13 +110,15 @@ class VectorColumn(DenseColumn):
         best, bound = np.zeros(0), np.inf
         for span in spans_of(self.in_row_order(numbers)):
             low, high = yield from self._estimates(span, query)
-            best = np.concatenate([best, high[high < bound]])
+            best = np.concatenate([best, high[high < bound]]) if kept else high
             if len(best) >= count:
-                best = np.partition(best, count - 1)[:count]
-                bound = best[-1]
+                best.partition(count - 1)
+                best, bound = best[:count], min(bound, best[count - 1])  # which may be NaN
             is_kept = ~(low > bound)
             kept.append((span[is_kept], low[is_kept]))
             yield cost_of(4 * len(span))
+        if len(kept) == 1:
+            return np.sort(kept[0][0])
         return np.sort(np.concatenate([span[~(low > bound)] for span, low in kept]))
 
     def within(self, documents: BitMap, query: Array, radius: float) -> Incremental[BitMap]:
@@ -156,9 +159,10 @@ class VectorColumn(DenseColumn):
                     parts.append(_products(block, rows, query))
                     cost += cost_of(len(rows) * len(query) // 8)
             yield cost
-        products, norms = np.concatenate(parts), self._norms[numbers]
+        products = parts[0] if len(parts) == 1 else np.concatenate(parts)
+        norms, exact = self._norms.take(numbers), query.astype(np.float64)
         with np.errstate(all="ignore"):
-            norm = float(np.linalg.norm(query.astype(np.float64)))
+            norm = math.sqrt(exact.dot(exact))
             norm = norm if _NORMS[0] < norm < _NORMS[1] else np.nan
             margin: Array | float
             if self.form.metric == b"COSINE":
@@ -196,5 +200,6 @@ class VectorColumn(DenseColumn):
             else:
                 scale = np.sqrt(np.square(rows).sum(axis=1) * np.square(query).sum())
                 cosines = np.where(scale > 0, (rows * query).sum(axis=1) / scale, 0)
-                distances = 1 - cosines.clip(-1, 1)
-        return np.where(np.isnan(distances), np.inf, distances)
+                distances = 1 - np.minimum(np.maximum(cosines, -1.0), 1.0)
+        without_nan: Array = np.fmin(distances, np.inf)
+        return without_nan

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import Incremental
 from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.values import Row, Value, number_text
@@ -44,18 +45,22 @@ def _shaping(
     results = PagedArray()
     if protocol == 2:
         results.append(total)
+    values: list[Any] = []
+    cost = 0
     for item in items:
         if isinstance(item, tuple):
-            results.extend(_of_hit(request, item, protocol))
-            yield _RESULT_COST + len(item[3])
+            values += _of_hit(request, item, protocol)
+            cost += _RESULT_COST + len(item[3])
         else:
             pairs = _of_row(item, request.pipeline is not None and request.pipeline.is_grouped)
-            results.append(
-                pairs if protocol == 2 else _result([b"extra_attributes", [MAP, *pairs]])
-            )
-            yield _RESULT_COST + len(pairs)
-        # The values were counted when they were loaded, but each result repeats the names.
-        check_size(size_bytes=results.size_bytes() // 2)
+            values.append(pairs if protocol == 2 else _result([b"extra_attributes", [MAP, *pairs]]))
+            cost += _RESULT_COST + len(pairs)
+        if cost >= STEPS_PER_SLICE or not isinstance(item, tuple):  # a row may hold long lists
+            _extend(results, values)
+            yield cost
+            values, cost = [], 0
+    _extend(results, values)
+    yield cost
     reply = results.result()
     if protocol != 2:
         head = [b"attributes", [], b"format", b"STRING", b"results", reply]
@@ -63,6 +68,12 @@ def _shaping(
     if not request.has_cursor:
         return reply
     return array_of("", [reply, 0])  # all rows come at once, so no cursor is left open
+
+
+def _extend(results: PagedArray, values: list[Any]) -> None:
+    results.extend(values)
+    # The values were counted when they were loaded, but each result repeats the names.
+    check_size(size_bytes=results.size_bytes() // 2)
 
 
 def _result(pairs: list[Any]) -> list[Any]:
