@@ -31,8 +31,13 @@ LOADS = {
     "pipeline of 16 SET": ["SET ? " + "x" * 64] * 16,
     "pipeline of 16 GET": ["GET ?"] * 16,
     "MGET of 10 keys": ["MGET" + " ?" * 10],
+    "MGET of 10 popular keys, 10% SET": [
+        "|".join(["MGET" + " !" * 10] * 9 + ["SET ! " + "x" * 64])
+    ],
+    "MSET of 10 keys": ["MSET" + (" ? " + "x" * 64) * 10],
 }
-"""The commands of one request; `?` stands for a random key."""
+"""The commands of one request. `?` is a uniformly random key, `!` a key from a Zipf distribution,
+and `|` separates equally likely commands."""
 CLUSTERS = {
     "1 group": ("node.shards=1", "cluster.groups=1"),
     "8 groups": SEVERAL_GROUPS.config,
@@ -94,8 +99,14 @@ def rate(ports: Sequence[int], lines: Sequence[str], seconds: float) -> float:
 
 
 def _packed(line: str) -> bytes:
-    words = [f"key:{random.randrange(KEYS)}" if word == "?" else word for word in line.split()]
-    return request(*map(str.encode, words))
+    words = random.choice(line.split("|")).split()
+    return request(*[_filled(word).encode() for word in words])
+
+
+def _filled(word: str) -> str:
+    if word == "!":
+        return f"key:{int(KEYS ** random.random())}"
+    return f"key:{random.randrange(KEYS)}" if word == "?" else word
 
 
 if __name__ == "__main__":
