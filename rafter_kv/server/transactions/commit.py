@@ -191,9 +191,9 @@ class Commit:
         if not self._unfinished:
             self._lane.lanes.forget(self.coordinator, self.number)
 
-    def abort(self, above: int = 0) -> None:
-        """Release the locks in all groups above a number."""
-        for group in [group for group in self.locking if group > above]:
+    def abort(self, above: int = 0, but: Sequence[int] = ()) -> None:
+        """Release the locks in all groups above a number, except those in `but`."""
+        for group in [group for group in self.locking if group > above and group not in but]:
             self.locking.remove(group)
             self._lane.log(group, self._head(FINISH, [Ending.ABORTED.value], (), 0))
 

@@ -2,7 +2,10 @@
 
 A transaction that needs a key of a commit in flight waits here, not at the leader. Those that have
 waited form the next commit, in the order of their arrival, so contention makes commits larger
-instead of more frequent. Pipelines share commits whatever their keys.
+instead of more frequent.
+
+Pipelines, and under load short writes, also gather whatever their keys. Such a round is divided
+when it starts, so that what is likely to hold up one transaction does not hold up unrelated ones.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from rafter_core.sessions.outcome import RequestOutcome
+from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.slices import Work
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.steps import TRANSACTION, keys_of
@@ -19,6 +22,8 @@ from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.transactions.division import Division
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED
+from rafter_kv.server.transactions.sharing import Obstacles, has_search, is_short_write, related
+from rafter_kv.server.transactions.static_commit import StaticCommit
 from rafter_kv.server.transactions.timeouts import Deadlines
 from rafter_kv.server.transactions.watching import check_tokens
 
@@ -32,17 +37,26 @@ INTERACTIVE_MEMBERS_MAX: Final = 64
 INTERACTIVE_ROUNDS_MAX: Final = 64
 """Interactive commits in flight. Each may keep a Lua interpreter."""
 WAIT_TICKS_MAX: Final = 5
-"""Transactions do not wait for a commit that is older than this: its groups may be down."""
+"""Transactions do not wait for an interactive commit older than this: its groups may be down."""
+LATE_TICKS: Final = 3
+"""A static commit is late after so many ticks without an answer, plus those of recent commits."""
+CROWD_MIN: Final = 4
+"""With fewer transactions in flight, a short write does not wait for unrelated ones."""
+SHORT_BYTES_MAX: Final = 64 << 10
+"""A larger write gains little from sharing."""
 LINGER_MS_MAX: Final = 10
 """After a commit, the next waits for its clients to return: a quarter of its time, at most this.
 
 Otherwise the clients would form two halves that take turns."""
+_WIDE_PART: Final = 3
+"""Writes that use less than one in so many groups rarely find a common coordinator group."""
 _ARGUMENT_BYTES: Final = 16
 _CHECKS_MAX: Final = 3
 """How often a watcher leaves the queue to check its keys."""
 _COMPARED_KEYS_MAX: Final = 32
-_PIPELINES: Final = (b"\0pipelines", b"\0interactive pipelines")
-"""Stand among the keys of pipelines."""
+_PIPELINES: Final = b"\0pipelines"
+_INTERACTIVE_PIPELINES: Final = b"\0interactive pipelines"
+_SHORT_WRITES: Final = b"\0short writes"
 
 CallLater: TypeAlias = Callable[[float, Callable[[], None]], object]
 
@@ -73,16 +87,24 @@ class Member:
         self.watched = [key for _, key in transaction.watched or {}]
         self.keys = [*self.watched]
         self.size_bytes = self.checks = self.renewals = 0
-        self.is_alone = False
+        self.groups: list[int] = [] if division is None else [*division.parts]
+        self.pool = b""
+        """A pseudo-key under which it gathers with unrelated transactions, if it may."""
+        self.is_alone = self.was_postponed = False
         # Set by an interactive commit. A member may be refused while the others commit.
         self.outcome: RequestOutcome = DONE
         self.results: list[Result] | None = None
         if division is None:
             self._add_first_keys()
+            self.is_alone = has_search(transaction)
         else:
             self.is_alone = not self._measure(division)
         if is_pipeline(transaction):
-            self.keys.insert(0, _PIPELINES[division is None])
+            self.pool = _INTERACTIVE_PIPELINES if division is None else _PIPELINES
+        elif division is not None and self.size_bytes <= SHORT_BYTES_MAX:
+            is_short = all(is_short_write(part) for part in division.parts.values())
+            is_wide = _WIDE_PART * len(self.groups) >= len(division.table.groups)
+            self.pool = _SHORT_WRITES if is_short and is_wide else b""
 
     @property
     def is_large(self) -> bool:
@@ -130,7 +152,11 @@ class Round:
         self.size_bytes = self.ticks = self.began_ms = 0
         self.expected = 0
         """After it ends: the number of waiters at which the next round starts immediately."""
+        self.coordinator = 0
+        """The coordinator group of a static commit; 0 for the highest."""
+        self.commit: StaticCommit | None = None
         self.is_open = True
+        self.is_late = False
         self.expects_conflict = False
         self.spans_groups = True
         """Whether it uses several groups; until that is known, whether its predecessor did."""
@@ -173,6 +199,8 @@ class ContentionQueue:
         self._new: list[Round] = []
         self._in_flight: dict[Round, None] = {}
         self._interactive: list[Round] = []
+        self._obstacles = Obstacles()
+        self._usual_ticks = 0
 
     def add(self, member: Member) -> None:
         """Take a transaction. A stale watcher is rejected by a read, so that it takes no locks."""
@@ -187,11 +215,14 @@ class ContentionQueue:
         round_ = self._by_key.get(script[3]) if len(script) > 3 else None
         return round_ is not None and round_.is_interactive and round_.spans_groups
 
-    def ended(self, round_: Round) -> None:
+    def ended(self, round_: Round, outcome: RequestOutcome) -> None:
         """Start the successor of a round, before its members are answered."""
         del self._in_flight[round_]
         if round_.is_interactive:
             self._interactive.remove(round_)
+        else:
+            round_.commit = None
+            self._learn(round_, outcome)
         members, round_.is_open = round_.members, False
         round_.expected = len(members) + len(round_.waiting)
         linger_ms = min((self._groups.lanes.now_ms() - round_.began_ms) // 4, LINGER_MS_MAX)
@@ -205,10 +236,36 @@ class ContentionQueue:
         """Stop the waits for commits that are stuck. Call it about every 0.1 s."""
         for round_ in [*self._in_flight]:
             round_.ticks += 1
-            if round_.ticks >= WAIT_TICKS_MAX:
-                for member in self._take_waiting(round_):
-                    member.keys = [key for key in member.keys if key not in _PIPELINES]
-                    self._enqueue(member)
+            if round_.is_interactive:
+                if round_.ticks >= WAIT_TICKS_MAX:
+                    for member in self._take_waiting(round_):
+                        member.pool = b""
+                        self._enqueue(member)
+            elif round_.commit and round_.commit.tick() >= LATE_TICKS + self._usual_ticks:
+                self._bypass(round_, round_.commit)
+
+    def _bypass(self, round_: Round, commit: StaticCommit) -> None:
+        """Free the waiters of a late commit, and members that do not need what it waits for."""
+        awaited = {*commit.awaited_groups()}
+        has_bystanders = any(not awaited.issubset(each.groups) for each in round_.members)
+        if has_bystanders:
+            commit.detach()
+        if not round_.is_late:
+            round_.is_late = True
+            for member in round_.members:
+                if not awaited.isdisjoint(member.groups):
+                    self._obstacles.add(awaited, member.keys)
+        for member in self._take_waiting(round_):
+            self._enqueue(member)
+
+    def _learn(self, round_: Round, outcome: RequestOutcome) -> None:
+        if outcome.status is Status.DONE:
+            self._usual_ticks = min(round_.ticks, self._usual_ticks + 1, WAIT_TICKS_MAX)
+            for member in round_.members:
+                self._obstacles.remove(member.groups, member.keys)
+        elif outcome.status is Status.CONFLICT:
+            for member in round_.members:
+                self._obstacles.add((), member.keys)
 
     def _checked(self, member: Member, outcome: RequestOutcome) -> None:
         if outcome is DONE:
@@ -220,12 +277,28 @@ class ContentionQueue:
         if self._deadlines.is_expired(member.transaction):
             self._settle(member.transaction, EXPIRED)
             return
-        for key in [] if member.is_alone else member.keys:
-            round_ = self._by_key.get(key)
-            if round_ is not None:
-                self._join(round_, member)
-                return
-        self._join(self._open_round(member), member)
+        self._join(self._round_for(member) or self._open_round(member), member)
+
+    def _round_for(self, member: Member) -> Round | None:
+        """Return the round that a member has to join or wait for."""
+        if member.is_alone:
+            return None
+        if member.pool and self._may_harm(member):
+            member.pool = b""
+        round_ = self._by_key.get(member.pool) if member.pool else None
+        if round_ is not None:
+            return round_
+        for key in member.keys:
+            if key in self._by_key:
+                return self._by_key[key]
+        return None
+
+    def _may_harm(self, member: Member) -> bool:
+        """Tell whether a member is likely to delay a static commit, or to shorten its deadline."""
+        return member.division is not None and (
+            self._obstacles.concern(member.groups, member.keys)
+            or self._deadlines.has_waited(member.transaction)
+        )
 
     def _open_round(self, first: Member) -> Round:
         """Return a new round, or at the limit the newest: older ones may wait for a lost group."""
@@ -245,6 +318,11 @@ class ContentionQueue:
             if len(round_.waiting) == round_.expected:
                 self._release(round_)
             return
+        self._admit(round_, member)
+        if member.pool and not member.is_alone:
+            self._lead_pool(round_, member.pool)
+
+    def _admit(self, round_: Round, member: Member) -> None:
         round_.members.append(member)
         round_.size_bytes += member.size_bytes
         if not member.is_alone:
@@ -252,13 +330,70 @@ class ContentionQueue:
             for key in member.keys:
                 self._by_key[key] = round_
 
+    def _lead_pool(self, round_: Round, pool: bytes) -> None:
+        round_.keys.add(pool)
+        self._by_key[pool] = round_
+
     def _start_new(self) -> Work:
-        rounds, self._new = self._new, []
-        for round_ in rounds:
-            round_.began_ms = self._groups.lanes.now_ms()
-            self._in_flight[round_] = None
-            self._start(round_)
-            yield round_.size_bytes // (4 * _ARGUMENT_BYTES)
+        gathered, self._new = self._new, []
+        for each in gathered:
+            for round_ in [each] if each.is_interactive else self._divided(each):
+                round_.began_ms = self._groups.lanes.now_ms()
+                self._in_flight[round_] = None
+                self._start(round_)
+                yield round_.size_bytes // (4 * _ARGUMENT_BYTES)
+
+    def _divided(self, gathered: Round) -> list[Round]:
+        """Close a static round, and return its commits. No two of them share a key."""
+        members, waiting = gathered.members, self._take_waiting(gathered)
+        apart: list[Round] = []
+        pipelines: list[Member] = []
+        writes: list[list[Member]] = []
+        for positions in related([each.keys for each in members]) if len(members) > 1 else [[0]]:
+            relatives = [members[at] for at in positions]
+            pools = {b"" if m.is_alone or self._may_harm(m) else m.pool for m in relatives}
+            if b"" in pools:
+                apart.append(self._closed_round(relatives))
+            elif _PIPELINES in pools:
+                pipelines += relatives
+            else:
+                writes.append(relatives)
+        rounds = self._rounds_of_writes(writes)
+        if rounds and len(members) + len(self._in_flight) >= CROWD_MIN:
+            self._lead_pool(rounds[0], _SHORT_WRITES)
+        if pipelines:
+            rounds.append(self._closed_round(pipelines))
+            self._lead_pool(rounds[-1], _PIPELINES)
+        rounds += apart
+        rounds[0].waiting += waiting
+        return rounds
+
+    def _rounds_of_writes(self, writes: list[list[Member]]) -> list[Round]:
+        """Cover lists of related short writes with few commits. A small rest is postponed, once.
+
+        Nobody can leave a commit whose decision is in doubt. So its coordinator group must be one
+        that all its lists need anyway.
+        """
+        rounds: list[Round] = []
+        while writes:
+            coordinator, members, writes = _by_commonest_group(writes)
+            rounds.append(self._closed_round(members))
+            rounds[-1].coordinator = coordinator
+            rest = [member for relatives in writes for member in relatives]
+            is_small = 2 * len(rest) < len(rounds[0].members)
+            if is_small and not any(each.was_postponed for each in rest):
+                for member in rest:
+                    member.was_postponed = True
+                rounds[0].waiting = rest
+                break
+        return rounds
+
+    def _closed_round(self, members: list[Member]) -> Round:
+        round_ = Round(False)
+        round_.is_open = False
+        for member in members:
+            self._admit(round_, member)
+        return round_
 
     def _release(self, round_: Round) -> None:
         """Move a round's waiters to a single successor, preserving their order."""
@@ -281,3 +416,19 @@ class ContentionQueue:
                 del self._by_key[key]
         waiting, round_.waiting, round_.keys = round_.waiting, [], set()
         return waiting
+
+
+def _by_commonest_group(writes: list[list[Member]]) -> tuple[int, list[Member], list[list[Member]]]:
+    """Return the group that most lists need, their members, and the other lists.
+
+    Postponed members count first. Among equals the highest group wins, which saves a prepare.
+    """
+    needs = [{group for each in relatives for group in each.groups} for relatives in writes]
+    votes: dict[int, int] = {}
+    for at, relatives in enumerate(writes):
+        weight = MEMBERS_MAX if relatives[0].was_postponed else len(relatives)
+        for group in needs[at]:
+            votes[group] = votes.get(group, 0) + weight
+    _, chosen = max([(count, group) for group, count in votes.items()])
+    members = [member for at, each in enumerate(writes) if chosen in needs[at] for member in each]
+    return chosen, members, [each for at, each in enumerate(writes) if chosen not in needs[at]]

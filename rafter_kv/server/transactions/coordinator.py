@@ -40,6 +40,7 @@ from rafter_kv.server.transactions.planner import (
     planning,
 )
 from rafter_kv.server.transactions.read_requests import DividedRequest, MgetRequest, ReadRequest
+from rafter_kv.server.transactions.sharing import merged
 from rafter_kv.server.transactions.single_group import UnitResults, as_block, send_steps
 from rafter_kv.server.transactions.static_commit import StaticCommit
 from rafter_kv.server.transactions.timeouts import Deadlines
@@ -243,14 +244,15 @@ class Coordinator:
             self._interactive.start(round_, partial(self._ended, round_))
             return
         front_end, members = self._front_end, round_.members
-        round_.is_open = False
         divisions = [each.division for each in members if each.division is not None]
         if any(each.table is not front_end.table for each in divisions):
             self._ended(round_, SLOTS_MOVED)
             return
-        parts = divisions[0].parts if len(divisions) == 1 else _merged(divisions)
+        parts = divisions[0].parts if len(divisions) == 1 else merged(divisions)
         end = partial(self._ended, round_)
-        commit = StaticCommit(front_end.lanes, parts, end, self.deadlines.now_seconds)
+        commit = round_.commit = StaticCommit(
+            front_end.lanes, parts, end, self.deadlines.now_seconds, round_.coordinator
+        )
         commit.is_shared = len(members) > 1
         is_long = members[0].is_large or len(members[0].transaction.steps) > STEPS_AT_ONCE_MAX
         if divisions[0].is_administrative or is_long:
@@ -259,7 +261,7 @@ class Coordinator:
 
     def _ended(self, round_: Round, outcome: RequestOutcome) -> None:
         """Answer the members of a commit. If one of several may be to blame, each tries alone."""
-        self._queue.ended(round_)
+        self._queue.ended(round_, outcome)
         status = outcome.status
         is_retried = status is Status.CONFLICT or (
             len(round_.members) > 1 and status not in (Status.MOVED, Status.UNKNOWN)
@@ -293,14 +295,3 @@ def _may_run_in_part(transaction: Transaction, outcome: RequestOutcome) -> bool:
     """Tell whether an interactive commit could refuse only some of a transaction's commands."""
     is_refused = outcome.status is Status.REFUSED
     return is_refused and is_pipeline(transaction) and not transaction.is_interactive
-
-
-def _merged(divisions: list[Division]) -> dict[int, GroupPart]:
-    """Return parts that execute several transactions one after the other."""
-    merged: dict[int, GroupPart] = {}
-    for division in divisions:
-        for group, part in division.parts.items():
-            if group not in merged:
-                merged[group] = GroupPart()
-            merged[group].extend(part)
-    return merged

@@ -1,8 +1,9 @@
 """One attempt to commit commands whose division among the groups is known in advance.
 
-The highest group is the coordinator group. The participants lock their keys at once if they are
-free. Otherwise the attempt waits for the lowest that has refused, while it holds no locks in higher
-groups, so no two transactions wait for each other.
+The participants lock their keys at once if they are free. Otherwise the attempt waits for the
+lowest that has refused, while it holds no locks in higher groups, so no two transactions wait for
+each other. The coordinator group is by default the highest, which can wait last. Any other has to
+prepare like a participant.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _CONTENDED_MILLISECONDS: Final = 1000
 
 
 class StaticCommit:
-    """Calls `end` once: with DONE after the results of all parts are delivered."""
+    """Calls `end` once. With DONE, all parts have their results, unless it was told to `detach`."""
 
     def __init__(
         self,
@@ -42,19 +43,24 @@ class StaticCommit:
         parts: dict[int, GroupPart],
         end: End,
         now_seconds: Callable[[], float],
+        coordinator: int = 0,
     ) -> None:
         self._lanes = lanes
         self._lane = Lane(lanes, False)
         count = sum([len(part.commands) for part in parts.values()])
         seconds = min(1 + count // _COMMANDS_PER_LEASE_SECOND, _LEASE_SECONDS_MAX)
         number = with_hold_seconds(lanes.new_number(), seconds)
-        self._commit = Commit(self._lane, number, max(parts), lanes.has_timing())
+        groups = sorted(parts)
+        coordinator = coordinator or groups[-1]
+        self._commit = Commit(self._lane, number, coordinator, lanes.has_timing())
         self._parts = parts
-        self._participants = sorted(parts)[:-1]
+        self._participants = groups[:-1] if coordinator == groups[-1] else groups
         self._end = end
         self._now_seconds = now_seconds
         self._awaited: list[Answer] = []
         self._then: Callable[[list[Answer]], None] | None = None
+        self._is_deciding = self._is_decided = self._is_detached = False
+        self._silent_ticks = 0
         self.is_shared = False
         """Whether unrelated clients share it, so that it soon stops waiting for locks."""
         self.phase_seconds = 0.0
@@ -71,6 +77,37 @@ class StaticCommit:
         is_contended = lanes.now_ms() < conflict_ms + _CONTENDED_MILLISECONDS
         self._continue(self._participants[:1] if is_contended else self._participants)
 
+    def tick(self) -> int:
+        """Count a tick, and return how many have passed since a group last answered."""
+        self._silent_ticks += 1
+        return self._silent_ticks
+
+    def awaited_groups(self) -> list[int]:
+        """Return the groups that have not answered the current phase."""
+        return [each.group for each in self._awaited if each.waiting]
+
+    def detach(self) -> None:
+        """Call `end` without the awaited groups, unless the decision itself is awaited.
+
+        Before the decision this aborts. After it, the missing results are delivered as they come.
+        """
+        if self._awaited and not self._is_deciding:
+            self._is_detached, self._then = True, None
+            self._wind_up()
+            self._end(DONE if self._is_decided else EXPIRED)
+
+    def _wind_up(self) -> None:
+        """Deal with the groups that have answered. An abort must not overtake its prepare."""
+        answered = [each for each in self._awaited if not each.waiting]
+        self._awaited = [each for each in self._awaited if each.waiting]
+        self._lane.deadline_seconds = 0.0
+        self._commit.abort(but=self.awaited_groups())
+        if not self._awaited:
+            self._lane.close()
+        if self._is_decided:
+            for answer in answered:
+                self._deliver(answer)
+
     def _continue(self, groups: list[int]) -> None:
         """Prepare some groups, of which only a single one may wait; without any, decide."""
         commit, parts = self._commit, self._parts
@@ -83,7 +120,9 @@ class StaticCommit:
         commit.wait_ms = SHARED_WAIT_MILLISECONDS if self.is_shared else wait_ms
         if not groups:
             part = parts[commit.coordinator]
-            self._awaited, self._then = [commit.decide(part.commands, part.watched)], self._decided
+            commands = part.places if commit.coordinator in commit.locking else part.commands
+            self._is_deciding = True
+            self._awaited, self._then = [commit.decide(commands, part.watched)], self._decided
             return
         self._then = self._prepared
         for group in groups:
@@ -93,8 +132,11 @@ class StaticCommit:
             )
 
     def _answered(self, _answer: Answer) -> None:
+        self._silent_ticks = 0
         answers, then = self._awaited, self._then
-        if then is not None and not any(each.waiting for each in reversed(answers)):
+        if self._is_detached:
+            self._wind_up()
+        elif then is not None and not any(each.waiting for each in reversed(answers)):
             self._awaited, self._then = [], None
             then(answers)
 
@@ -115,8 +157,9 @@ class StaticCommit:
         if answers[0].outcome.status is not Status.DONE:
             self._leave(answers[0].outcome)
             return
+        self._is_deciding, self._is_decided = False, True
         self._deliver(answers[0])
-        parts = {group: self._parts[group] for group in self._participants}
+        parts = {group: part for group, part in self._parts.items() if group != answers[0].group}
         if all(part.is_foreseen for part in parts.values()):
             # The locks hide the old values until the participants have finished.
             self._commit.finish({}, is_awaited=False)
