@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.figures import Figure, show
+from bench.pages import add_update_option, grid, machine, publish
 from bench.transactions import cpu_time
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
@@ -42,13 +43,20 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench archives")
     parser.add_argument("--json", action="store_true")
     parser.add_argument("--scale", type=float, default=1.0, help="length of the runs")
+    add_update_option(parser)
     arguments = parser.parse_args()
     found = [
         figure
         for value_bytes, count in LOADS
         for figure in figures(value_bytes, round(count * arguments.scale))
     ]
-    show(found, as_json=arguments.json)
+    if arguments.json:
+        show(found, as_json=True)
+    else:
+        note = (
+            f"MiB of log per CPU second; one run with `--scale {arguments.scale:g}`. {machine()}."
+        )
+        publish({"archives": grid("values", found, note)}, arguments.update)
 
 
 def figures(value_bytes: int, count: int) -> Iterator[Figure]:
@@ -70,21 +78,22 @@ def figures(value_bytes: int, count: int) -> Iterator[Figure]:
             archiver.step()
             writing_seconds = _write(cluster[1], value_bytes, count)
             started = time.process_time()
-            archiver.step()
+            archiver.step(is_last=True)  # or it might leave recent writes to a next step
             seconds = time.process_time() - started
         with folder.store.read(folder.chunks[folder.newest_chunk_ms]) as file:
             sections = ArchiveReader(file, ChunkHeader).sections()
             size = sum(len(chunk) for each in sections for chunk in unpacked(each.parts)) / MIB
-        yield Figure(f"written, SETs of {value_bytes} bytes", size / writing_seconds, "MiB/s", "")
-        yield Figure(f"archived, SETs of {value_bytes} bytes", size / seconds, "MiB/s", "")
+        assert size * MIB >= count * value_bytes, "the chunk lacks writes"
+        row = f"{value_bytes:,} bytes"
+        yield Figure(f"{row}: a group writes", size / writing_seconds, "MiB/s", "")
+        yield Figure(f"{row}: the archiver stores", size / seconds, "MiB/s", "")
         started = time.process_time()
         with open_restore_point(folder, None) as moment:
             for image in moment.groups():
                 for _ in image.chunks:
                     pass
         seconds = time.process_time() - started
-        yield Figure(f"applied, SETs of {value_bytes} bytes", size / seconds, "MiB/s", "")
-        yield Figure(f"applied, SETs of {value_bytes} bytes", count / seconds, "commands/s", "")
+        yield Figure(f"{row}: a restore replays", size / seconds, "MiB/s", "")
 
 
 def _write(node: Node, value_bytes: int, count: int) -> float:

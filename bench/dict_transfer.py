@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 
 from bench.handover import NODES, TIMEOUT, three_nodes
+from bench.pages import add_update_option, machine, markdown, publish
 from rafterd.objects import Dict, Put, Transaction
 
 BATCH = 1000
@@ -33,22 +34,23 @@ async def measure(values: Dict[int]) -> tuple[float, float]:
     return 1000 * (between - began), 1000 * (time.perf_counter() - between)
 
 
-async def run(directory: Path, keys: int, rounds: int) -> None:
-    """Measure with an empty dict and a full one."""
+async def run(directory: Path, keys: int, rounds: int) -> str:
+    """Return a table for an empty dict and a full one."""
     async with three_nodes(directory) as nodes:
         groups = await asyncio.gather(*(node.create_group(1, Dict.machine) for node in nodes))
         await groups[0].transfer(NODES[0], timeout=TIMEOUT)
         leader, follower, _ = (Dict(each, int, timeout=TIMEOUT) for each in groups)
-        print(
-            "| keys | caller | transfer, ms | three calls, ms | ratio |\n|---:|---|---:|---:|---:|"
-        )
+        rows = []
         for size in 0, keys:
             for first in range(0, size, BATCH):
                 await leader.commit([], [Put(f"k{n:09}", n) for n in range(first, first + BATCH)])
             for name, values in ("leader", leader), ("follower", follower):
                 results = [await measure(values) for _ in range(rounds)]
                 own, plain = map(statistics.median, zip(*results, strict=True))
-                print(f"| {size} | {name} | {own:.2f} | {plain:.2f} | {own / plain:.2f} |")
+                figures = (f"{each:.2f}" for each in (own, plain, own / plain))
+                rows.append((f"{size:,} keys, at a {name}", *figures))
+    columns = "", "transfer, ms", "three calls, ms", "ratio"
+    return markdown(columns, rows, f"Medians of {rounds} rounds. {machine()}.")
 
 
 def main() -> None:
@@ -56,9 +58,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench dict_transfer", description=__doc__)
     parser.add_argument("--keys", type=int, default=100_000)
     parser.add_argument("--rounds", type=int, default=100)
+    add_update_option(parser)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
-        asyncio.run(run(Path(directory), options.keys, options.rounds))
+        table = asyncio.run(run(Path(directory), options.keys, options.rounds))
+    publish({"transfers": table}, options.update)
 
 
 if __name__ == "__main__":

@@ -20,6 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeAlias
 
+from bench.pages import add_update_option, machine, markdown, publish
 from rafterd import Group, Node, NodeConfig
 from rafterd.objects import Lease, LeaseLost, Locks, Message, Queue
 from tests.support.ports import free_ports
@@ -110,8 +111,8 @@ async def contention(clock: Clock, locks: Sequence[Locks], workers: int) -> Time
 
 async def compare(
     clock: Clock, of_locks: Sequence[Group], of_queue: Sequence[Group], rounds: int
-) -> None:
-    """Print a table. The first group of each kind leads."""
+) -> str:
+    """Return a table. The first group of each kind leads."""
     locks = [Locks(each, timeout=TIMEOUT) for each in of_locks]
     queues = [Queue(each, int, timeout=TIMEOUT) for each in of_queue]
     cases: dict[str, tuple[Callable[[], Awaitable[Times]], int]] = {}
@@ -121,12 +122,13 @@ async def compare(
     for name, (workers, places) in CONTENTION.items():
         used = [locks[each] for each in places]
         cases[f"lock, {name}"] = partial(contention, clock, used, workers), rounds // 4 + 1
-    print("| | handover, ms | two calls, ms | ratio |\n|---|---:|---:|---:|")
+    rows = []
     for name, (case, count) in cases.items():
         results = [await case() for _ in range(count)]
         handover, calls = (1000 * statistics.median(each) for each in zip(*results, strict=True))
         ratio = statistics.median(one / other for one, other in results)
-        print(f"| {name} | {handover:.1f} | {calls:.1f} | {ratio:.2f} |", flush=True)
+        rows.append((name, f"{handover:.1f}", f"{calls:.1f}", f"{ratio:.2f}"))
+    return markdown(("", "handover, ms", "two calls, ms", "ratio"), rows, f"Medians. {machine()}.")
 
 
 async def led_by_first(nodes: Sequence[Node]) -> list[list[Group]]:
@@ -150,20 +152,22 @@ async def three_nodes(directory: Path) -> AsyncIterator[list[Node]]:
         yield [await stack.enter_async_context(Node(config)) for config in configs]
 
 
-async def run(directory: Path, rounds: int) -> None:
-    """Start the nodes, and measure."""
+async def run(directory: Path, rounds: int) -> str:
+    """Start the nodes, and return the table."""
     async with three_nodes(directory) as nodes:
         of_locks, of_queue = await led_by_first(nodes)
-        await compare(time.perf_counter, of_locks, of_queue, rounds)
+        return await compare(time.perf_counter, of_locks, of_queue, rounds)
 
 
 def main() -> None:
     """Measure, and print a table."""
     parser = argparse.ArgumentParser(prog="python -m bench handover", description=__doc__)
     parser.add_argument("--rounds", type=int, default=20)
+    add_update_option(parser)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
-        asyncio.run(run(Path(directory), options.rounds))
+        table = asyncio.run(run(Path(directory), options.rounds))
+    publish({"handovers": table}, options.update)
 
 
 if __name__ == "__main__":

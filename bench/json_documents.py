@@ -164,6 +164,7 @@ def _call(client: RawClient, *command: bytes) -> None:
 def pauses(cluster: Cluster, size_bytes: int) -> Iterator[Figure]:
     """Run commands on long documents of three shapes."""
     node, size_bytes = cluster[1], size_bytes - 100
+    (pid,) = node.shard_pids()
     shapes: dict[str, tuple[Callable[[int], bytes], list[str]]] = {
         "records": (records, ["ARRAPPEND k $.v 1", "ARRPOP k $.v 0", "GET k $.v[?@.id<0]"]),
         "fields": (fields, ["OBJLEN k $.v", 'MERGE k $.v {"f00000001":null}']),
@@ -174,12 +175,15 @@ def pauses(cluster: Cluster, size_bytes: int) -> Iterator[Figure]:
             commands = [[b"SET", b"k", b"$", b'{"v":%b,"n":1}' % make(size_bytes)]]
             commands += [each.encode().split() for each in ("GET k $", "SET k $.n 2", *lines)]
             for name, *words in [*commands, [b"DEL", b"k"]]:
+                before = _cpu_seconds(pid)
                 with probed_node.probing(node.directory, node.node) as seen:
                     _call(client, b"JSON." + name, *words)
                     time.sleep(0.3)
                 title = b" ".join([name, *words[1:2]]).decode()
                 goal = f"<= {PAUSE_TARGET_MS:.0f}"
                 yield Figure(f"pause, {shape}: {title}", seen[0].held_max_ms, "ms", goal)
+                if name == b"SET":
+                    yield Figure(f"CPU, {shape}: {title}", _cpu_seconds(pid) - before, "s", "")
 
 
 def _on_node(part: str, options: argparse.Namespace) -> list[Figure]:

@@ -13,6 +13,7 @@ import textwrap
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
+from bench.figures import Figure
 from rafter_kv.compilation import is_compiled
 
 ROOT = Path(__file__).parents[1]
@@ -25,6 +26,14 @@ def markdown(columns: Sequence[str], rows: Iterable[Sequence[str]], note: str = 
     marks = ["---", *["---:"] * (len(columns) - 1)]
     table = "".join(f"| {' | '.join(row)} |\n" for row in (columns, marks, *rows))
     return f"{table}\n{textwrap.fill(note, 100)}\n" if note else table
+
+
+def grid(corner: str, figures: Iterable[Figure], note: str) -> str:
+    """Return a table of figures whose names have the form "row: column"."""
+    cells = {tuple(each.name.split(": ")): each.value for each in figures}
+    rows, columns = map(dict.fromkeys, zip(*cells, strict=True))
+    lines = [[row, *(f"{cells[row, column]:,.1f}" for column in columns)] for row in rows]
+    return markdown([corner, *columns], lines, note)
 
 
 def machine() -> str:

@@ -1,8 +1,8 @@
 """The latency of one client when the nodes are in distant zones.
 
 A proxy on loopback delays all traffic between nodes of different zones. Zone `a` leads. The client
-is connected, without delay, to the leader or to a node of zone `b`. A figure is a median. The row
-"PING" is the round trip through such a proxy, and so shows the delay that was really added.
+is connected, without delay, to the leader or to a node of zone `b`. A figure is a median. The
+column "PING" is the round trip through such a proxy, and so shows the delay that was really added.
 """
 
 import argparse
@@ -18,6 +18,7 @@ import redis
 
 from bench.compare.load import BUILD
 from bench.figures import Figure, show
+from bench.pages import add_update_option, grid, machine, publish
 from rafter_kv.compilation import describe
 from tests.cluster.kit import HOST, Cluster
 from tests.faults.cluster import Network, cluster_behind_proxies
@@ -87,6 +88,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=1.5, help="for each figure")
     parser.add_argument("--directory", type=Path, default=BUILD, help="on the disk to measure")
     parser.add_argument("--json", action="store_true")
+    add_update_option(parser)
     options = parser.parse_args()
     print(describe(), file=sys.stderr)
     options.directory.mkdir(parents=True, exist_ok=True)
@@ -94,7 +96,11 @@ def main() -> None:
     for layout in options.layouts:
         with tempfile.TemporaryDirectory(prefix="rafter-", dir=options.directory) as path:
             figures += measure(Path(path), layout, options.round_trips, options.seconds)
-    show(figures, as_json=options.json)
+    if options.json:
+        show(figures, as_json=True)
+    else:
+        note = f"Median milliseconds. All nodes share one disk and {machine()}."
+        publish({"zones": grid("nodes, added round trip", figures, note)}, options.update)
 
 
 if __name__ == "__main__":

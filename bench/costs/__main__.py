@@ -70,8 +70,9 @@ def main() -> None:
     cells = [cell for cell in cells if cell.sample.kind not in ONLY_IN_RAFTER]
     cells.sort(key=lambda cell: cell.ratio, reverse=True)
     print(markdown(COLUMNS, map(_row, cells[: options.rows])))
-    tables = {"costs": summary(cells) if cells else "", "document-costs": by_size(alone)}
-    publish({name: table for name, table in tables.items() if table}, options.update)
+    if cells:
+        publish({"costs": summary(cells)}, options.update)
+    print(by_size(alone))
     failing = [" ".join(_row(cell)) + " times Redis" for cell in cells if cell.is_too_slow]
     print(*failing, *growing, sep="\n")
     sys.exit(1 if growing or failing else 0)
