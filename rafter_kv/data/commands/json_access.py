@@ -6,14 +6,16 @@ A write builds the whole new text before it stores it, so an error changes nothi
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from rafter_core.features import JSON_LEVEL
+from rafter_core.features import JSON_LEVEL, SEARCH_RULES_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.commands.declare import data_commands
 from rafter_kv.data.json.budget import BYTES_PER_STEP, Budget
 from rafter_kv.data.json.edits import Edit, edited
 from rafter_kv.data.json.nodes import DOUBLE, Node
+from rafter_kv.data.json.oversize import checking_size
 from rafter_kv.data.json.path_syntax import Path, may_match_several, parse_path
 from rafter_kv.data.json.paths import Evaluation
+from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
 from rafter_kv.data.values.collection import Value
@@ -207,9 +209,26 @@ def read_matches(
     raise CommandError(NO_KEY)
 
 
-def take_matches(keyspace: KeySpace, key: bytes, path: Path, now_ms: int) -> Incremental[Matches]:
-    """Evaluate a path for a write. Raises CommandError if the key is missing."""
+def may_multiply(keyspace: KeySpace, path: Path) -> bool:
+    """Return whether a write of values begins with `checking_size`."""
+    return not path.query.is_singular and entry_level(keyspace) >= SEARCH_RULES_LEVEL
+
+
+def take_matches(
+    keyspace: KeySpace,
+    key: bytes,
+    path: Path,
+    now_ms: int,
+    added: Arguments | None = None,
+    kind: str = "",
+) -> Incremental[Matches]:
+    """Evaluate a path for a write, by which values may be `added` to each match of a kind.
+
+    Raises CommandError if the key is missing, or if these cannot fit.
+    """
     text = yield from take_text(keyspace, key, now_ms)
     if text is None:
         raise CommandError(NO_KEY)
+    if added is not None and may_multiply(keyspace, path):
+        yield from checking_size(text, path.query, added, kind, write_limit(keyspace))
     return (yield from matches_in(text, path))

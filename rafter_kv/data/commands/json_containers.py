@@ -142,18 +142,19 @@ def _index(
 def json_arrinsert(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.ARRAPPEND key path value [value ...], and JSON.ARRINSERT, which has an index first."""
     index = _integer(arguments, 3) if arguments[0] == b"JSON.ARRINSERT" else None
-    matches = yield from take_matches(keyspace, arguments[1], parse_path(arguments[2]), now_ms)
+    path, values = parse_path(arguments[2]), arguments[3 if index is None else 4 :]
+    matches = yield from take_matches(keyspace, arguments[1], path, now_ms, values, ARRAY)
     depth = yield from depth_of_deepest(matches.nodes, ARRAY)
-    first, bytes_max = 3 if index is None else 4, write_limit(keyspace)
+    bytes_max = write_limit(keyspace)
     output = Output(bytes_max, TOO_LARGE)
-    for at in range(first, len(arguments)):
+    for text in values:
         output.add(b",")
-        value = yield from canonical(arguments[at], bytes_max, DEPTH_MAX - depth - 1)
+        value = yield from canonical(text, bytes_max, DEPTH_MAX - depth - 1)
         output.add(value)
         yield 8
     output.add(b",")
     elements = yield from output.cut(0)
-    insertion = _Insertion(elements, len(arguments) - first, index)
+    insertion = _Insertion(elements, len(values), index)
     return (yield from matches.change(keyspace, arguments, ARRAY, insertion.visit))
 
 

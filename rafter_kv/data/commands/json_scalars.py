@@ -137,7 +137,8 @@ def _length(string: Node, _matches: Matches) -> Incremental[Result]:
 def json_strappend(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.STRAPPEND key [path] string. The string is JSON, so it has quotes."""
     check_count(arguments, 4)
-    matches = yield from take_matches(keyspace, arguments[1], last_path(arguments[:-1]), now_ms)
+    path = last_path(arguments[:-1])
+    matches = yield from take_matches(keyspace, arguments[1], path, now_ms, arguments[-1:], STRING)
     tail = root_of((yield from canonical(arguments[-1], write_limit(keyspace))))
     if tail.kind != STRING:
         return f"-WRONGTYPE wrong type of value - expected string but found {tail.kind}"

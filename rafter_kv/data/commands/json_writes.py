@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from rafter_core.features import SEARCH_RULES_LEVEL
 from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.declare import GROW, WRITE
@@ -15,6 +14,7 @@ from rafter_kv.data.commands.json_access import (
     json_commands,
     last_path,
     matches_in,
+    may_multiply,
     no_match,
     store,
     take_matches,
@@ -24,7 +24,7 @@ from rafter_kv.data.commands.long_commands import incremental, run_inline
 from rafter_kv.data.growth_rules import Multiplies
 from rafter_kv.data.json.edits import addition, edited, outermost, removals
 from rafter_kv.data.json.merging import merge
-from rafter_kv.data.json.nodes import Node, root_of
+from rafter_kv.data.json.nodes import OBJECT, Node, root_of
 from rafter_kv.data.json.output import Output
 from rafter_kv.data.json.oversize import checking_size
 from rafter_kv.data.json.parser import TOO_LARGE, canonical
@@ -32,7 +32,6 @@ from rafter_kv.data.json.path_syntax import Name, Path, Query, may_match_several
 from rafter_kv.data.json.paths import Evaluation
 from rafter_kv.data.json.scanning import DEPTH_MAX
 from rafter_kv.data.json.shortcut import short_canonical
-from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import write_limit
 from rafter_kv.results import (
@@ -96,9 +95,8 @@ def _with_value(
         if not path.is_root:
             raise CommandError(_NOT_AT_ROOT)
         return value
-    may_multiply = not path.query.is_singular and condition != b"NX"
-    if may_multiply and entry_level(keyspace) >= SEARCH_RULES_LEVEL:
-        yield from checking_size(old, path.query, value, bytes_max)
+    if condition != b"NX" and may_multiply(keyspace, path):
+        yield from checking_size(old, path.query, [value], "", bytes_max)
     matches = yield from matches_in(old, path)
     if condition == (b"NX" if matches.nodes else b"XX"):
         yield from canonical(value, bytes_max)
@@ -181,6 +179,8 @@ def json_merge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increme
     """JSON.MERGE key path patch. Where nothing exists yet, it is like JSON.SET."""
     path, bytes_max = parse_path(arguments[2]), write_limit(keyspace)
     old = yield from take_text(keyspace, arguments[1], now_ms)
+    if old is not None and may_multiply(keyspace, path):
+        yield from checking_size(old, path.query, [arguments[3]], OBJECT, bytes_max)
     matches = None if old is None else (yield from matches_in(old, path))
     text: bytes | None
     if matches is not None and matches.nodes:

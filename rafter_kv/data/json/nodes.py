@@ -174,7 +174,8 @@ def _child(parent: Node, head: int, begin: int) -> Incremental[Node]:
     return Node(source, head, begin, cursor.at if is_string else cursor.at + 1, parent.depth + 1)
 
 
-def _long_child(parent: Node, head: int, found: list[Node]) -> Incremental[None]:
+def long_child(parent: Node, head: int, found: list[Node]) -> Incremental[None]:
+    """Append the child that begins at `head`, however long it is, to `found`."""
     begin = head
     if parent.is_object:
         begin += 1
@@ -199,7 +200,7 @@ def child_pages(parent: Node) -> Iterator[list[Node]]:
         elif name := _SHORT_NAME.match(source, at, at + _SHORT_BYTES):
             child = _short_child(parent, at, name.end() + 1)
         if child is None:
-            for _ in _long_child(parent, at, page):
+            for _ in long_child(parent, at, page):
                 yield []
         else:
             page.append(child)

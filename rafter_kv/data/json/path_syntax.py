@@ -63,6 +63,10 @@ class Slice(Selector):
         self.stop = stop
         self.step = step
 
+    def indexes(self, length: int) -> range:
+        """Return what it selects in an array."""
+        return range(length)[self.start : self.stop : self.step] if self.step else range(0)
+
 
 class Filter(Selector):
     """The children that meet a condition."""

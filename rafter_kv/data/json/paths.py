@@ -105,7 +105,7 @@ class Evaluation:
                 self.budget.spend(len(page))
                 if isinstance(selector, Filter):
                     for each in page:
-                        is_wanted = yield from self._holds(selector.condition, each)
+                        is_wanted = yield from self.holds(selector.condition, each)
                         if is_wanted:
                             found.append(each)
                 else:
@@ -117,7 +117,7 @@ class Evaluation:
 
     def _slice(self, selector: Slice, array: Node, found: list[Node]) -> Incremental[None]:
         length = yield from length_of(array)
-        wanted = range(length)[selector.start : selector.stop : selector.step]
+        wanted = selector.indexes(length)
         check_matches(len(found) + len(wanted))
         count = max(wanted[0], wanted[-1]) + 1 if wanted else 0
         self.budget.spend(count)
@@ -131,12 +131,13 @@ class Evaluation:
             yield page_cost(page)
         found += elements if selector.step > 0 else elements[::-1]
 
-    def _holds(self, condition: Condition, node: Node) -> Incremental[bool]:
+    def holds(self, condition: Condition, node: Node) -> Incremental[bool]:
+        """Return whether a value meets the condition of a filter."""
         self.budget.spend(1)
         yield _STEP_COST
         if isinstance(condition, Comparison):
-            left = yield from self._operand(condition.left, node)
-            right = yield from self._operand(condition.right, node)
+            left = yield from self.operand(condition.left, node)
+            right = yield from self.operand(condition.right, node)
             if left is None or right is None:
                 return condition.operator == b"!="
             return (yield from self._compare(left, condition.operator, right))
@@ -144,14 +145,15 @@ class Evaluation:
             found = yield from self._first_two(condition.query, node)
             return len(found) > 0
         if isinstance(condition, Not):
-            return not (yield from self._holds(condition.condition, node))
+            return not (yield from self.holds(condition.condition, node))
         assert isinstance(condition, Junction), "there are no other conditions"
         for each in condition.conditions:
-            if (yield from self._holds(each, node)) == condition.is_any:
+            if (yield from self.holds(each, node)) == condition.is_any:
                 return condition.is_any
         return not condition.is_any
 
-    def _operand(self, operand: Query | Node, node: Node) -> Incremental[Node | None]:
+    def operand(self, operand: Query | Node, node: Node) -> Incremental[Node | None]:
+        """Return one side of a comparison; None unless a query has exactly one match."""
         if isinstance(operand, Node):
             return operand
         found = yield from self._first_two(operand, node)
