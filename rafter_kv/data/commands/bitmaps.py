@@ -1,7 +1,7 @@
 """Strings as arrays of bits. Bit 0 is the highest of the first byte."""
 
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Callable, Iterator
+from typing import Any, Final
 from zlib import adler32
 
 from rafter_core.features import BIT_OPERATORS_LEVEL
@@ -15,6 +15,7 @@ from rafter_kv.data.growth_rules import Lengthens, Part, Stores
 from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace, Text
 from rafter_kv.data.state.string_limit import BAD_BIT_OFFSET, existing_limit, write_limit
+from rafter_kv.data.values.kernels import KERNELS
 from rafter_kv.data.values.long_string import BLOCK_BYTES
 from rafter_kv.results import (
     NOT_AN_INTEGER,
@@ -26,6 +27,10 @@ from rafter_kv.results import (
 
 _STEP_BYTES: Final = 8192
 """Bytes converted to one integer at a time; more would not be faster."""
+_KERNEL_BYTES_MIN: Final = 4 << 10
+"""For less, calling numpy costs more than it saves."""
+_SPAN_BYTES: Final = 256 << 10
+"""BITCOUNT and BITOP read about this much between two yields."""
 _ZEROS: Final = bytes(_STEP_BYTES)
 _ZERO_BLOCK: Final = bytes(BLOCK_BYTES)
 _BIT_COUNTS: Final = bytes([byte.bit_count() for byte in range(256)])
@@ -108,17 +113,30 @@ def bitcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
     first, stop = begin >> 3, (end + 7) >> 3
     count = -_BIT_COUNTS[part_of(value, first, first + 1)[0] >> 8 - (begin & 7)]
     count -= _BIT_COUNTS[part_of(value, stop - 1, stop)[0] & (1 << 8 * stop - end) - 1]
-    for at in range(first, stop, BLOCK_BYTES):
-        count += _count_bits(part_of(value, at, min(at + BLOCK_BYTES, stop)))
-        yield BLOCK_BYTES // BYTES_PER_STEP
+    for at in range(first, stop, _SPAN_BYTES):
+        size_bytes = min(_SPAN_BYTES, stop - at)
+        count += _count_bits(_without_zero_blocks(value, at, at + size_bytes))
+        yield 1 + size_bytes // BYTES_PER_STEP
     return count
 
 
+def _without_zero_blocks(value: Text, begin: int, end: int) -> bytes:
+    """Return a part of a string, less the blocks of zeros that are cheap to leave out."""
+    if end - begin < BLOCK_BYTES:
+        return part_of(value, begin, end)
+    if isinstance(value, bytes) and not value.startswith(_ZERO_BLOCK, begin):
+        return value[begin:end]  # probably it has none
+    blocks = [
+        part_of(value, at, min(at + BLOCK_BYTES, end)) for at in range(begin, end, BLOCK_BYTES)
+    ]
+    return b"".join([block for block in blocks if block != _ZERO_BLOCK])
+
+
 def _count_bits(block: bytes) -> int:
-    """Return the number of set bits, twice as fast as by way of an integer."""
-    if block == _ZERO_BLOCK:
-        return 0
-    counts, total = block.translate(_BIT_COUNTS), 0
+    kernels = KERNELS.for_work(len(block)) if len(block) >= _KERNEL_BYTES_MIN else None
+    if kernels is not None:
+        return int(kernels.count_bits(block))
+    counts, total = block.translate(_BIT_COUNTS), 0  # twice as fast as by way of an integer
     for at in range(0, len(block), _SUMMED_BYTES):
         total += _adler32(counts[at : at + _SUMMED_BYTES], 0) & 0xFFFF
     return total
@@ -184,8 +202,9 @@ def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[
         keyspace.remove(destination)
         return 0
     parts: list[bytes] = []
-    for begin in range(0, length, _STEP_BYTES):
-        chunks = [part_of(value, begin, begin + _STEP_BYTES) for value in values]
+    step_bytes = _STEP_BYTES * max(1, _SPAN_BYTES // _STEP_BYTES // len(values))
+    for begin in range(0, length, step_bytes):
+        chunks = [part_of(value, begin, begin + step_bytes) for value in values]
         parts.append(_combined(operation, chunks))
         yield len(values) * len(parts[-1]) // BYTES_PER_STEP
     keyspace.put(destination, b"".join(parts), b"set")
@@ -195,30 +214,48 @@ def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[
 def _combined(operation: bytes, parts: list[bytes]) -> bytes:
     """Combine the chunks of all strings at one offset. Any of them may be short."""
     length = max(map(len, parts))
-    total = _number(parts[0].ljust(length, b"\0"))
-    if operation == b"NOT":
-        return (total ^ _ALL_ONES >> 8 * (_STEP_BYTES - length)).to_bytes(length, "big")
-    others = 0  # for ONE the bits that are set twice, else those of all strings but the first
-    for part in parts[1:]:
-        number = _number(part.ljust(length, b"\0"))
-        if operation == b"AND":
-            total &= number
-        elif operation == b"OR":
-            total |= number
-        elif operation == b"XOR":
-            total ^= number
-        elif operation == b"ONE":
-            others |= total & number
-            total |= number
-        else:
-            others |= number
-    if operation == b"ANDOR":
-        total &= others
-    elif operation == b"DIFF1":
-        total = others ^ (others & total)
-    elif others:
-        total ^= total & others
+    kernels = KERNELS.for_work(length) if length >= _KERNEL_BYTES_MIN else None
+    if kernels is not None:
+        combined: bytes = _applied(operation, parts, length, kernels.array_of).tobytes()
+        return combined
+    if length > _STEP_BYTES:
+        steps = [
+            [part[at : at + _STEP_BYTES] for part in parts] for at in range(0, length, _STEP_BYTES)
+        ]
+        return b"".join([_combined(operation, chunks) for chunks in steps])
+    total: int = _applied(operation, parts, length, _number)
+    if total < 0:  # inverted
+        total &= _ALL_ONES >> 8 * (_STEP_BYTES - length)
     return total.to_bytes(length, "big") if total else bytes(length)
+
+
+def _applied(
+    operation: bytes, parts: list[bytes], length: int, convert: Callable[[bytes], Any]
+) -> Any:  # noqa: ANN401
+    """Apply an operation to padded chunks, which are converted to integers or read-only arrays."""
+    total = convert(parts[0].ljust(length, b"\0"))
+    if operation == b"NOT":
+        return ~total
+    # For ONE the bits that are set twice, else those of all strings but the first.
+    others = convert(b"\0")
+    for part in parts[1:]:
+        number = convert(part.ljust(length, b"\0"))
+        if operation == b"AND":
+            total = total & number
+        elif operation == b"OR":
+            total = total | number
+        elif operation == b"XOR":
+            total = total ^ number
+        elif operation == b"ONE":
+            others = others | total & number
+            total = total | number
+        else:
+            others = others | number
+    if operation == b"ANDOR":
+        return total & others
+    if operation == b"DIFF1":
+        return others ^ (others & total)
+    return total ^ (total & others) if operation in (b"DIFF", b"ONE") else total
 
 
 def _unit(arguments: Arguments, at: int) -> int:

@@ -18,6 +18,7 @@ from mypy_extensions import i64
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import Incremental
+from rafter_kv.data.values.kernels import KERNELS
 from rafter_kv.data.values.sparse_registers import (
     ALL_ZERO,
     REGISTERS,
@@ -81,6 +82,10 @@ def registers_of(value: bytes) -> bytes:
     """Return the registers of a valid HyperLogLog, one byte each. Raises CorruptError."""
     if not is_dense(value):
         return expand(value[_HEADER_BYTES:])
+    kernels = KERNELS.for_work(len(value))
+    if kernels is not None:
+        unpacked: bytes = kernels.unpack_registers(value, _HEADER_BYTES)
+        return unpacked
     # Base 64 cuts bytes into 6 bits as well, but the highest first.
     packed = bytearray(value[_HEADER_BYTES:])
     packed.reverse()  # several times faster than a slice with a negative step
@@ -90,8 +95,11 @@ def registers_of(value: bytes) -> bytes:
 
 
 def _dense(header: bytes, registers: bytes) -> bytes:
-    packed = binascii.a2b_base64(registers[::-1].translate(_TO_DIGITS))
-    return header[:4] + bytes([_DENSE]) + header[5:] + packed[::-1]
+    if KERNELS.module is None:
+        packed = binascii.a2b_base64(registers[::-1].translate(_TO_DIGITS))[::-1]
+    else:
+        packed = KERNELS.module.pack_registers(registers)
+    return header[:4] + bytes([_DENSE]) + header[5:] + packed
 
 
 def place_of(element: bytes) -> tuple[int, int]:
@@ -194,6 +202,9 @@ def merged(value: bytes, registers: bytes, is_dense_wanted: bool) -> Incremental
 
 def larger(some: bytes, others: bytes) -> bytes:
     """Return the element-wise maximum of two register arrays."""
+    if KERNELS.module is not None:
+        union: bytes = KERNELS.module.larger(some, others)
+        return union
     a, b = int.from_bytes(some, "little"), int.from_bytes(others, "little")
     # The high bit of a byte stays where the register of `a` is at least as large.
     kept = (a | _HIGH_BITS) - b & _HIGH_BITS
@@ -252,6 +263,10 @@ def _power_sum(registers: bytes) -> float:
 
 def estimate(registers: bytes) -> int:
     """Estimate a number of elements, with the algorithm of Redis: Ertl, arXiv:1702.01284."""
+    if KERNELS.module is not None:
+        sums = KERNELS.module.power_sum(registers, _EXACT_COUNT_MAX)
+        if sums is not None:
+            return _estimate(sums[0], sums[1])
     return _estimate(_power_sum(registers), registers.count(0))
 
 
