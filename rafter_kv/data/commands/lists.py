@@ -31,6 +31,8 @@ from rafter_kv.data.commands.long_replies import is_long, long_reply
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.list_value import CHUNK_MEMBERS, ListValue
+from rafter_kv.data.values.packed_array import OF_LIST
+from rafter_kv.data.values.packed_collection import are_few, pack_items
 from rafter_kv.results import (
     NO_ARRAY,
     NO_SUCH_KEY,
@@ -84,14 +86,21 @@ def _is_left(word: bytes) -> bool:
 def _push(keyspace: KeySpace, arguments: Arguments, now_ms: int, must_exist: bool) -> Result:
     key = arguments[1]
     elements = _take(keyspace, key, now_ms)
+    at_left = arguments[0][0] == ord("L")
+    event = b"lpush" if at_left else b"rpush"
     if elements is None:
         if must_exist:
             return 0
+        if keyspace.packs_at_once and are_few(arguments, 2):
+            items = [*arguments[2:]]
+            if at_left:
+                items.reverse()
+            keyspace.put(key, pack_items(items, OF_LIST), event)
+            return len(items)
         elements = ListValue()
-    at_left = arguments[0][0] == ord("L")
     for at in range(2, len(arguments)):
         elements.push(arguments[at], at_left)
-    keyspace.changed(key, elements, b"lpush" if at_left else b"rpush")
+    keyspace.changed(key, elements, event)
     return len(elements)
 
 

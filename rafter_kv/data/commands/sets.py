@@ -44,6 +44,8 @@ from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
 from rafter_kv.data.growth_rules import Part, Repeats, Stores
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Value
+from rafter_kv.data.values.packed_array import OF_TABLE
+from rafter_kv.data.values.packed_collection import are_few, pack_items
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.table import Table
 from rafter_kv.results import (
@@ -88,6 +90,10 @@ def sadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SADD key member [member ...]."""
     members = _take(keyspace, arguments[1], now_ms)
     if members is None:
+        if keyspace.packs_at_once and are_few(arguments, 2):
+            items: list[object] = [1, *dict.fromkeys(arguments[2:])]
+            keyspace.put(arguments[1], pack_items(items, OF_TABLE), b"sadd")
+            return len(items) - 1
         members = SetValue()
     return change_members(keyspace, arguments, members, _add, b"sadd")
 

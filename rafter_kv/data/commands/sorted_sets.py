@@ -38,6 +38,8 @@ from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
 from rafter_kv.data.commands.sorted_set_keys import range_reply, read_sorted_set, take_sorted_set
 from rafter_kv.data.growth_rules import Repeats
 from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.packed_array import OF_SCORES
+from rafter_kv.data.values.packed_collection import are_few, pack_items
 from rafter_kv.data.values.sorted_set import Entry, SortedSet
 from rafter_kv.data.values.table import WHOLE_MAX, Table
 from rafter_kv.resp.double_text import double_text
@@ -128,17 +130,28 @@ def add_members(
 ) -> Result:
     """Execute ZADD, given its upper-case options and its scores and members."""
     is_increment = b"INCR" in options
-    conditions = options.intersection(_CONDITIONS)
+    conditions = options.intersection(_CONDITIONS) if options else options
     _check_options(conditions, is_increment, len(pairs))
-    scores = list(map(_parse_score, pairs[::2]))
+    scores = [_parse_score(pairs[at]) for at in range(0, len(pairs), 2)]
     members = take_sorted_set(keyspace, key, now_ms)
     if members is None:
         if b"XX" in conditions:
             return None if is_increment else 0
+        if keyspace.packs_at_once and are_few(pairs, 1, 2) and len({*pairs[1::2]}) == len(scores):
+            return _store_packed(keyspace, key, pairs, scores)
         members = SortedSet()
     if is_increment:
         return _increment(keyspace, key, members, pairs[1], scores[0], conditions)
     return run_inline(_add(keyspace, key, members, options, scores, pairs[1::2]))
+
+
+def _store_packed(keyspace: KeySpace, key: bytes, pairs: Arguments, scores: list[float]) -> int:
+    items: list[object] = [1]
+    for at, score in enumerate(scores):
+        items.append(pairs[2 * at + 1])
+        items.append(0.0 if score == 0.0 else score)  # a compact set has no -0
+    keyspace.put(key, pack_items(items, OF_SCORES), b"zadd")
+    return len(scores)
 
 
 def _add(
@@ -171,9 +184,9 @@ def _check_options(conditions: set[bytes], is_increment: bool, pair_words: int) 
     """Raise CommandError for options of ZADD that exclude each other."""
     if not pair_words or pair_words % 2:
         raise CommandError(SYNTAX_ERROR)
-    if conditions >= {b"NX", b"XX"}:
+    if len(conditions) > 1 and conditions >= {b"NX", b"XX"}:
         raise CommandError("-ERR XX and NX options at the same time are not compatible")
-    if len(conditions - {b"XX"}) > 1:
+    if len(conditions) > 1 and len(conditions - {b"XX"}) > 1:
         raise CommandError("-ERR GT, LT, and/or NX options at the same time are not compatible")
     if is_increment and pair_words > 2:
         raise CommandError("-ERR INCR option supports a single increment-element pair")

@@ -187,6 +187,11 @@ class StoredKeys(ObservedKeys):
 
     # Packing ------------------------------------------------------------------------------------
 
+    @property
+    def packs_at_once(self) -> bool:
+        """Whether a new small collection is stored in the form that it would get when idle."""
+        return self.may_pack_densely and self.on_miss is None
+
     def _use(self, key: bytes) -> None:
         """Record that a collection is unpacked, and pack others if there are too many."""
         if self.on_miss is not None and self.table.used_bytes < _UNPACKED_OVERLAY_BYTES:

@@ -215,24 +215,38 @@ def strings_between(data: bytes, begin: int, end: int, count: int) -> list[Any]:
 
 def as_dense(data: bytes, form: int) -> bytes:
     """Return an array as a dense one, if its first items suggest that this pays."""
-    if is_dense(data) or len(data) < 4 * _DENSE_HEADER_BYTES:
+    return data if is_dense(data) else _densest(data, form, None)
+
+
+def array_of(items: list[Any], form: int) -> bytes:
+    """Return `as_dense(encode(items), form)`, without decoding anything."""
+    return _densest(encode(items), form, items)
+
+
+def _densest(data: bytes, form: int, items: list[Any] | None) -> bytes:
+    if len(data) < 4 * _DENSE_HEADER_BYTES:
         return data
     begin = first_offset(data)
-    first = begin if form == OF_LIST else begin + 1
-    at, saved_bytes = first, 0
-    for _ in range(_SAMPLED_ITEMS):
+    heads = 0 if form == OF_LIST else 1
+    at, saved_bytes = begin + heads, 0
+    sampled: list[bytes] = []  # those that were converted; b"" for the others
+    while at < len(data) and len(sampled) < _SAMPLED_ITEMS:
         end = end_of(data, at)
+        part = b""
         if data[at] == _DOUBLE or (end - at < 22 and data[end - 1] <= 57):
-            saved_bytes += end - at - len(_dense_item(value_at(data, at)))
+            part = _dense_item(value_at(data, at) if items is None else items[heads + len(sampled)])
+            saved_bytes += end - at - len(part)
+        sampled.append(part)
         at = end
-        if at == len(data):
-            break
-    if _SAVED_SHARE * saved_bytes < at - first:
+    if _SAVED_SHARE * saved_bytes < at - begin - heads:
         return data
-    items, parts, length = _decode(data), [b"", data[begin:first]], 0
-    for index in range(first - begin, len(items)):
-        item = items[index]
-        parts.append(_dense_item(item))
+    if items is None:
+        items = _decode(data)
+    parts, length = [b"", data[begin : begin + heads]], 0
+    for index in range(len(items) - heads):
+        item = items[heads + index]
+        is_converted = index < len(sampled) and len(sampled[index]) > 0
+        parts.append(sampled[index] if is_converted else _dense_item(item))
         if isinstance(item, bytes):
             length += len(item)
     parts[0] = _dense_header(form, len(items), length)

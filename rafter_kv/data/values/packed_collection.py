@@ -7,18 +7,41 @@ the bytes in place.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sized
+from collections.abc import Iterator, Sequence, Sized
 from typing import Any, Final
 
 from rafter_kv.data.types.data_type import EXPIRING_HASH, DataType
 from rafter_kv.data.types.registry import BY_CLASS, BY_CODE, KINDS, NUMBERS
-from rafter_kv.data.values.collection import PACKED_MEMBERS_MAX, Collection, Value
+from rafter_kv.data.values.collection import (
+    LISTPACK_MEMBER_BYTES_MAX,
+    PACKED_MEMBERS_MAX,
+    Collection,
+    Value,
+)
 from rafter_kv.data.values.columns import encode_exactly
 from rafter_kv.data.values.hash_value import HashValue
-from rafter_kv.data.values.packed_array import as_dense, as_plain, decode, encode
+from rafter_kv.data.values.list_value import ListValue
+from rafter_kv.data.values.packed_array import (
+    OF_LIST,
+    OF_SCORES,
+    OF_TABLE,
+    array_of,
+    as_dense,
+    as_plain,
+    decode,
+    encode,
+)
+from rafter_kv.data.values.set_value import SetValue
+from rafter_kv.data.values.sorted_set import SortedSet
 
 MEMBERS_MAX: Final = PACKED_MEMBERS_MAX
 _OBJECT_BYTES: Final = 130
+_NEW_MEMBERS_MAX: Final = 24
+_NUMBERS_BY_FORM: Final = {
+    OF_LIST: NUMBERS[ListValue],
+    OF_TABLE: NUMBERS[SetValue],
+    OF_SCORES: NUMBERS[SortedSet],
+}
 
 
 class PackedCollection(Collection):
@@ -76,6 +99,26 @@ def pack(value: Collection, may_be_dense: bool = False) -> PackedCollection | No
     parts = value.image_parts()
     data = encode_exactly(next(parts))
     return None if next(parts, None) is not None else PackedCollection(number, data)
+
+
+def are_few(words: Sequence[bytes], first: int, step: int = 1) -> bool:
+    """Return whether a new collection of `words[first::step]` is best packed at once.
+
+    One of a single member is not: usually the next command empties or extends it, as in a queue.
+    """
+    end = len(words)
+    if not step < end - first <= step * _NEW_MEMBERS_MAX:
+        return False
+    while first < end:
+        if len(words[first]) > LISTPACK_MEMBER_BYTES_MAX:
+            return False
+        first += step
+    return True
+
+
+def pack_items(items: list[Any], form: int) -> PackedCollection:
+    """Pack a list, set or sorted set, perhaps densely, given the only one of its `image_parts`."""
+    return PackedCollection(_NUMBERS_BY_FORM[form], array_of(items, form))
 
 
 EMPTY_HASH: Final = PackedCollection(NUMBERS[HashValue], encode(next(HashValue().image_parts())))
