@@ -296,6 +296,26 @@ class KvService(GroupService):
         """Return the pending writes, and the reads that may still run at the time of one."""
         return [request for entry in self.in_flight for request in entry.writes] + [*self._queue]
 
+    def longest_wait_ms(self) -> int:
+        """Return the longest wait behind locks, a script or a long read; 0 if nothing waits."""
+        now_ms, elapsed_ms = self.now_ms(), self._clock.elapsed_ms()
+        waits = [now_ms - request.waits_since_ms for request in self.locked_keys.waiting()]
+        behind: list[Request] = []
+        if self.scripts is not None and self.scripts.is_evaluating:
+            behind = [*self._queue][1:]
+            if not self.locked_keys.is_idle:  # a workspace waits for the script
+                waits.append(0)
+        elif self.replica.is_busy:
+            behind = self.pending_requests()
+            behind += [each for round_ in self._read_rounds.values() for each in round_.requests]
+        for request in behind:
+            if request.is_read:
+                waits.append(now_ms - request.admitted_ms)
+            else:
+                left_ms = self._start_by_ms(request) - elapsed_ms
+                waits.append((request.left_ms or self._timeout_ms) - left_ms)
+        return max([1, *waits]) if waits else 0
+
     def free_bytes(self) -> int:
         """Return how much memory the group may still add: see `MemoryClaims`."""
         return self.claims.free_bytes(self.pending_writes())

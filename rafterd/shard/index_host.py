@@ -8,6 +8,7 @@ from rafter_core.log_event import LogEvent
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.search.resources import IndexEnvironment
 from rafter_kv.results import printable
+from rafterd.kv_service.kv_group import KvService
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.shard.memory import ShardMemory
 
@@ -36,6 +37,11 @@ class IndexHost(IndexEnvironment):
 
     def unix_seconds(self) -> float:
         return time.time()
+
+    def longest_wait_ms(self) -> int:
+        replica = self.engine.replicas.get(self.group)
+        service = None if replica is None else replica.listener
+        return service.longest_wait_ms() if isinstance(service, KvService) else 0
 
     def report(self, name: bytes, reason: str, error: Exception | None, /) -> None:
         event = LogEvent("index failed", group=self.group, index=printable(name), reason=reason)

@@ -65,6 +65,10 @@ class Groups:
         self.count = count
         self.can_resume = not has_locks
         """Whether a long search may run in portions."""
+        self.is_answering = False
+        """Whether the last round has begun in all groups, which fixes the state that it sees."""
+        self.suspended: list[bytes] = []
+        """The name under which each group keeps the search, if any does."""
         many = Isolation.LOCKS if has_locks else Isolation.TICKETS
         self.isolation = Isolation.ONE_GROUP if count == 1 else many
 
@@ -83,32 +87,24 @@ def searching(
 
     Raises CommandError. Under TICKETS that may be OUTDATED, and the caller has to try again.
     """
-    request = _request_of(command)
-    results = yield from _gathering(groups, command, request, grants, groups.can_resume)
+    request = None if command[0] in (INFO, LIST, TAGVALS) else Request(command)
+    results = yield from _gathering(groups, command, request, grants)
+    groups.is_answering = True
     return (yield from _concluding(groups, command, request, results, protocol))
 
 
-def gathering(groups: Groups, command: Arguments, grants: bytes) -> Incremental[list[Result]]:
-    """Do the part of `searching` for which the groups must be locked. Raises CommandError."""
-    return _gathering(groups, command, _request_of(command), grants, True)
-
-
-def concluding(
-    groups: Groups, command: Arguments, results: list[Result], protocol: int
-) -> Incremental[Result]:
-    """Do the rest of `searching` with the results of `gathering`, without the locks."""
-    return _concluding(groups, command, _request_of(command), results, protocol)
-
-
-def _request_of(command: Arguments) -> Request | None:
-    return None if command[0] in (INFO, LIST, TAGVALS) else Request(command)
+def releasing(groups: Groups) -> Incremental[None]:
+    """Have the groups forget a search that they have suspended."""
+    if groups.suspended:
+        yield from groups.asking(_about(RELEASE, groups.suspended))
+        groups.suspended = []
 
 
 def _gathering(
-    groups: Groups, command: Arguments, request: Request | None, grants: bytes, may_suspend: bool
+    groups: Groups, command: Arguments, request: Request | None, grants: bytes
 ) -> Incremental[list[Result]]:
     name = command[0]
-    has_portions = may_suspend and groups.level >= SEARCH_PORTIONS_LEVEL and name != INFO
+    has_portions = groups.can_resume and groups.level >= SEARCH_PORTIONS_LEVEL and name != INFO
     prefix = IN_PORTIONS if has_portions else b""
     if request is not None and groups.level >= SEARCH_RULES_LEVEL:
         command = [*command[:3], APPROXIMATE if groups.may_approximate else REVISED, *command[3:]]
@@ -118,7 +114,7 @@ def _gathering(
         opened: list[tuple[object, list[int]]] = [(None, [])] * groups.count
         has_tickets = groups.isolation is Isolation.TICKETS
         if has_tickets or (request is not None and request.uses_scores):
-            first = prefix + OPEN if has_tickets else MEASURE
+            first = prefix + (OPEN if has_tickets else MEASURE)
             answers = yield from _asking(groups, first, grants, contexts, command)
             opened = [decode(words[0]) for words in answers]
         statistics = summed([each for _, each in opened])
@@ -161,11 +157,10 @@ def _asking(
 
 def _resuming(groups: Groups, results: list[Result]) -> Incremental[list[Result]]:
     """Replace the results that are PENDING. After an error in any group, they are left out."""
-    started = names = [*map(_pending_name, results)]
-    if not any(started):
+    names = [*map(_pending_name, results)]
+    if not any(names):
         return results
-    if len(results) != groups.count:
-        return [OUTDATED]
+    groups.suspended = names
     while any(names) and sum([isinstance(each, str) for each in results]) == sum(map(bool, names)):
         more = yield from groups.asking(_about(RESUME, names))
         if len(more) != groups.count:  # slots have moved
@@ -174,7 +169,7 @@ def _resuming(groups: Groups, results: list[Result]) -> Incremental[list[Result]
             new if name else old for name, new, old in zip(names, more, results, strict=True)
         ]
         names = [*map(_pending_name, results)]
-    yield from groups.asking(_about(RELEASE, started))
+    yield from releasing(groups)
     return [each for each in results if not _pending_name(each)]
 
 

@@ -3,13 +3,15 @@
 A search first *takes* what it needs from the index and the keys, and then computes its answer from
 that. It holds the group while it takes, but at most for `HOLD_SECONDS`. If that is not enough, it
 goes on in portions too, and fails if a document changes meanwhile.
+
+A transaction or script holds the group between the portions too. It decides itself when to let go:
+see `rafter_kv.server.script_effects.searches`.
 """
 
 from __future__ import annotations
 
 import math
 import secrets
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -33,7 +35,10 @@ COPIED_BYTES_MAX: Final = 64 << 20
 class Reading:
     """What one search depends on. It may copy documents of `room_bytes`, to read them later."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_locked: bool = False, has_overlay: bool = False) -> None:
+        self.is_locked = is_locked
+        """Whether its caller held the group at the last portion. Only expired keys change then."""
+        self._has_overlay = has_overlay
         self.room_bytes = self.copied_bytes = 0
         self.is_detached = False
         self._watched: dict[Follower, int] = {}
@@ -42,8 +47,12 @@ class Reading:
 
     @property
     def is_disturbed(self) -> bool:
-        """Whether a document of a watched index has changed."""
-        return any(each.changes != seen for each, seen in self._watched.items())
+        """Whether it needs a document that has changed, or an overlay that has ended."""
+        if self.is_locked or self.is_detached:
+            return False
+        return self._has_overlay or any(
+            each.changes != seen for each, seen in self._watched.items()
+        )
 
     @property
     def is_outdated(self) -> bool:
@@ -60,6 +69,10 @@ class Reading:
         self._watched.setdefault(follower, follower.changes)
         if not follower.is_released:
             self._live.append(follower)
+
+    def accept_changes(self) -> None:
+        """Depend on the present state of the watched indexes, instead of an earlier one."""
+        self._watched = {each: each.changes for each in self._watched}
 
     def pin(self, follower: Follower) -> None:
         """Keep an index from changing."""
@@ -102,15 +115,20 @@ class Portions:
     def __len__(self) -> int:
         return len(self._runs)
 
+    @property
+    def needs_locks(self) -> bool:
+        """Whether a search under locks has yet to take its values."""
+        readings = [run.reading for run in self._runs.values()]
+        return any(each.is_locked and not each.is_detached for each in readings)
+
     def beginning(
-        self, search: Callable[[Reading], Incremental[list[bytes]]], entry: int
+        self, work: Incremental[list[bytes]], reading: Reading, entry: int
     ) -> Incremental[list[bytes] | str]:
         """Run the first portion of a search, after the entry with this index."""
         now_seconds = self._account.host.now_seconds()
         if entry != self._held_entry or now_seconds > self._held_until + PORTION_SECONDS:
             self._held_entry, self._held_since = entry, now_seconds
-        reading = Reading()
-        run = _Run(reading, search(reading))
+        run = _Run(reading, work, refusal=DISTURBED if reading.is_locked else CROWDED)
         try:
             if (yield from self._running(run, self._held_since + HOLD_SECONDS)) > HOLD_SECONDS / 4:
                 run.refusal = DISTURBED  # it had its share, so another attempt would not help
@@ -123,7 +141,7 @@ class Portions:
             return CROWDED
         return self._keep(secrets.token_hex(8).encode(), run)
 
-    def resuming(self, name: bytes) -> Incremental[list[bytes] | str]:
+    def resuming(self, name: bytes, is_locked: bool) -> Incremental[list[bytes] | str]:
         """Run the next portion. The answer stays until `release`, as a read may be repeated."""
         run = self._runs.pop(name, None)
         if run is None:
@@ -131,6 +149,7 @@ class Portions:
         if run.reading.is_outdated:
             run.stop()
             return OUTDATED
+        run.reading.is_locked &= is_locked
         if run.is_stopped or run.reading.is_disturbed:
             run.stop()
             return run.refusal
@@ -157,6 +176,8 @@ class Portions:
                 run.stop()
 
     def _keep(self, name: bytes, run: _Run) -> list[bytes] | str:
+        if run.reading.is_locked:
+            run.reading.accept_changes()
         self._runs[name], run.seconds = run, self._account.host.now_seconds()
         return run.answer or PENDING + name.decode()
 
@@ -164,6 +185,7 @@ class Portions:
         """Run a portion; return how long it read indexes. Others may run whenever it yields."""
         now_seconds, reading = self._account.host.now_seconds, run.reading
         seconds, read_seconds, total, others = 0.0, 0.0, 0, -1
+        first_seconds = now_seconds() if reading.is_locked else 0.0
         while run.answer is None:
             if others != len(self._runs):
                 copies = [each.reading.copied_bytes for each in self._runs.values()]
@@ -180,6 +202,8 @@ class Portions:
             total += cost
             yield cost
             may_stop = reading.is_detached or began_seconds >= held_until
+            if reading.is_locked:  # others also wait while the shard serves its other groups
+                may_stop, seconds = True, began_seconds + step_seconds - first_seconds
             if may_stop and seconds > PORTION_SECONDS and total > INLINE_BUDGET:
                 break
         return read_seconds

@@ -16,6 +16,11 @@ PENDING, followed by a name. That is the `context` of two further steps, which n
 
 RESUME   Run another portion, with the same kinds of result.
 RELEASE  Forget the search.
+
+A caller that holds the group may also ask, from that level:
+
+WAITERS  Return [the milliseconds for which another request has waited for the group, or 0; whether
+         a search that began under locks has yet to take its values].
 """
 
 from __future__ import annotations
@@ -35,6 +40,7 @@ ANSWER: Final = b"ANSWER"
 CHECK: Final = b"CHECK"
 RESUME: Final = b"RESUME"
 RELEASE: Final = b"RELEASE"
+WAITERS: Final = b"WAITERS"
 IN_PORTIONS: Final = b"+"
 
 INFO: Final = b"FT.INFO"
@@ -49,6 +55,11 @@ DISTURBED: Final = (
     "-BUSY The search would keep other commands waiting for more than a second, since its "
     "documents are being written. Narrow the query, or aggregate only SORTABLE fields"
 )
+OBSTRUCTING: Final = (
+    "-BUSY The search has kept other commands waiting for a second. Narrow the query, or send it "
+    "outside transactions and scripts"
+)
+INTERRUPTED: Final = "-TRYAGAIN The search was interrupted, as by a change of leaders"
 CROWDED: Final = "-BUSY Too many long searches are running. Retry later"
 BUILDING: Final = (
     "-BUSY The index is still being built, and a search is never partial. Retry later; FT.INFO "

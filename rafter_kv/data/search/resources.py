@@ -29,6 +29,10 @@ class IndexEnvironment:
         """Return a time by which the indexing failures of several nodes can be ordered."""
         return self.now_seconds()
 
+    def longest_wait_ms(self) -> int:
+        """Return how long a transaction or script has kept another request waiting; 0 if none."""
+        return 0
+
     def report(self, _name: bytes, _reason: str, _error: Exception | None, /) -> None:
         """Tell the operator that an index, or a search of it, has failed."""
 

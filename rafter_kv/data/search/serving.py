@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from xxhash import xxh3_64_digest
@@ -27,6 +27,7 @@ from rafter_kv.data.search.protocol import (
     OUTDATED,
     RELEASE,
     RESUME,
+    WAITERS,
     check_grants,
 )
 from rafter_kv.data.search.resources import Account
@@ -50,28 +51,22 @@ class Source(NamedTuple):
 
 
 def serving(
-    sources: Sequence[Source], request: Arguments, now_ms: int, may_wait: bool
+    sources: Sequence[Source], request: Arguments, now_ms: int, is_locked: bool
 ) -> Incremental[Result]:
     """Answer a request. The first source has the definitions. Raises CommandError.
 
-    It `may_wait` for the libraries if the caller cannot ask again.
+    If the group `is_locked` by the caller, which cannot ask again, it waits for the libraries.
     """
     step, grants, context, *command = request[1:]
-    if step in (RESUME, RELEASE):
-        indexes = sources[0].keyspace.indexes
-        if not isinstance(indexes, IndexSet):
-            return OUTDATED
-        if step == RESUME:
-            return _result((yield from indexes.portions.resuming(context)))
-        indexes.portions.release(context)
-        return None
+    if step in (RESUME, RELEASE, WAITERS):
+        return (yield from _following_up(sources[-1].keyspace, step, context, is_locked))
     if command[0] == LIST:
         return [b"", encode(sorted(INDEXES.of(sources[0].keyspace)))]
     name, definition = resolve(sources[0].keyspace, command[1])
     check_grants(grants, schema_of(definition).prefixes)
     if step == CHECK:
         return [b""]
-    if not (LIBRARIES.is_loaded or LIBRARIES.failure or may_wait):
+    if not (LIBRARIES.is_loaded or LIBRARIES.failure or is_locked):
         LIBRARIES.start()
         return LOADING
     yield from LIBRARIES.loading()
@@ -79,13 +74,30 @@ def serving(
     has_changes = bool(shadowed) or any(
         each.key_count or INDEXES.of(each) != INDEXES.of(keyspace) for each, _ in above
     )
-    # A suspended search would outlive an overlay.
-    if step.startswith(IN_PORTIONS) and keyspace.on_miss is None and not has_changes:
-        search = partial(_answering, [Source(keyspace)], name, definition, request, now_ms)
+    reading = Reading(is_locked=is_locked, has_overlay=has_changes)
+    if has_changes:
+        sources = [source for source in sources if source.keyspace.key_count] or sources[:1]
+    else:
+        sources = [Source(keyspace)]
+    work = _answering(sources, name, definition, request, now_ms, reading)
+    if step.startswith(IN_PORTIONS) and keyspace.on_miss is None:
         portions = index_set_of(keyspace).portions
-        return _result((yield from portions.beginning(search, keyspace.entry)))
-    sources = [source for source in sources if source.keyspace.key_count] or sources[:1]
-    return _result((yield from _answering(sources, name, definition, request, now_ms, Reading())))
+        return _result((yield from portions.beginning(work, reading, keyspace.entry)))
+    return _result((yield from work))
+
+
+def _following_up(
+    keyspace: KeySpace, step: bytes, name: bytes, is_locked: bool
+) -> Incremental[Result]:
+    indexes = keyspace.indexes
+    if not isinstance(indexes, IndexSet):
+        return OUTDATED
+    if step == WAITERS:
+        return [indexes.account.host.longest_wait_ms(), int(indexes.portions.needs_locks)]
+    if step == RESUME:
+        return _result((yield from indexes.portions.resuming(name, is_locked)))
+    indexes.portions.release(name)
+    return None
 
 
 def _result(answer: list[bytes] | str) -> Result:

@@ -2,7 +2,7 @@
 
 It begins when the connection's earlier commands are answered, and later ones wait for it. One group
 needs one read. Several are asked twice, with tickets; if writes cancel those repeatedly, the search
-locks all groups as an interactive transaction, until they have taken what it needs.
+locks all groups as an interactive transaction.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.costs import Incremental
-from rafter_kv.data.search.coordination import Groups, Isolation, concluding, searching
-from rafter_kv.data.search.protocol import BUILDING, CROWDED, LOADING, OUTDATED
+from rafter_kv.data.search.coordination import Groups, searching
+from rafter_kv.data.search.protocol import BUILDING, CROWDED, INTERRUPTED, LOADING, OUTDATED
 from rafter_kv.results import CommandError, Result
 from rafter_kv.server.front_end.connection_state import HoldReason
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers
@@ -30,7 +30,6 @@ ATTEMPTS_MAX: Final = 2
 """Attempts with tickets, before a search locks."""
 LOCKS_MAX: Final = 3
 """A suspended search is lost with its leader, so even one with locks may have to begin again."""
-_LOST: Final = "-TRYAGAIN The search was interrupted repeatedly, as by changes of leaders"
 POLL_SECONDS: Final = 0.05
 POLLS_MAX: Final = {BUILDING: 80, CROWDED: 20, LOADING: 600}
 """How often a search asks again after each of these errors."""
@@ -76,11 +75,11 @@ class _Search:
         self._attempts = 0
         self._polls: dict[str, int] = {}
 
-    def start(self, gathered: list[Result] | None = None) -> None:
+    def start(self) -> None:
         fiber = Fiber(self._connection.front_end.slices)
-        fiber.start(partial(self._attempt, fiber, gathered))
+        fiber.start(partial(self._attempt, fiber))
 
-    def _attempt(self, fiber: Fiber, gathered: list[Result] | None) -> None:
+    def _attempt(self, fiber: Fiber) -> None:
         connection, command, protocol = (
             self._connection,
             self._step.command,
@@ -88,11 +87,7 @@ class _Search:
         )
         groups = _Round(connection, fiber)
         try:
-            if gathered is None:
-                work = searching(groups, command, grants_of(connection.user, command), protocol)
-            else:
-                groups.isolation = Isolation.LOCKS
-                work = concluding(groups, command, gathered, protocol)
+            work = searching(groups, command, grants_of(connection.user, command), protocol)
             result = fiber.finish(work)
         except CommandError as error:
             result = error.line
@@ -102,24 +97,21 @@ class _Search:
     def _lock(self) -> None:
         connection, step = self._connection, self._step
         connection.front_end.clients.searches_locked_total += 1
-        answers = Answers(connection, 1, self._gathered)
+        answers = Answers(connection, 1, self._unlocked)
         transaction = Transaction(connection, [Step(step.database, step.command, answers, 0)])
-        transaction.user, transaction.gathers = connection.user.packed_rules, True
+        transaction.user = connection.user.packed_rules
         connection.front_end.coordinator.submit(transaction)
 
-    def _gathered(self, results: list[Result]) -> None:
-        (result,), call_soon = results, self._connection.front_end.slices.call_soon
-        if isinstance(result, list):
-            call_soon(partial(self.start, result[1:]))
-        else:
-            call_soon(partial(self._ended, result))
+    def _unlocked(self, results: list[Result]) -> None:
+        result = OUTDATED if results[0] == INTERRUPTED else results[0]
+        self._connection.front_end.slices.call_soon(partial(self._ended, result))
 
     def _ended(self, result: Result) -> None:
         connection, step = self._connection, self._step
         line = result if isinstance(result, str) and connection.state.is_open else ""
         self._attempts += line == OUTDATED
         if line == OUTDATED and self._attempts >= ATTEMPTS_MAX + LOCKS_MAX:
-            self._ended(_LOST)
+            self._ended(INTERRUPTED)
         elif line == OUTDATED and self._attempts >= ATTEMPTS_MAX:
             self._lock()
         elif line in (OUTDATED, MOVED):

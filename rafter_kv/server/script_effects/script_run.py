@@ -55,7 +55,12 @@ from rafter_kv.server.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.server.front_end.monitoring.key_sampler import Sample
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.overlay import COMMAND_COST, size_of
-from rafter_kv.server.script_effects.searches import LockedGroups, unpack_user
+from rafter_kv.server.script_effects.searches import (
+    LockedGroups,
+    LockedSearch,
+    SearchBudget,
+    unpack_user,
+)
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import FrontEnd
@@ -198,7 +203,7 @@ class ScriptData:
         """Return all groups, for a search."""
         raise NotImplementedError
 
-    def call_search(
+    def change_index(
         self,
         fiber: Fiber,
         database: int,
@@ -206,10 +211,8 @@ class ScriptData:
         command: list[bytes],
         user: User | None,
     ) -> Result:
-        """Do as `call` for an FT command, within the user's permissions for keys."""
+        """Do as `call` for an FT command that writes, within the user's permissions for keys."""
         groups = self.locked_groups(database)
-        if spec.routing is Routing.SEARCH:
-            return groups.search(fiber, command, user)
         refusal = groups.refusal(fiber, command, user) if deletes_documents(command) else None
         return refusal or self.call(database, spec, command)
 
@@ -274,6 +277,7 @@ class ScriptRun(ScriptCalls):
         self._is_read_only = False
         self._may_grow = False
         self._sample: Sample | None = None
+        self._searches: SearchBudget | None = None
         self.is_killed = False
 
     @property
@@ -387,11 +391,19 @@ class ScriptRun(ScriptCalls):
         return result
 
     def _call_data(self, spec: CommandSpec, command: list[bytes]) -> Result:
-        if spec.routing is Routing.SEARCH and self._sample is not None:
-            self._sample.add_search()
+        if spec.routing is Routing.SEARCH:
+            return self._search(command)
         if spec.group == "search":
-            return self._data.call_search(self._fiber, self._database, spec, command, self._user)
+            return self._data.change_index(self._fiber, self._database, spec, command, self._user)
         return self._data.call(self._database, spec, command)
+
+    def _search(self, command: list[bytes]) -> Result:
+        if self._sample is not None:
+            self._sample.add_search()
+        if self._searches is None:
+            self._searches = SearchBudget(self._fiber, self._environment.now_seconds)
+        groups = self._data.locked_groups(self._database)
+        return self._searches.run_in_script(LockedSearch(groups, command, self._user))
 
     def _needs_newer_level(self, spec: CommandSpec, command: list[bytes]) -> bool:
         level = spec.needed_level(command)

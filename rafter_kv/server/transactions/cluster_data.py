@@ -115,12 +115,16 @@ class ClusterData(ScriptData):
         return self._values.execute(database, spec, command)
 
     def locked_groups(self, database: int) -> LockedGroups:
-        groups = self.participants.table.groups
+        participants, groups = self.participants, self.participants.table.groups
+        participants.may_relocate = False  # the round trips of a search go to all groups alike
 
         def ask(requests: list[list[bytes]]) -> list[Result]:
-            return self.dispatcher.ask(database, [(groups[at], r) for at, r in enumerate(requests)])
+            asked = [(groups[at], each) for at, each in enumerate(requests) if each]
+            results = self.dispatcher.ask(database, asked)
+            return [results.pop(0) if each else None for each in requests]
 
-        return LockedGroups(len(groups), self.participants.front_end.feature_level, ask)
+        level = participants.front_end.feature_level
+        return LockedGroups(len(groups), level, ask, participants.lane.is_shared)
 
     def publish(self, command: list[bytes]) -> None:
         if self.messages is None:

@@ -42,6 +42,7 @@ from rafter_kv.server.transactions.participants import (
     Participants,
     Restart,
 )
+from rafter_kv.server.transactions.postponed_searches import conclude
 from rafter_kv.server.transactions.step_runner import StepRunner
 from rafter_kv.server.transactions.timeouts import Deadlines
 from rafter_kv.slot_table import MOVED
@@ -320,9 +321,14 @@ class _InteractiveCommit:
         except ScriptStopped as stop:
             raise Failure(RequestOutcome(Status.REFUSED, stop.line)) from None
         for member in members:
-            if member.results is not None and not member.transaction.gathers:
+            if member.results is not None:
                 pairs = zip(member.transaction.steps, member.results, strict=True)
                 member.results = [self._reply(step, result) for step, result in pairs]
+        postponed = self._runner.postponed
+        if postponed:
+            for member in [each for each in members if each.transaction in postponed]:
+                members.remove(member)  # the others do not wait for it
+                conclude(self._front_end, self._table, member, postponed.pop(member.transaction))
 
     def _reply(self, step: Step, result: Result) -> Result:
         """Return a result for the client: a long array is encoded as the client reads it."""

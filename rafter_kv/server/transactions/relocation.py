@@ -11,6 +11,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from rafter_kv.data.command_spec import Routing
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.state.databases import DATABASES
@@ -76,12 +77,12 @@ def may_relocate(members: list[Member]) -> bool:
     """Tell whether a commit has scripts, is small, and has nothing that only this shard can do."""
     size_bytes, has_scripts = 0, False
     for member in members:
-        if member.transaction.gathers:
-            return False
         for step in member.transaction.steps:
             name = step.command[0]
             size_bytes += size_of(step.command) if len(step.command) < BYTES_MAX >> 4 else BYTES_MAX
             if size_bytes >= BYTES_MAX or name not in DATA_COMMANDS:
+                return False
+            if DATA_COMMANDS[name].routing is Routing.SEARCH:  # it may end after the commit
                 return False
             has_scripts = has_scripts or name in RUNNING_SCRIPTS
     return has_scripts and all(each.transaction.messages is None for each in members)

@@ -7,6 +7,7 @@ from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.outcome import RequestOutcome, Status
+from rafter_kv.data.command_spec import Routing
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
@@ -17,7 +18,7 @@ from rafter_kv.results import OK, OUT_OF_MEMORY, Result
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.script_effects.evaluator import NO_MEMORY_LEFT
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment, ScriptRun, killed
-from rafter_kv.server.script_effects.searches import unpack_user
+from rafter_kv.server.script_effects.searches import LockedSearch, SearchBudget, unpack_user
 from rafter_kv.server.transactions.cluster_data import ClusterData
 from rafter_kv.server.transactions.contention import Member
 from rafter_kv.server.transactions.cross_group import groups_of
@@ -36,6 +37,9 @@ class StepRunner:
         """Whether a script among other commands is tried at the leader of its declared keys."""
         self.steps = 0
         """Counts the steps that were started."""
+        self.postponed: dict[Transaction, dict[int, LockedSearch]] = {}
+        """The searches that have to be concluded after the commit, by their positions."""
+        self._searches: SearchBudget | None = None
         self._stopped: dict[Step, str] = {}
         self._running: tuple[ScriptRun, Step] | None = None
         self._last_long: tuple[int, Step] | None = None
@@ -60,6 +64,9 @@ class StepRunner:
         """Set the outcome and the results of a member. After ScriptStopped, start again."""
         transaction, member.results = member.transaction, None
         steps = transaction.steps
+        self._searches = None
+        if self.postponed:
+            self.postponed.pop(transaction, None)  # of an earlier attempt
         if member.outcome is not DONE:
             return
         if transaction.messages:
@@ -101,11 +108,11 @@ class StepRunner:
             take(OUT_OF_MEMORY)
         elif spec.group == "search":
             user = unpack_user(transaction.user) if transaction.user else None
-            fiber = data.participants.fiber
-            if transaction.gathers:
-                take(data.locked_groups(step.database).gather(fiber, command, user))
+            if spec.routing is Routing.SEARCH:
+                search = LockedSearch(data.locked_groups(step.database), command, user)
+                take(self._search(data, search, transaction, at))
             else:
-                take(data.call_search(fiber, step.database, spec, command, user))
+                take(data.change_index(data.participants.fiber, step.database, spec, command, user))
         elif spec.group != "scripting":
             data.submit(step.database, spec, command, take)
         elif spec.name not in RUNNING_SCRIPTS:
@@ -118,6 +125,17 @@ class StepRunner:
                 data.forward(min(groups), step.database, [RUN, transaction.user, *command], take)
             else:
                 take(self._run_script(data, transaction, step))
+
+    def _search(
+        self, data: ClusterData, search: LockedSearch, transaction: Transaction, at: int
+    ) -> Result:
+        if self._searches is None:
+            self._searches = SearchBudget(data.participants.fiber, self._environment.now_seconds)
+        self._searches.run(search, may_postpone=True)
+        if search.results:
+            return search.results[0]
+        self.postponed.setdefault(transaction, {})[at] = search
+        return None
 
     def _run_script(self, data: ClusterData, transaction: Transaction, step: Step) -> Result:
         data.dispatcher.flush()

@@ -55,7 +55,6 @@ class Transaction:
     __slots__ = (
         "deadline_seconds",
         "end",
-        "gathers",
         "is_atomic",
         "is_interactive",
         "is_small",
@@ -77,8 +76,6 @@ class Transaction:
         """It does not start after this time. If 0, the coordinator sets it."""
         self.is_atomic = False
         """Whether a refusal of one command refuses all, as in a MULTI."""
-        self.gathers = False
-        """Whether it is a search that is concluded afterwards: see `LockedGroups.gather`."""
         self.is_small = False
         """Whether it is a MULTI that may share a batch with other commands."""
         self.is_interactive = False

@@ -37,7 +37,7 @@ def test_a_search_whose_tickets_keep_failing_locks_the_groups(served, monkeypatc
 
 
 @pytest.mark.parametrize("locks", [False, True])
-def test_a_suspended_search_is_resumed_without_locks(served, monkeypatch, locks: bool) -> None:
+def test_a_suspended_search_is_resumed(served, monkeypatch, locks: bool) -> None:
     server, client = served
     monkeypatch.setattr(portions, "INLINE_BUDGET", 0)
     monkeypatch.setattr(portions, "PORTION_SECONDS", -1)

@@ -1,0 +1,70 @@
+"""A long search in a transaction or a script gives way to the other clients of a real node."""
+
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from typing import Any
+
+import pytest
+import redis
+
+from tests.cluster.kit import running_cluster
+from tests.cluster.searching import ask, create
+from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
+
+pytestmark = pytest.mark.long
+
+COUNT = 4000
+SLOW = ["APPLY", "+".join(["abs(@n)"] * 20), "AS", "m"] * 20
+SUM = ["FT.AGGREGATE", "i", "*", "LOAD", 3, "$.n", "AS", "n", *SLOW]
+SUM += ["GROUPBY", 0, "REDUCE", "SUM", 1, "@n", "AS", "sum"]
+ENDLESS = "while true do redis.pcall(unpack(ARGV)) end"
+
+
+@pytest.fixture(scope="module", params=[1, 4], ids=["one group", "four groups"])
+def client(request: pytest.FixtureRequest, tmp_path_factory) -> Iterator[redis.Redis]:
+    directory = tmp_path_factory.mktemp("long_searches")
+    with running_cluster(directory, 1, shards=2, groups=request.param) as cluster:
+        wait_for(cluster[1].has_all_commands)
+        with connect(cluster[1].client_port, seconds=120) as client:
+            create(client, "i", "$.t AS t TAG", "ON JSON")
+            pipeline: Any = client.pipeline(transaction=False)
+            for at in range(COUNT):
+                ask(pipeline, "JSON.SET", f"i:{at}", "$", '{"n":1}')
+                if at % 200 == 199:
+                    pipeline.execute()
+            ask(client, "FT.SEARCH", "i", "*")
+            yield client
+
+
+def beside(work: Callable[[], Any], other: Callable[[], object]) -> Any:
+    with ThreadPoolExecutor() as pool:
+        future = pool.submit(work)
+        while wait([future], 0.05).not_done:
+            other()
+        return future.result()
+
+
+def test_a_transaction_commits_before_its_search_is_computed(client: redis.Redis) -> None:
+    pipeline: Any = client.pipeline()
+    ask(pipeline, "JSON.SET", "i:new", "$", '{"n":7}')
+    ask(pipeline, *SUM)
+    pipeline.delete("i:new").set("later", 1_000_000)
+    replies = beside(pipeline.execute, lambda: client.incr("later"))
+    assert replies == [b"OK", [1, [b"sum", b"%d" % (COUNT + 7)]], 1, True]
+    assert client.incrby("later", 0) > 1_000_002
+
+
+@pytest.mark.parametrize("other", ["GET other", "SET other 1"])
+@pytest.mark.parametrize("writes", [False, True])
+def test_a_script_fails_instead_of_others(client: redis.Redis, other: str, writes: bool) -> None:
+    name = client.script_load("redis.call('SET', 'undone', 1) " * writes + ENDLESS)
+    command = "EVALSHA" if writes else "EVALSHA_RO"
+    with pytest.raises(redis.ResponseError, match="BUSY The search has kept"):
+        beside(lambda: ask(client, command, name, 0, *SUM), lambda: ask(client, *other.split()))
+    assert not client.exists("undone")
+
+
+def test_a_script_is_answered_while_nobody_waits(client: redis.Redis) -> None:
+    reply = ask(client, "EVAL", "return redis.call(unpack(ARGV))", 0, *SUM)
+    assert reply == [1, [b"sum", b"%d" % COUNT]]
