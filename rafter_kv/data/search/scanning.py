@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.search.contents import is_document
 from rafter_kv.data.search.language.schema import Schema
+from rafter_kv.data.search.resources import Account
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 
 Item = TypeVar("Item")
+_KEY_BYTES: Final = 48
+"""The memory of a listed key, besides its characters."""
 
 
 class ByPrefix(Generic[Item]):
@@ -46,12 +49,16 @@ class Listing:
     keys: list[bytes] = field(default_factory=list)
     total: int = 0
     """The keys that were listed so far."""
+    used_bytes: int = 0
 
 
 class Scan:
     """Goes round the buckets. A listing may join at any time, and stays for one round."""
 
-    def __init__(self) -> None:
+    def __init__(self, account: Account) -> None:
+        self._account = account
+        self.used_bytes = 0
+        """The memory of all listings, which `account` includes."""
         self.position = 0
         """The number of buckets that were passed."""
         self._listings: dict[Listing, None] = {}
@@ -68,6 +75,18 @@ class Scan:
         """End a listing. Idempotent."""
         self._listings.pop(listing, None)
         self._by_prefix = None
+        self._count(listing, -listing.used_bytes)
+
+    def take(self, listing: Listing) -> bytes:
+        """Remove one of the keys of a listing, and return it."""
+        key = listing.keys.pop()
+        self._count(listing, -_KEY_BYTES - len(key))
+        return key
+
+    def _count(self, listing: Listing, size_bytes: int) -> None:
+        listing.used_bytes += size_bytes
+        self.used_bytes += size_bytes
+        self._account.add(size_bytes)
 
     def advance(self, keyspace: KeySpace) -> int:
         """List some more keys, and return the cost."""
@@ -89,5 +108,6 @@ class Scan:
                 if self.position < listing.end and is_document(keyspace, key, listing.schema):
                     listing.keys.append(key)
                     listing.total += 1
+                    self._count(listing, _KEY_BYTES + len(key))
         self.position += not keys
         return cost

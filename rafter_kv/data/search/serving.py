@@ -195,7 +195,8 @@ def _followed(
         if definition in indexes.followers or definition in INDEXES.of(source.keyspace).values():
             follower = indexes.follower(name, definition)
         else:
-            follower = Follower(name, schema_of(definition), Scan(), Account(indexes.account.host))
+            account = Account(indexes.account.host)
+            follower = Follower(name, schema_of(definition), Scan(account), account)
         pairs.append((follower, source))
     return pairs
 

@@ -149,8 +149,12 @@ class Follower:
         self, keyspace: KeySpace, is_thorough: bool, stale_max: int
     ) -> Incremental[None] | None:
         if is_thorough and not self.is_built:  # first, or steady writes would starve the scan
-            if keys := self._listing.keys:
-                return self._refreshing(keyspace, keys.pop()) if self._has_room() else None
+            # The walk also lists keys for the builds that wait.
+            is_growing = self._listing.keys or (self._unlisted_share and self._scan.used_bytes)
+            if is_growing and not self._has_room():
+                return None
+            if self._listing.keys:
+                return self._refreshing(keyspace, self._scan.take(self._listing))
             if self._unlisted_share:
                 return self._scanning(keyspace)
             self.is_built = True
@@ -186,10 +190,12 @@ class Follower:
         if not self.is_built:
             documents = int(listing.total / max(1 - self._unlisted_share, 1 / BUCKET_COUNT))
             needed_bytes = needed_bytes * documents // max(1, listing.total - len(listing.keys))
+            needed_bytes = max(needed_bytes, listing.used_bytes)
         cause = "" if isinstance(error, MemoryError) else describe(error)
         pause_seconds = min(self.pause_seconds, PAUSE_SECONDS_MAX)
+        reached_bytes = self.used_bytes + listing.used_bytes
         self.failure = IndexFailure(
-            cause, self.used_bytes, needed_bytes, documents, host.now_seconds(), pause_seconds
+            cause, reached_bytes, needed_bytes, documents, host.now_seconds(), pause_seconds
         )
         parts = self.release()
         self.index, self.stale, listing.keys = Index(self.schema), {}, []

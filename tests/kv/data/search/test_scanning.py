@@ -1,6 +1,8 @@
-from rafter_kv.data.search.index_set import followers_of
+import pytest
+
+from rafter_kv.data.search.index_set import followers_of, index_set_of
 from rafter_kv.data.search.scanning import ByPrefix
-from tests.kv.data.search.kit import Store
+from tests.kv.data.search.kit import Shard, Store
 
 
 def filled() -> Store:
@@ -29,6 +31,40 @@ def test_an_index_that_joins_a_walk_gets_all_keys() -> None:
         for _ in range(200):
             next(work)
     assert [store.ask(f"FT.SEARCH {name} * LIMIT 0 0") for name in "cab"] == [[500]] * 3
+
+
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_the_keys_of_a_waiting_build_count_as_memory_until_it_ends(is_dropped: bool) -> None:
+    store = filled()
+    store.write("FT.CREATE a PREFIX 1 none SCHEMA t TAG", "FT.CREATE b SCHEMA t TAG")
+    keyspace = store.groups[0].machine.databases.first
+    followers = followers_of(keyspace)
+
+    def listed_bytes() -> int:
+        return index_set_of(keyspace).used_bytes() - sum(each.used_bytes for each in followers)
+
+    store.ask("FT.SEARCH a *")
+    assert listed_bytes() > 500 * 40
+    if is_dropped:
+        store.write("FT.DROPINDEX b")
+    store.build()
+    assert listed_bytes() == 0
+
+
+def test_a_walk_stops_when_its_lists_do_not_fit() -> None:
+    store = Store()
+    shard = Shard(store.groups[0])
+    store.groups[0].run(*[f"HSET {at:02000} t x" for at in range(500)])
+    shard.bytes_max = shard.machine.used_bytes + 300_000
+    store.write("FT.CREATE a PREFIX 1 none SCHEMA t TAG", "FT.CREATE b SCHEMA t TAG")
+    keyspace = shard.machine.databases.first
+    assert (
+        min(shard.free_bytes() for _ in followers_of(keyspace)[0].catching_up(keyspace)) > -50_000
+    )
+    for _ in range(3):
+        shard.rest(10)
+    assert store.ask("FT.SEARCH a *") == [0]
+    assert store.ask("FT.SEARCH b *").startswith("-OOM")
 
 
 def test_an_item_with_overlapping_prefixes_is_found_once() -> None:
