@@ -22,7 +22,7 @@ from rafterd.cluster_map.layout import (
 from rafterd.multiraft.engine.member_changes import Replicas, confirm, take_step, view_of
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
-from rafterd.multiraft.reconciler import NOTHING, VOTER, next_step
+from rafterd.multiraft.reconciler import NOTHING, VOTER, View, next_step
 
 GROUPS_PER_POLL = 16
 
@@ -37,6 +37,8 @@ class GroupPlacer:
     def __init__(self, *, replicas: Replicas, report: Callable[[GroupReport], None]) -> None:
         self._replicas = replicas
         self._report = report
+        self.may_take_over: Callable[[Replica, int, frozenset[int]], bool] = lambda *_: True
+        """Asked with the leader, a node that has caught up, and the nodes that it is to replace."""
 
     def poll(self, placements: Iterable[Placement], paused: Collection[int]) -> None:
         """Advance each unsettled placement, except those of `paused` groups."""
@@ -55,7 +57,7 @@ class GroupPlacer:
                 return
         wanted = dict.fromkeys(placement.replicas, VOTER)
         wanted |= {member: NOTHING for member in view.members.nodes if member not in wanted}
-        step = next_step(view, wanted)
+        step = next_step(self._without_unfit(replica, view, placement), wanted)
         if step is None:
             if confirm(replica, view.leader, b"placed %d" % placement.version):
                 self._report(GroupSettled(placement.group, placement.version))
@@ -63,6 +65,16 @@ class GroupPlacer:
             kind is ChangeKind.REMOVE_NODE for kind, _ in step.changes
         ):
             take_step(replica, step)
+
+    def _without_unfit(self, replica: Replica, view: View, placement: Placement) -> View:
+        """Return a view in which a new replica is ready only if it `may_take_over`."""
+        voters = view.members.voters
+        leaving = frozenset(map(node_of, voters)).difference(map(node_of, placement.replicas))
+        joining = view.ready.difference(voters) if leaving else set()
+        unfit = {
+            each for each in joining if not self.may_take_over(replica, node_of(each), leaving)
+        }
+        return view._replace(ready=view.ready - unfit)
 
 
 class MemberCheck:

@@ -395,8 +395,8 @@ def _group_rows(
         found = _group_row(places, group, ",".join(slots.get(group, ())), replicas.get(group, {}))
         found[b"moving"] = int(group in moving)
         if group < len(verdicts):
-            _, usable, lagging, cut_off, unindexed = verdicts[group]
-            found[b"unindexed"] = sorted(unindexed)
+            _, usable, lagging, cut_off, unindexed, keys_only = verdicts[group]
+            found[b"unindexed"], found[b"keys_only"] = sorted(unindexed), sorted(keys_only)
             found[b"usable"], found[b"lagging"] = sorted(usable.healthy), sorted(lagging)
             found[b"voters"], found[b"cut_off"] = sorted(usable.members), sorted(cut_off)
         found |= zip(_LOAD_FIELDS, shared.load(group), strict=True)

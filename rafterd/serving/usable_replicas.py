@@ -39,6 +39,8 @@ class Verdict(NamedTuple):
     """The voters that would be usable if they and the others heard each other."""
     unindexed: set[int]
     """The nodes whose replica lacks a search index that another has."""
+    keys_only: set[int]
+    """The voters that would be usable but for an index that they have given up."""
 
 
 def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[int]) -> Verdict:
@@ -53,7 +55,7 @@ def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[in
     behind, lacking = lagging(rows), unindexed(rows)
     usable = {
         node
-        for node in live.difference(behind, lacking, full)
+        for node in live.difference(behind, full)
         # Earlier versions report nothing of group 0.
         if (rows[node]["state"] == GroupState.SERVING if node in rows else not planned.group)
     }
@@ -61,9 +63,13 @@ def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[in
     usable -= {
         other for _, other in _unheard(usable, rows) if rows[other].get("applied_earlier") == 0
     }
+    keys_only = {node for node in usable & lacking if _has_given_up(rows[node])}
+    usable -= lacking
     cut_off = _cut_off(usable, rows)
+    usable -= cut_off
+    keys_only.difference_update(*_unheard(usable | keys_only, rows))
     found = Replicas(planned.group, members, live, is_exact)
-    return Verdict(found, found._replace(healthy=usable - cut_off), behind, cut_off, lacking)
+    return Verdict(found, found._replace(healthy=usable), behind, cut_off, lacking, keys_only)
 
 
 def _unheard(nodes: set[int], rows: Rows) -> list[tuple[int, int]]:
@@ -113,8 +119,24 @@ def unindexed(rows: Rows) -> set[int]:
 
 def awaits_indexes(node: int, rows: Rows) -> bool:
     """Return whether a replica is `unindexed`, and has not given up."""
-    has_given_up = rows[node].get("indexes_failed") and not rows[node].get("index_percent")
-    return node in unindexed(rows) and not has_given_up
+    return node in unindexed(rows) and not _has_given_up(rows[node])
+
+
+def may_take_over(node: int, leaving: Collection[int], rows: Rows) -> bool:
+    """Return whether a new replica may replace others, as far as search indexes go.
+
+    It must have the indexes, unless those that leave cannot serve them either. If it has given up,
+    waiting does not help, and it is enough that a replica with the indexes stays.
+    """
+    current = {each for each, row in rows.items() if serves(row)} - lagging(rows)
+    indexed = current - unindexed(rows)
+    if node in indexed or indexed.isdisjoint(leaving):
+        return True
+    return node in current and _has_given_up(rows[node]) and bool(indexed.difference(leaving))
+
+
+def _has_given_up(row: Mapping[str, int]) -> bool:
+    return bool(row.get("indexes_failed")) and not row.get("index_percent")
 
 
 def serves(row: Mapping[str, int]) -> bool:

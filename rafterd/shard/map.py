@@ -111,7 +111,7 @@ class ShardMap:
             is_to_vote=self._is_to_vote,
             report=self.requests.send_to_leader,
         )
-        self._placer = GroupPlacer(replicas=engine, report=self.requests.send_to_leader)
+        self.placer = GroupPlacer(replicas=engine, report=self.requests.send_to_leader)
         self._member_check = MemberCheck(
             replicas=engine.replicas,
             placement=places.placement,
@@ -309,7 +309,7 @@ class ShardMap:
         self._replacer.poll(publication)
         if self._places.unsettled:
             replaced = {group for item in publication.replacements for group in item.pending}
-            self._placer.poll(self._places.unsettled, replaced)
+            self.placer.poll(self._places.unsettled, replaced)
         if publication.feature_level >= LAYOUT_LEVEL:
             self._member_check.poll()
 

@@ -40,6 +40,7 @@ from rafterd.sentinel.service import SentinelService
 from rafterd.serving.front import ClientFront
 from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.listeners import ClientListeners
+from rafterd.serving.move_watch import MoveWatch
 from rafterd.serving.node_status import StatusGatherer
 from rafterd.serving.port_watch import PortWatch
 from rafterd.serving.replica_watch import ReplicaWatch
@@ -263,6 +264,8 @@ class ShardServices:
         shard, host = self._boot.shard, self.host
         self._status = self._make_status(slices)
         self._replica_watch = ReplicaWatch(shard, self._status, self.engine.replicas, host.watch)
+        self._move_watch = MoveWatch(self._status.gather)
+        self._map.placer.may_take_over = self._move_watch.allows
         self._port_watch = PortWatch(shard, self._shared, host.registry, self.exchanger)
 
     def _make_status(self, slices: Slices) -> StatusGatherer:
@@ -605,6 +608,7 @@ class ShardServices:
         publish_peers(self._shared, self._boot.shard, self.exchanger)
         self._map.housekeep()
         self._replica_watch.housekeep()
+        self._move_watch.housekeep()
         self._port_watch.housekeep()
         if self._boot.shard == 0:
             self._status.publish_if_requested()

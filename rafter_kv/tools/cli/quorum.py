@@ -66,7 +66,7 @@ def groups_that_need(node: int, status: ClusterStatus, earlier: ClusterStatus) -
         for group in earlier.groups
     }
     current = {
-        group.get("group"): usable_nodes(group)
+        group.get("group"): _counted_without(node, group)
         & {
             number_of(row.get("node"))
             for row in records_of(group["replicas"])
@@ -93,6 +93,15 @@ def groups_that_need(node: int, status: ClusterStatus, earlier: ClusterStatus) -
         if can_spare and node in each.members and each._replace(healthy=usable).lacks_quorum(node):
             needing.append(each.group)
     return needing
+
+
+def _counted_without(node: int, group: Record) -> set[int]:
+    """Return the nodes that count while one is stopped.
+
+    Waiting does not help a replica that has given up an index, so it counts if another can search.
+    """
+    usable = usable_nodes(group) - {node}
+    return usable | _numbers(group.get("keys_only")) if usable else usable
 
 
 def usable_nodes(group: Record) -> set[int]:

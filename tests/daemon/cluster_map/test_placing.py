@@ -24,6 +24,16 @@ def test_a_replica_moves_and_that_is_reported_until_the_map_shows_it() -> None:
     assert (cluster.leader.members, cluster.leader.id_on(4)) == ((1, 2, 4), NEW)
 
 
+def test_a_replica_stays_until_the_new_one_may_take_over() -> None:
+    cluster, allowed = Cluster(1, 2, 3, NEW), set[object]()
+    cluster.members[1].placer.may_take_over = lambda _, *move: move in allowed
+    placement = Placement(1, 9, [1, 2, NEW], [3], is_settled=False)
+    assert not cluster.work(placement)
+    assert cluster.leader.node.membership.voters == (1, 2, 3)
+    allowed.add((4, frozenset({3})))
+    assert cluster.work(placement)
+
+
 def test_a_leader_that_leaves_hands_the_group_over_first() -> None:
     cluster = Cluster(1, 2, 3, NEW)
     assert cluster.work(Placement(1, 9, [2, 3, NEW], [1], is_settled=False))

@@ -19,6 +19,7 @@ from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.placement import pack_nodes, unpack_nodes
 from rafterd.multiraft.shared import SharedState
+from rafterd.serving.move_watch import MoveWatch
 from rafterd.serving.replica_watch import ReplicaWatch
 from rafterd.serving.status_report import local_report, status_reply
 from rafterd.serving.usable_replicas import LAG_SECONDS
@@ -148,6 +149,47 @@ def test_a_node_that_cannot_build_an_index_is_ready_but_not_healthy(nodes: Nodes
     assert nodes.is_ready()
     assert "node 3 cannot build a search index in group 1" in problems_of(nodes.status())
     assert survival_text(nodes.status()) == "does not survive the loss of node 1, 2"
+
+
+@pytest.mark.parametrize(
+    ("states", "broken", "stoppable"),
+    [
+        ("built failed failed", set(), [2, 3]),
+        ("built built failed", set(), [1, 2, 3]),
+        ("built building failed", set(), [2]),
+        ("built failed failed", {(1, 3)}, [3]),
+    ],
+)
+def test_a_failed_index_keeps_only_the_last_node_with_it_from_stopping(
+    nodes: Nodes, states: str, broken: set[tuple[int, int]], stoppable: list[int]
+) -> None:
+    nodes.broken = broken
+    index(nodes, *states.split())
+    status = nodes.status()
+    assert [n for n in (1, 2, 3) if 1 not in groups_that_need(n, status, status)] == stoppable
+
+
+@pytest.mark.parametrize(
+    ("states", "is_allowed"),
+    [
+        ("built built building", False),
+        ("built built built", True),
+        ("built down building", True),
+        ("built failed building", True),
+        ("built built down", False),
+        ("built built failed", True),
+        ("failed built failed", False),
+        ("building building building", True),
+    ],
+)
+def test_a_move_from_node_2_to_3_waits_for_indexes(nodes: Nodes, states: str, is_allowed) -> None:
+    index(nodes, *states.split())
+    reports = {n: each for n, each in nodes.reports().items() if states.split()[n - 1] != "down"}
+    watch = MoveWatch(lambda then: finish(then(reports)))
+    leader: Any = SimpleNamespace(group=1, words=nodes.shared[1].group_words(1))
+    assert not watch.allows(leader, 3, frozenset({2}))
+    watch.housekeep()
+    assert watch.allows(leader, 3, frozenset({2})) == is_allowed
 
 
 @pytest.mark.parametrize("old", [(1, 2), (3,)])
