@@ -8,6 +8,7 @@ import pytest
 import redis
 
 from tests.cluster.backups import cli
+from tests.cluster.growing import join, status_and_complaint
 from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.searching import ask, create, information, wait_until_built
 from tests.cluster.workload import PATIENT, connect
@@ -54,3 +55,24 @@ def test_half_the_memory_keeps_about_half_the_documents(filled) -> None:
     client.config_set("maxmemory", limit_bytes, "maxmemory-policy", "allkeys-lru")
     wait_for(lambda: client.info("memory")["used_memory"] < limit_bytes)
     assert 0.4 * COUNT < ask(client, "FT.SEARCH", "i", "*", "LIMIT", 0, 0)[0] < 0.5 * COUNT
+
+
+@pytest.mark.long
+def test_a_replica_leaves_only_when_the_new_one_has_the_index(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, groups=1) as cluster:
+        wait_for(cluster[1].has_all_commands)
+        with connect(cluster[1].client_port, seconds=60) as client:
+            for at in range(6):
+                fill = "for n = 1, 1000 do redis.call('HSET', ARGV[1] .. n, 't', ARGV[2]) end"
+                client.eval(fill, 0, f"i:{at}:", " ".join(f"word{n}" for n in range(100)))
+            create(client, "i", "t TEXT")
+            join(cluster, tmp_path)
+            assert cli(cluster, "node", "drain", "1", "--no-wait").returncode == 0
+
+            def has_moved() -> bool:
+                (group,) = status_and_complaint(cluster)[0]["groups"]
+                assert not {*group["voters"]} & {*group["unindexed"]}
+                return bool(group["voters"] == [2])
+
+            wait_for(has_moved, "node 2 has the group", 100)
+            assert information(client, "i")[b"num_docs"] == 6000
