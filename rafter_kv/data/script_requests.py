@@ -34,6 +34,9 @@ LEASE number…
 RECALL attempt
     Comes under the ticket of a router's last batch. If that attempt waits for locks, it and those
     before it on its route are answered with RECALLED. It has no reply of its own.
+AWAITED connections
+    From level 6, likewise under a ticket and without a reply: so many other connections wait in the
+    router for the script that this batch is running. It is repeated while they do.
 READ_INDEX count [database key]…
     From level 3: a follower will answer `count` reads, which use these keys among others. Returns
     [commit index, group time] once the leadership is confirmed.
@@ -67,6 +70,7 @@ CLOSE: Final = b"RAFTER.CLOSE"
 KILL: Final = b"RAFTER.KILL"
 LEASE: Final = b"RAFTER.LEASE"
 RECALL: Final = b"RAFTER.RECALL"
+AWAITED: Final = b"RAFTER.AWAITED"
 READ_INDEX: Final = b"RAFTER.READINDEX"
 EXECUTE: Final = b"RAFTER.EXECUTE"
 PEEK: Final = b"RAFTER.PEEK"
@@ -79,6 +83,7 @@ DIRECT_REQUESTS: Final = {
     KILL: 1,
     LEASE: 1,
     RECALL: 1,
+    AWAITED: 1,
     READ_INDEX: 1,
     EXECUTE: 3,
 }

@@ -33,6 +33,7 @@ from rafter_kv.data.machine.admission import (
 from rafter_kv.data.machine.batch_rules import without_growth
 from rafter_kv.data.machine.direct_requests import (
     DIRECT_TYPES,
+    Awaited,
     DirectRequest,
     Lease,
     ReadIndex,
@@ -50,6 +51,7 @@ from rafter_kv.data.machine.steps import (
 )
 from rafter_kv.data.machine.wall_times import with_group_times, with_wall_times
 from rafter_kv.data.script_requests import (
+    AWAITED,
     KILL,
     LEASE,
     PREPARED,
@@ -67,6 +69,7 @@ from rafter_transport.payload import pack_item
 from rafterd.counters import Counter
 from rafterd.kv_service import long_answers
 from rafterd.kv_service.blocked_at_leader import CallWaiter, WaiterId, WaitingList
+from rafterd.kv_service.bystanders import ReportedWait
 from rafterd.kv_service.entry_keys import EntryKeys
 from rafterd.kv_service.expiry_pace import ExpiryPace
 from rafterd.kv_service.feed_pauses import FeedPauses
@@ -89,7 +92,7 @@ from rafterd.multiraft.routing.requests import LATE_SHARE, ReplyStatus, ReplyWri
 LINGER_SECONDS: Final = 0.002
 """How long a commit that nobody awaits may wait to share an entry, usually with the same
 client's next command."""
-_URGENT: Final = frozenset((KILL, LEASE, RENEW))
+_URGENT: Final = frozenset((AWAITED, KILL, LEASE, RENEW))
 """The requests that wait neither for the feature level nor for the check of a long write."""
 
 
@@ -122,6 +125,7 @@ class KvService(GroupService):
         self._timeout_ms = int(1000 * request_timeout_seconds)
         self.locked_keys = LockedKeys(machine, request_timeout_seconds)
         self._lock_reports: LockReports | None = None
+        self._reported_wait = ReportedWait()
         self._may_expire_more = False
         self._expiry_pace = ExpiryPace(machine)
         self._barrier = ReadBarrier(machine)
@@ -262,6 +266,8 @@ class KvService(GroupService):
         if isinstance(step, Recall):
             if self.is_settled:
                 self._reports().recall(request, step.attempt)
+        elif isinstance(step, Awaited):
+            self._reported_wait.note(request, self.now_ms())
         elif not self.is_settled:
             self.answer(request, ReplyStatus.NOT_LEADER)
         elif isinstance(step, ReadIndex):
@@ -300,6 +306,7 @@ class KvService(GroupService):
         """Return the longest wait behind locks, a script or a long read; 0 if nothing waits."""
         now_ms, elapsed_ms = self.now_ms(), self._clock.elapsed_ms()
         waits = [now_ms - request.waits_since_ms for request in self.locked_keys.waiting()]
+        waits += self._reported_wait.waits_ms(now_ms)
         behind: list[Request] = []
         if self.scripts is not None and self.scripts.is_evaluating:
             behind = [*self._queue][1:]

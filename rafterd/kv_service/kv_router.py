@@ -23,11 +23,12 @@ from rafter_core.features import (
     EFFECTS_LEVEL,
     FOLLOWER_READS_LEVEL,
     PROGRESS_LEVEL,
+    SEARCH_PORTIONS_LEVEL,
 )
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver, deliver_all
 from rafter_kv.data.machine.steps import FINISH, NOT_STARTED, TOO_LATE, TRANSACTION, step_of
-from rafter_kv.data.script_requests import RECALL, has_scripts
+from rafter_kv.data.script_requests import AWAITED, RECALL, has_scripts
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
@@ -99,6 +100,8 @@ class KvRouter(Router):
                 return_idle(route, now_seconds)
             if has_owners and route.main is not None:
                 self._answer_bystanders(route, now_seconds)
+                if route.outstanding and now_seconds < route.named_seconds + _ENTRY_SECONDS:
+                    self._report_bystanders(route.outstanding[0])
             if route.queue.commands and _is_behind_long_work(route, now_seconds):
                 self._refuse_late(route, now_seconds)
             if self.deferred.waiting and any(is_abandoned := self.deferred.abandoned_in(route)):
@@ -126,6 +129,13 @@ class KvRouter(Router):
                 unknown_count = self._owners.answer_others(outbound)
                 if unknown_count:
                     self._counters[Counter.TIMEOUTS_TOTAL] += unknown_count
+
+    def _report_bystanders(self, running: OutboundBatch) -> None:
+        """Tell the leader of those who wait here for a script, so that its searches give way."""
+        if self.feature_level >= SEARCH_PORTIONS_LEVEL and has_scripts(running.batch.commands):
+            count = len(connections_on(running.route)) - 1
+            if count > 0:
+                self._tell_leader(running, [AWAITED, b"%d" % count])
 
     def learn(self, table: SlotTable) -> None:
         """Keep a slot table for the next round, if it is the newest."""
@@ -235,12 +245,17 @@ class KvRouter(Router):
                     self._mark(each)
 
     def _recall(self, last: OutboundBatch) -> None:
-        route, target = last.route, last.target
+        if last.has_target():
+            last.wanted_attempt = last.attempt
+            self._tell_leader(last, [RECALL, b"%d" % last.attempt])
+
+    def _tell_leader(self, about: OutboundBatch, command: list[bytes]) -> None:
+        """Send a request without a reply, under the ticket of a batch."""
+        route, target = about.route, about.target
         if target is None:
             return
-        last.wanted_attempt = last.attempt
-        batch = Batch(route.group, 0, 0, 0, [[RECALL, b"%d" % last.attempt]], [], NO_WRITES)
-        request = Request(batch, last.ticket, 0, None)
+        batch = Batch(route.group, 0, 0, 0, [command], [], NO_WRITES)
+        request = Request(batch, about.ticket, 0, None)
         request.detour = route.detour
         if target != (self._node, self._shard):
             self._links.post(*target, Channel.REQUEST, encode_request(request))

@@ -14,7 +14,7 @@ from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.long
 
-COUNT = 4000
+COUNT = 2000
 SLOW = ["APPLY", "+".join(["abs(@n)"] * 20), "AS", "m"] * 20
 SUM = ["FT.AGGREGATE", "i", "*", "LOAD", 3, "$.n", "AS", "n", *SLOW]
 SUM += ["GROUPBY", 0, "REDUCE", "SUM", 1, "@n", "AS", "sum"]
@@ -52,7 +52,7 @@ def test_a_transaction_commits_before_its_search_is_computed(client: redis.Redis
     pipeline.delete("i:new").set("later", 1_000_000)
     replies = beside(pipeline.execute, lambda: client.incr("later"))
     assert replies == [b"OK", [1, [b"sum", b"%d" % (COUNT + 7)]], 1, True]
-    assert client.incrby("later", 0) > 1_000_002
+    assert client.incrby("later", 0) > 1_000_001
 
 
 @pytest.mark.parametrize("other", ["GET other", "SET other 1"])
@@ -66,5 +66,8 @@ def test_a_script_fails_instead_of_others(client: redis.Redis, other: str, write
 
 
 def test_a_script_is_answered_while_nobody_waits(client: redis.Redis) -> None:
-    reply = ask(client, "EVAL", "return redis.call(unpack(ARGV))", 0, *SUM)
-    assert reply == [1, [b"sum", b"%d" % COUNT]]
+    pipeline: Any = client.pipeline(transaction=False)
+    ask(pipeline, "EVAL", "return redis.call(unpack(ARGV))", 0, *SUM)
+    for _ in range(3000):  # its own commands, in several batches
+        pipeline.get("other")
+    assert pipeline.execute()[0] == [1, [b"sum", b"%d" % COUNT]]

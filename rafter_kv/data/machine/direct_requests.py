@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from rafter_kv.data.script_requests import (
+    AWAITED,
     CALL,
     CLOSE,
     EXECUTE,
@@ -106,6 +107,13 @@ class Recall(DirectRequest):
         self.attempt = int(header[1])
 
 
+class Awaited(DirectRequest):
+    """Reports that other connections wait in a router for the script of a batch."""
+
+    def __init__(self, header: Arguments) -> None:
+        self.count = int(header[1])
+
+
 class ReadIndex(DirectRequest):
     """Asks for the index at which a follower may answer `count` reads."""
 
@@ -133,6 +141,7 @@ DIRECT_TYPES: Final[dict[bytes, Callable[[Arguments], DirectRequest]]] = {
     KILL: Kill,
     LEASE: Lease,
     RECALL: Recall,
+    AWAITED: Awaited,
     READ_INDEX: ReadIndex,
     EXECUTE: Execute,
 }
