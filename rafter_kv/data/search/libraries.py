@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import threading
-from importlib import import_module
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.costs import Incremental
+from rafter_kv.data.values.kernels import import_with_numpy
 from rafter_kv.results import CommandError, printable
 
 _ENGINE: Final = "rafter_kv.data.search.evaluation.steps"
-_THREAD_COUNTS: Final = ("OPENBLAS_NUM_THREADS", "OMP_NUM_THREADS", "VECLIB_MAXIMUM_THREADS")
 _JOIN_SECONDS: Final = 0.001
 
 
@@ -27,9 +25,8 @@ class _Libraries:
 
     def load(self) -> None:
         """Import them on this thread."""
-        os.environ.update(dict.fromkeys(_THREAD_COUNTS, "1"))
         try:
-            import_module(_ENGINE)
+            import_with_numpy(_ENGINE)
         except Exception as error:  # noqa: BLE001 - the node serves all other commands
             reason = printable(repr(error).encode()[:200])
             self.failure = (
