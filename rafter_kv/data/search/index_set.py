@@ -56,7 +56,7 @@ class IndexSet(IndexCache):
         """Whether `settling` has built the present definitions."""
         self._definitions: Mapping[bytes, Definition] = {}
         self._by_prefix: ByPrefix[Follower] = ByPrefix()
-        self._scan = Scan(self.account)
+        self._scan = Scan(self.account.add)
 
     def notice(self, _keyspace: ObservedKeys, change: int, key: bytes, event: bytes, /) -> None:
         if change == SWAPPED:  # it may be swapped back before a ticket is redeemed

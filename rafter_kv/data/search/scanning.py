@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final, Generic, TypeVar
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.search.contents import is_document
 from rafter_kv.data.search.language.schema import Schema
-from rafter_kv.data.search.resources import Account
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 
@@ -55,10 +54,10 @@ class Listing:
 class Scan:
     """Goes round the buckets. A listing may join at any time, and stays for one round."""
 
-    def __init__(self, account: Account) -> None:
-        self._account = account
+    def __init__(self, count_bytes: Callable[[int], None]) -> None:
+        self._count_bytes = count_bytes
         self.used_bytes = 0
-        """The memory of all listings, which `account` includes."""
+        """The memory of all listings. `count_bytes` is called with each change."""
         self.position = 0
         """The number of buckets that were passed."""
         self._listings: dict[Listing, None] = {}
@@ -86,7 +85,7 @@ class Scan:
     def _count(self, listing: Listing, size_bytes: int) -> None:
         listing.used_bytes += size_bytes
         self.used_bytes += size_bytes
-        self._account.add(size_bytes)
+        self._count_bytes(size_bytes)
 
     def advance(self, keyspace: KeySpace) -> int:
         """List some more keys, and return the cost."""

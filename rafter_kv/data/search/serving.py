@@ -196,7 +196,7 @@ def _followed(
             follower = indexes.follower(name, definition)
         else:
             account = Account(indexes.account.host)
-            follower = Follower(name, schema_of(definition), Scan(account), account)
+            follower = Follower(name, schema_of(definition), Scan(account.add), account)
         pairs.append((follower, source))
     return pairs
 
