@@ -30,8 +30,9 @@ levels.test_the_released_levels_have_exactly_their_features()
 def extended(module_path: Path) -> Path:
     source = module_path / "source"
     for package in ROOMS:
-        built = shutil.ignore_patterns("*.so", "__pycache__")
-        shutil.copytree(ROOT / package, source / package, ignore=built)
+        # Bytecode shortens the start, except what another process is still writing.
+        left_out = shutil.ignore_patterns("*.so", "*.pyc.*")
+        shutil.copytree(ROOT / package, source / package, ignore=left_out)
     levels, command = blocks(GUIDE, "A command")
     features = source / "rafter_core/features.py"
     text = re.sub(r"(?m)^FEATURE_LEVEL: .*\n", levels, features.read_text("utf-8"))
