@@ -39,7 +39,7 @@ from rafter_kv.server.transactions.planner import (
     plan,
     planning,
 )
-from rafter_kv.server.transactions.read_requests import DividedRequest, MgetRequest, ReadRequest
+from rafter_kv.server.transactions.read_requests import DividedRequest, ReadRequest, undivided
 from rafter_kv.server.transactions.sharing import merged
 from rafter_kv.server.transactions.single_group import UnitResults, as_block, send_steps
 from rafter_kv.server.transactions.static_commit import StaticCommit
@@ -113,10 +113,12 @@ class Coordinator:
             self._send(transaction, chosen)
             if chosen.is_write and not is_first:
                 self._keep_deadline(chosen.group, transaction)
-        elif chosen.method is Method.VERSIONED_READ and _is_small_mget(transaction, chosen):
-            self._reads.add(MgetRequest(transaction, front_end.table))
         elif chosen.is_large:
             front_end.slices.begin(self._divide(Division(front_end, transaction), chosen))
+        elif chosen.method is Method.VERSIONED_READ and (
+            request := undivided(transaction, front_end.table)
+        ):
+            self._reads.add(request)
         else:
             for _ in self._divide(Division(front_end, transaction), chosen):
                 pass
@@ -284,11 +286,6 @@ def _is_batched_write(chosen: Plan) -> bool:
 
 def _is_one_command(transaction: Transaction) -> bool:
     return len(transaction.steps) == 1 and not transaction.is_atomic
-
-
-def _is_small_mget(transaction: Transaction, chosen: Plan) -> bool:
-    is_small = _is_one_command(transaction) and not chosen.is_large
-    return is_small and transaction.steps[0].command[0] == b"MGET"
 
 
 def _may_run_in_part(transaction: Transaction, outcome: RequestOutcome) -> bool:

@@ -147,6 +147,12 @@ def _add_command(found: Plan, command: list[bytes], table: SlotTable, level: int
     if name in ONLY_KEY:
         found.add_group(table.group_by_slot[slot_of(command[spec.first_key])])
         return True
+    if spec.routing in SPLIT_BY_KEYS and not (is_large or spec.is_write):
+        for at in spec.key_positions(command):
+            found.add_group(table.group_by_slot[slot_of(command[at])])
+            if found.group == _SEVERAL:
+                break
+        return True
     if name in RUNNING_SCRIPTS and level >= EFFECTS_LEVEL:
         found.has_scripts = True
     elif may_interact(spec, command, table.group_by_slot, level):

@@ -6,8 +6,8 @@ from collections.abc import Generator, Iterator
 from typing import Final
 
 from rafter_core.sessions.outcome import RequestOutcome, Status
-from rafter_kv.data.machine.steps import keys_of
-from rafter_kv.data.state.databases import split_database
+from rafter_kv.data.machine.steps import ONLY_KEY, keys_of
+from rafter_kv.data.state.databases import split_database, with_database
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.transactions.division import Division
@@ -106,6 +106,34 @@ class MgetRequest(ReadRequest):
         return [self._keys[at]]
 
 
+class SingleKeysRequest(ReadRequest):
+    """Commands of one key each, with their hash slots, as in most pipelines. Each is a piece."""
+
+    def __init__(self, transaction: Transaction, table: SlotTable) -> None:
+        super().__init__(transaction, table)
+        self._keys: list[bytes] = []
+        for step in transaction.steps:
+            self._keys.append(step.command[ONLY_KEY[step.command[0]]])
+            self.groups.append(table.group_by_slot[step.hash_slot])
+            self.size_bytes += _size_of(step.command)
+
+    def answer(self) -> None:
+        positions = self.positions
+        results = [page.results[positions[at]] for at, page in enumerate(self.pages)]
+        self.transaction.finish(DONE, results)
+
+    def _add_pieces(self, pages: Pages) -> None:
+        for at, step in enumerate(self.transaction.steps):
+            page = pages.with_room(self.groups[at], step.database)
+            self.pages.append(page)
+            self.positions.append(len(page.commands))
+            page.commands.append(with_database(step.database, step.command))
+            page.keys.append(self._keys[at])
+
+    def _keys_at(self, at: int) -> list[bytes]:
+        return [self._keys[at]]
+
+
 class DividedRequest(ReadRequest):
     """Any reads. Its pieces are consecutive commands of one database in a part of `division`."""
 
@@ -154,6 +182,16 @@ class DividedRequest(ReadRequest):
 
     def _keys_at(self, at: int) -> list[bytes]:
         return self._keys[at]
+
+
+def undivided(transaction: Transaction, table: SlotTable) -> ReadRequest | None:
+    """Return the request for a read that is not large, unless it needs a costly `Division`."""
+    steps = transaction.steps
+    if len(steps) == 1 and steps[0].command[0] == b"MGET" and not transaction.is_atomic:
+        return MgetRequest(transaction, table)
+    if all(step.hash_slot >= 0 and step.command[0] in ONLY_KEY for step in steps):
+        return SingleKeysRequest(transaction, table)
+    return None
 
 
 def _size_of(arguments: list[bytes]) -> int:
