@@ -195,6 +195,7 @@ class _InteractiveCommit:
         try:
             self._attempt(participants)
         except ScriptStopped:
+            self._may_relocate = False  # another shard would run it again
             return False  # the next attempt leaves out what was stopped
         except UnknownScript as unknown:
             self._found[unknown.name] = self._look_for(unknown.name)
