@@ -58,13 +58,14 @@ class InDoubtTransactions:
         executed, self._executed = self._executed, set()
         self._leasing = []
         for group, service in self._services.items():
-            if service.has_transactions:
-                self.locking_count += service.locking_count
-                self.waiting_count += service.waiting_count
-                if service.locking_count and service.has_leases:
+            locks = service.locked_keys
+            if service.is_settled and locks.has_transactions:
+                self.locking_count += locks.prepared_count
+                self.waiting_count += locks.waiting_count
+                if locks.prepared_count and service.has_leases:
                     self._leasing.append(group)
                 self._resolve_expired(group, service, executed)
-                for number, outcome in service.old_outcomes(OUTCOME_MILLISECONDS):
+                for number, outcome in locks.old_outcomes(OUTCOME_MILLISECONDS, service.now_ms()):
                     if recovery := self._begin(group, number):
                         recovery.finish(outcome, outcome.timestamp_ms - service.time.ahead_ms)
 
@@ -72,13 +73,13 @@ class InDoubtTransactions:
         """Start resolving the prepared parts whose leases have expired since the last check."""
         for group in self._leasing:
             service = self._services.get(group)
-            if service is not None and service.has_transactions:
+            if service is not None and service.is_settled and service.locked_keys.prepared_count:
                 self._resolve_expired(group, service, set())
 
     def _resolve_expired(
         self, group: int, service: KvService, executed: set[tuple[int, int]]
     ) -> None:
-        for number, coordinator in service.expired_locks():
+        for number, coordinator in service.locked_keys.expired(service.now_ms()):
             if recovery := self._begin(group, number):
                 is_patient = not service.has_leases and (group, number) not in executed
                 recovery.resolve(coordinator, self._found_executed if is_patient else None)

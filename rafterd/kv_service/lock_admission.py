@@ -32,7 +32,7 @@ from rafter_kv.data.machine.steps import (
 )
 from rafter_kv.data.script_requests import LOST, reserve_seconds
 from rafter_kv.data.state.databases import Databases
-from rafter_kv.data.state.transactions import Hold, hold_seconds
+from rafter_kv.data.state.transactions import CommittedTransaction, Hold, hold_seconds
 from rafterd.kv_service.lock_table import STALE_MILLISECONDS, Claim, KeyLocks
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.requests import BRIEF_LOCK, Request
@@ -89,9 +89,20 @@ class LockedKeys:
         """The number of requests that wait."""
         return self._locks.waiting_count
 
+    @property
+    def prepared_count(self) -> int:
+        """The number of prepared transactions."""
+        return len(self._machine.holds)
+
+    @property
+    def has_transactions(self) -> bool:
+        """Whether any transaction is prepared here, or decided and not forgotten."""
+        return bool(self._machine.holds or self._machine.outcomes)
+
     def concerns(self, request: Request) -> bool:
         """Whether a request must go through `admit`."""
-        return not self._locks.is_idle or isinstance(request.step, CommitStep)
+        step = request.step
+        return not self._locks.is_idle or (step is not None and isinstance(step, CommitStep))
 
     def holder_of(self, keys: Iterable[bytes]) -> int:
         """Return the undecided transaction that locks any of these keys, or 0."""
@@ -260,6 +271,14 @@ class LockedKeys:
             for number, hold in self._machine.holds.items()
             if self._renewed_ms.get(number, hold.timestamp_ms) + 1000 * hold_seconds(number)
             < now_ms
+        ]
+
+    def old_outcomes(self, age_ms: int, now_ms: int) -> list[tuple[int, CommittedTransaction]]:
+        """Return the transactions that were decided longer ago than that, and than their lease."""
+        return [
+            (number, known)
+            for number, known in self._machine.outcomes.items()
+            if known.timestamp_ms + max(age_ms, 1000 * hold_seconds(number)) < now_ms
         ]
 
     def expiry_ms(self, databases: Databases, now_ms: int) -> int:

@@ -11,7 +11,7 @@ which only refuses what does not fit into memory. The states are idle and evalua
 
 - `is_evaluating` holds exactly while there is a `_fiber`. Only `_begin` and `_end` change the two,
   and each raises in the wrong state. Every evaluation reaches `_end`, also if it is cancelled.
-- `KvService` begins one only when no entry is in flight, and proposes nothing until it has ended.
+- `KvQueue` begins one only when no entry is in flight, and proposes nothing until it has ended.
   So the applied state is the state that the entry will meet.
 - The overlay sees exactly the writes that the entry will execute. Those of a duplicate, or of a
   batch behind a gap in its session, are replaced by refusals.
@@ -183,7 +183,7 @@ class ScriptService(ScriptHooks):
         """Evaluate batches while their sessions' decisions are predictable."""
         evaluator = self._evaluator(now_ms, fiber, self._service.locked_keys.are_free)
         if self._machine.databases.feeds.feeds:
-            evaluator.on_keys = partial(self._service.feed_pauses.add, UNLOCKED)
+            evaluator.on_keys = partial(self._service.entries.feed_pauses.add, UNLOCKED)
         overlay, sessions = evaluator.overlay, self._machine.sessions
         last_sequences: dict[int, int] = {}
         is_certain = True

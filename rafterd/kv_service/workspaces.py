@@ -40,13 +40,7 @@ from rafter_kv.data.machine.effects import EFFECTS, pack_effects, time_of
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import HELD, TOGETHER, CommitStep, keys_of
 from rafter_kv.data.machine.wall_times import in_group_time
-from rafter_kv.data.script_requests import (
-    CROSS_GROUP,
-    KILLED,
-    LOCKED_KEYS_MAX,
-    LOST,
-    RUN,
-)
+from rafter_kv.data.script_requests import CROSS_GROUP, KILLED, LOCKED_KEYS_MAX, LOST, RUN
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.data.state.transactions import hold_seconds
 from rafter_kv.results import CHANGED, OK, Arguments, CommandError, PagedArray, Result, in_parts
@@ -241,9 +235,9 @@ class Workspaces(LocalWorkspaces):
     def _pause_feeds(self, workspace: _Workspace, fiber: Fiber) -> None:
         """Wait until no entry in flight can append to the locked keys, and stop later ones."""
         service = self._service
-        if service.feed_pauses.unpaused(workspace.number, workspace.keys):
+        if service.entries.feed_pauses.unpaused(workspace.number, workspace.keys):
             service.append_feed_backlog()  # or a series of transactions would starve the feed
-            service.feed_pauses.add(workspace.number, workspace.keys)
+            service.entries.feed_pauses.add(workspace.number, workspace.keys)
             index = service.replica.node.last_index
             while service.replica.node.applied < index:
                 fiber.wait()

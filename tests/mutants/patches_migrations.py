@@ -66,7 +66,7 @@ MUTANTS = (
         "a group executes commands that were routed before its slots moved",
         (
             Change(
-                "rafterd.kv_service.kv_group:KvService._check_epoch",
+                "rafterd.kv_service.kv_queue:KvQueue._check_epoch",
                 "refuse(request, MOVED)",
                 "pass",
             ),

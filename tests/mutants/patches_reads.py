@@ -48,7 +48,7 @@ MUTANTS = (
         "the leader gives a follower an index before its last commit",
         (
             Change(
-                "rafterd.kv_service.kv_group:KvService._answer_index",
+                "rafterd.kv_service.leader_reads:LeaderReads._answer_index",
                 "node.commit",
                 "node.commit - 1",
             ),

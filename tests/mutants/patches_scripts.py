@@ -18,7 +18,7 @@ MUTANTS = (
         "a script is evaluated while entries are in flight, and does not see their writes",
         (
             Change(
-                "rafterd.kv_service.kv_group:KvService._evaluate",
+                "rafterd.kv_service.kv_queue:KvQueue._evaluate",
                 "self.in_flight or ",
                 "",
             ),

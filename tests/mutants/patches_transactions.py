@@ -134,7 +134,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.kv_service.in_doubt:InDoubtTransactions._resolve_expired",
-                "service.expired_locks()",
+                "service.locked_keys.expired(service.now_ms())",
                 "()",
             ),
         ),
@@ -158,7 +158,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.kv_service.in_doubt:InDoubtTransactions.poll",
-                "service.old_outcomes(OUTCOME_MILLISECONDS)",
+                "locks.old_outcomes(OUTCOME_MILLISECONDS, service.now_ms())",
                 "()",
             ),
         ),

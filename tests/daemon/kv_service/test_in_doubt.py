@@ -17,7 +17,7 @@ from rafterd.multiraft.routing.group_time import GroupTime
 class Service:
     """A group whose transactions have all grown old."""
 
-    has_transactions = True
+    is_settled = has_transactions = True
     has_leases = False
     time = GroupTime(Clock(lambda: 7.0, lambda: 5.0))
 
@@ -25,15 +25,19 @@ class Service:
         self.holds: list[tuple[int, int]] = []
         self.outcomes: list[tuple[int, CommittedTransaction]] = []
         self.waiting_count = 0
+        self.locked_keys = self
+
+    def now_ms(self) -> int:
+        return 0
 
     @property
-    def locking_count(self) -> int:
+    def prepared_count(self) -> int:
         return len(self.holds)
 
-    def expired_locks(self) -> list[tuple[int, int]]:
+    def expired(self, _now_ms: int) -> list[tuple[int, int]]:
         return self.holds
 
-    def old_outcomes(self, _age_ms: int) -> list[tuple[int, CommittedTransaction]]:
+    def old_outcomes(self, _age_ms: int, _now_ms: int) -> list[tuple[int, CommittedTransaction]]:
         return self.outcomes
 
 

@@ -10,7 +10,7 @@ from rafter_kv.data.legacy import script_reach
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import HELD, TOGETHER, TOO_LATE, decode_unit
-from rafterd.kv_service.lock_admission import KEYS_MAX, WAIT_MILLISECONDS_MAX, LockedKeys
+from rafterd.kv_service.lock_admission import KEYS_MAX, WAIT_MILLISECONDS_MAX, LockedKeys, refuse
 from rafterd.multiraft.routing.requests import Request
 
 
@@ -197,3 +197,11 @@ def test_a_hold_of_very_many_keys_locks_the_whole_group() -> None:
     leader.apply(*leader.admit("HOLD 7 2 0 0,DEL " + " ".join(map(str, range(KEYS_MAX + 1)))))
     assert not leader.admit("GET other")
     assert len(leader.apply(*leader.admit("FINISH 7 1"))) == 1
+
+
+def test_a_refused_prepare_takes_no_locks() -> None:
+    leader = Leader()
+    request = leader.request("HOLD 7 2 0 0, SET a 1")
+    refuse(request, "-OOM")
+    assert leader.held.admit(request, 0) == [request]
+    assert leader.admit("GET a")
