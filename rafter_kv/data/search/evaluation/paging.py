@@ -43,8 +43,6 @@ class _Batch:
     documents: dict[int, Document | Loaded] = field(default_factory=dict)
     loaded_bytes: int = 0
     """The size of the `documents` that are loaded."""
-    has_json: bool = False
-    """Whether any is not."""
 
     def distances_of(self, row: int) -> dict[bytes, float]:
         return {name: each[row] for name, each in self.distances.items()} if self.distances else {}
@@ -120,7 +118,7 @@ class Pager:
             key = batch.ranked[row][2]
             content = loader.content_at(view.keyspace, key, now_ms)
             if isinstance(content, Document):
-                batch.documents[row], batch.has_json = content, True
+                batch.documents[row] = content
                 # A longer text is shared with the keyspace.
                 reading.copied_bytes += 2 * _OBJECT_BYTES + min(len(content), PACKED_TEXT_BYTES_MAX)
             else:
@@ -141,11 +139,13 @@ class Pager:
 
     def _encoding(self, batch: _Batch) -> Incremental[None]:
         rows, documents = batch.rows(), batch.documents
-        is_complete = not batch.has_json and self._highlighter is None
+        ready = {row: each for row, each in documents.items() if isinstance(each, dict)}
+        is_complete = len(ready) == len(documents) and self._highlighter is None
         key_bytes = sum([len(item[2]) for item in batch.ranked])
         if is_complete and key_bytes + batch.loaded_bytes <= PAGE_BYTES:
-            yield self._add_page(batch, 0, [*map(documents.get, range(len(rows)), rows)])
+            yield self._add_page(batch, 0, [ready.get(at, row) for at, row in enumerate(rows)])
             return
+        ready.clear()  # so that each document is freed with its page
         page: list[Loaded] = []
         size_bytes = 0
         for row, (_, _, key, _) in enumerate(batch.ranked):
@@ -185,4 +185,7 @@ def distances_to(matcher: Matcher, target: Target, numbers: Array) -> Incrementa
 def _size_of(loaded: Loaded) -> int:
     if len(loaded) > _FIELDS_MAX:
         raise error(f"a hash has more than {_FIELDS_MAX} fields; name some in RETURN or LOAD")
-    return sum([len(k) + (len(v) if isinstance(v, bytes) else 8) for k, v in loaded.items()])
+    size_bytes = 0
+    for name, value in loaded.items():
+        size_bytes += len(name) + (len(value) if type(value) is bytes else 8)
+    return size_bytes

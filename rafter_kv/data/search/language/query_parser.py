@@ -58,7 +58,7 @@ _NOTHING: Final = AnyOf(())
 _TERM_COST: Final = 16
 _METERS: Final = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
 _VECTOR_TUNING: Final = (b"EF_RUNTIME", b"EPSILON", b"HYBRID_POLICY", b"BATCH_SIZE")
-"""These cannot change the result of an exact search."""
+"""These tune a graph, and have no effect."""
 _NO_EMPTY: Final = (
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
 )
@@ -425,7 +425,7 @@ class _Parser(Scanner):
     def _named(self, target: Target, name: bytes) -> Target:
         if name in self._targets or name in self._schema.fields:
             raise error(f"Property `{shown(name)}` already exists; give the distance another name")
-        named = self._targets[name] = replace(target, name=name)
+        named = self._targets[name] = Target(target.field, target.blob, name)
         return named
 
     def _nearest(self, text: bytes) -> tuple[Target, int]:
