@@ -9,6 +9,7 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
+from rafter_core.features import SHARED_READS_LEVEL
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.state.databases import Databases
@@ -37,6 +38,9 @@ from rafterd.split_policy.reports import (
 
 SEARCHES_MAX: Final = 2
 """Groups that are searched for large slots per report."""
+SPREAD_SHARDS_MIN: Final = 6
+"""An MGET across groups costs two to three times the CPU time of a lone shard. With this many
+shards, a node gains from a split nevertheless."""
 _SECONDS_MIN: Final = 1e-3
 
 KEYS_MAX: Final = 1024
@@ -71,10 +75,14 @@ class Meter:
         self._large: dict[int, tuple[int, dict[int, int]]] = {}
 
     def take_uses(self) -> list[Use]:
-        """Return the samples since the last call, and publish the rate of cross-group commands."""
+        """Return the samples since the last call, and publish the rate of cross-group commands.
+
+        A read that gains from a split counts for just one of its slots, so it ties none together.
+        """
         now_seconds = self.environment.elapsed_seconds()
         seconds = max(now_seconds - self._taken_seconds, _SECONDS_MIN)
         self._taken_seconds = now_seconds
+        samples = self.statistics.sampler.take() + self.statistics.command_sampler.take()
         uses = [
             Use(
                 sample.count * sample.commands / seconds,
@@ -82,13 +90,17 @@ class Meter:
                 tuple(sample.slots),
                 sample.is_pipeline,
             )
-            for sampler in (self.statistics.sampler, self.statistics.command_sampler)
-            for sample in sampler.take()
+            for sample in samples
         ]
         owners = self.table().group_by_slot
         crossing = [use for use in uses if len({owners[slot] for slot in use.slots}) > 1]
         self._counters[Counter.KEYED_PER_SECOND] = round(sum(use.load for use in uses))
         self._counters[Counter.CROSS_GROUP_PER_SECOND] = round(sum(use.load for use in crossing))
+        shared = self.shared
+        if shared.shards >= SPREAD_SHARDS_MIN and shared.feature_level >= SHARED_READS_LEVEL:
+            for at, use in enumerate(uses):
+                if samples[at].is_separable:
+                    uses[at] = Use(use.load, False, (use.slots[at % len(use.slots)],))
         return uses
 
     def report(self, question: Question) -> Report:

@@ -40,7 +40,7 @@ UNDO: Final = "harmful split"
 _SPLITS: Final = (LOAD, SIZE, MEMORY)
 
 CROSS_COST: Final = 10
-"""A cross-group command costs about as much as this many commands within a group."""
+"""A cross-group commit that is not shared costs about this many commands within a group."""
 CROSS_MARGIN: Final = 3
 """A split must stay this factor below the cross-group share that leads to a merge."""
 COOLER: Final = 0.75

@@ -27,6 +27,11 @@ if TYPE_CHECKING:
 
 _NOTED_MAX: Final = 4
 """Commands per read whose keys show a client's layout."""
+_SEPARABLE: Final = frozenset(
+    name
+    for name, spec in DATA_COMMANDS.items()
+    if not spec.is_write and spec.routing in (Routing.SPLIT_ARRAY, Routing.SPLIT_SUM)
+)
 
 
 def sample_command(
@@ -39,6 +44,7 @@ def sample_command(
     if not sampler.is_due():
         return
     sample = _sample([] if command[0] in RUNNING_SCRIPTS else [command], ())
+    sample.is_separable = command[0] in _SEPARABLE and len(sample.slots) > 1
     is_ordered = connection.front_end.limits.orders_across_groups
     if is_ordered and not connection.answers_for_shard and len(sample.slots) == 1:
         keys = _first_keys(read, SLOTS_MAX)

@@ -1,12 +1,16 @@
+from dataclasses import replace
+
 import pytest
 
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import slot_of
 from rafterd.counters import Counter
+from rafterd.multiraft.shared import SharedState
 from rafterd.split_policy.meter import large_slots
 from rafterd.split_policy.reports import History
 from tests.daemon.split_policy.kit import MIB, World
+from tests.kv.server.transactions.kit import connected
 
 
 def test_a_report_has_rates_sizes_and_room() -> None:
@@ -38,6 +42,31 @@ def test_the_rate_of_cross_group_commands_is_published_without_questions() -> No
         node.survey.housekeep()
         counters = Counter.KEYED_PER_SECOND, Counter.CROSS_GROUP_PER_SECOND
         assert [*map(node.shared.total, counters)] == expected
+
+
+@pytest.mark.parametrize(
+    ("pipeline", "shards", "level", "slots"),
+    [
+        (b"MGET a b", 8, 6, 1),
+        (b"GET a; GET b", 8, 6, 2),
+        (b"MGET a b", 4, 6, 2),
+        (b"MGET a b", 8, 5, 2),
+        (b"SINTER a b", 8, 6, 2),
+        (b"DEL a b", 8, 6, 2),
+    ],
+)
+def test_shared_reads_tie_no_slots_together_on_a_node_of_many_shards(
+    pipeline: bytes, shards: int, level: int, slots: int
+) -> None:
+    node = World().nodes[1]
+    shared = SharedState(shards, 2)
+    shared.set_feature_level(level)
+    meter = replace(node.survey.meter, shared=shared, table=lambda: initial_table(2))
+    with connected() as client:
+        client.pipeline(*[line.split() for line in pipeline.split(b";")])
+        meter.statistics = client.front.clients.statistics
+    assert max(len(use.slots) for use in meter.take_uses()) == slots
+    assert shared.total(Counter.CROSS_GROUP_PER_SECOND) > 0
 
 
 def test_a_large_value_and_a_crowded_hash_tag_stand_out_among_many_keys() -> None:

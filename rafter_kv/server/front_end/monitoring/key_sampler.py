@@ -26,13 +26,23 @@ SEARCH_COMMANDS: Final = 8
 class Sample:
     """One operation, which stands for `count` like it and consists of `commands` commands."""
 
-    __slots__ = ("_keys_left", "commands", "count", "is_pipeline", "is_write", "slots")
+    __slots__ = (
+        "_keys_left",
+        "commands",
+        "count",
+        "is_pipeline",
+        "is_separable",
+        "is_write",
+        "slots",
+    )
 
     def __init__(self) -> None:
         self.count = 1
         self.commands = 0
         self.is_write = False
         self.is_pipeline = False
+        self.is_separable = False
+        """Whether it is a read of several slots that each group answers for itself, like MGET."""
         self.slots: list[int] = []
         self._keys_left = KEYS_MAX
 
