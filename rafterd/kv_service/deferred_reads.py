@@ -121,7 +121,7 @@ class DeferredReads:
             for at in marked:
                 if isinstance(outbound.slots[at].source, SharedSource):
                     results[at] = TOO_LARGE_TO_SHARE
-            marked.difference_update(outbound.final_positions)
+            marked = {at for at in marked if at not in outbound.final_positions}
         if not marked:
             return marked
         if any(results[at].startswith(_DROPPED) for at in marked):
