@@ -54,6 +54,7 @@ MIXED = (
     "RPUSH list:N V; LRANGE list:N 0 9; LLEN list:N; BRPOP list:N 1",
     "SADD set:N K; SISMEMBER set:N K; SCARD set:N; SREM set:N K",
     "ZADD scores:N K K; ZSCORE scores:N K; ZRANGE scores:N 0 9 WITHSCORES; ZREM scores:N K",
+    "RPUSH path:K start F K; SADD tags:K K K K K; ZADD poll:K N yes K no; DEL path:K tags:K poll:K",
     "XADD stream:N MAXLEN ~ 50 * field V; XRANGE stream:N - + COUNT 5",
     "MULTI; INCR count:K; HSET user:K seen N; EXEC",
     'JSON.SET document:N $ {"a":[1,2],"b":"text"}; JSON.GET document:N',
