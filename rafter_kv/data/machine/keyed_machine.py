@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from mypy_extensions import mypyc_attr
 
 from rafter_core.sessions.served_machine import ServedMachine
-from rafter_kv.data.state.transactions import Hold
+from rafter_kv.data.state.transactions import CommittedTransaction, Hold
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -18,6 +18,11 @@ class KeyedMachine(ServedMachine):
 
         See docs/internals/transactions.md; machines without such transactions have none.
         """
+        return {}
+
+    @property
+    def outcomes(self) -> Mapping[int, CommittedTransaction]:
+        """The transactions that this group has decided, and others have yet to finish."""
         return {}
 
     @property

@@ -53,7 +53,7 @@ def kept_share(column: SignedColumn, query: Any, documents: BitMap | None = None
 @pytest.mark.parametrize("metric", METRICS)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 def test_signs_rule_out_most_vectors_but_no_neighbor(metric: bytes, dtype: type) -> None:
-    vectors = 7 * clustered(2520, WIDTH).astype(dtype)
+    vectors: np.ndarray = 7 * clustered(2520, WIDTH).astype(dtype)
     column = signed(vectors[:2500], metric)
     for documents in (None, BitMap(range(0, 2500, 2))):
         assert np.mean([kept_share(column, query, documents) for query in vectors[2500:]]) < 0.25
