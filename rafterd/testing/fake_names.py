@@ -4,6 +4,7 @@ The rules are described in fake_disk.py.
 """
 
 import errno
+import functools
 import os
 import random
 from collections.abc import Iterator
@@ -22,7 +23,12 @@ def path_error(number: int, path: Path) -> OSError:
 
 def _names_on(path: Path) -> tuple[str, ...]:
     """Return the path's components, starting at the root."""
-    parts = path.parts
+    return _split(str(path))  # from Python 3.12 on, a path caches its text but not its parts
+
+
+@functools.lru_cache(maxsize=4096)
+def _split(path: str) -> tuple[str, ...]:
+    parts = Path(path).parts
     if parts[:1] != ("/",) or ".." in parts:
         raise ValueError(f"the fake wants absolute paths without '..', not {path}")
     return parts[1:]

@@ -78,7 +78,7 @@ class World:
         if self._is_over:
             return
         self._planned += 1
-        due = max(seconds, self.now)
+        due = seconds if seconds > self.now else self.now  # noqa: FURB136 - max() is slower
         heapq.heappush(self._events, (due, self._planned, action, arguments))
 
     def after(self, seconds: float, action: Callable[..., None], *arguments: Any) -> None:
