@@ -68,10 +68,15 @@ def test_a_standalone_node_serves_a_unix_socket_also_after_a_crash(tmp_path: Pat
             assert stat.S_IMODE(path.stat().st_mode) == 0o660
             with redis.Redis(unix_socket_path=str(path)) as client:
                 first = client.client_id()
-                wait_for(
-                    lambda: all(client.incr("k") for _ in range(50)) and client.info()["shard"],
-                    "the connection moves to the shard of the group",
-                )
+
+                def has_moved() -> bool:
+                    # Only a busy connection moves. A pipeline is busy on a slow machine too.
+                    pipeline = client.pipeline(transaction=False)
+                    for _ in range(50):
+                        pipeline.incr("k")
+                    return all(pipeline.execute()) and bool(client.info()["shard"])
+
+                wait_for(has_moved, "the connection moves to the shard of the group")
                 line, info = client.client_info(), client.info()
                 assert (line["id"], line["addr"], line["flags"]) == (first, f"{path}:0", "U")
                 assert (info["redis_mode"], info["cluster_enabled"]) == ("standalone", 0)

@@ -345,10 +345,13 @@ def test_a_source_that_cannot_be_read_ends_the_transfer(loop_kind: str) -> None:
         store = MemoryStore()
         async with Station(1, nodes) as sender, Station(2, nodes, store):
             source = MemorySource(chunks_of(20))
-            source.fails_at = 9
+            source.fails_at = 1
+            # An acknowledgement that meets the closed socket could reset it, and lose the cancel.
+            store.gate.clear()
             assert sender.express.send(2, 0, GROUP, b"", source)
             await sender.until(lambda: source.closed == 1)
             assert sender.sent == [(GROUP, 2, False, "failed: cannot read: a bad sector")]
+            store.gate.set()
             await sender.until(lambda: store.aborted == 1)
 
     run(loop_kind, main())
