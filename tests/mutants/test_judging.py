@@ -29,6 +29,7 @@ def test_the_simulator_finds_a_mutant_and_nothing_without_it(name: str) -> None:
     assert not acquit(mutant.judge, verdict).is_found
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 def test_a_test_finds_a_mutant_and_nothing_without_it() -> None:
     mutant = MUTANTS["late-completion"]

@@ -65,6 +65,7 @@ def acknowledged_before_kill(program: str, arguments: list[str], count: int) -> 
     return recovered, int(lines[-1]) if lines else acknowledged
 
 
+@pytest.mark.slow
 def test_nothing_acknowledged_is_lost_over_many_kills(tmp_path: Path) -> None:
     acknowledged = 0
     for kill in range(KILLS):

@@ -41,6 +41,7 @@ publications = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(messages)
 def test_a_message_is_the_same_after_encoding_and_decoding(message: Message) -> None:
     assert message_from_wire(unpack(pack_item(message))) == message

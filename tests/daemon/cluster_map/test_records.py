@@ -94,6 +94,7 @@ def replaced(record: NodeRecord, node: int) -> NodeRecord:
     )  # fmt: skip
 
 
+@pytest.mark.slow
 @given(commands)
 def test_a_command_is_the_same_after_encoding_and_decoding(command: Command) -> None:
     assert unpack_command(pack_command(command)) == command

@@ -7,6 +7,7 @@ from tests.daemon.admin_kit import receive
 from tests.daemon.integrity.kit import running
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", [0, 1], ids=["leader", "follower"])
 def test_a_divergence_is_found_and_repaired_without_an_operator(role: int) -> None:
     with running(interval_seconds=4) as trio:

@@ -46,6 +46,7 @@ def quotas(bench):
     return [unpack_payload(entry.payload).removals for entry in entries]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("load", [keys, fields])
 def test_expired_data_does_not_pile_up_under_uninterrupted_writes(load):
     sizes = write_without_pause(Bench().lead(), load, 20)

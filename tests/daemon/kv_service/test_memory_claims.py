@@ -130,6 +130,7 @@ def run(bench: Limited, form: str, commands: list[Command]) -> list[str]:
     return [each for each in results if isinstance(each, str) and each.startswith("-")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "form",
     [pytest.param(form, marks=() if form == "transaction" else pytest.mark.long) for form in FORMS],

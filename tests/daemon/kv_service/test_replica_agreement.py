@@ -198,6 +198,7 @@ class Trial:
         assert self.restored.hash() == state, "snapshot plus log differs from the log alone"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SEEDS))
 @pytest.mark.parametrize(
     ("kind", "size", "rounds"),

@@ -11,6 +11,7 @@ from rafterd.pubsub.peers import WAIT_SECONDS
 from tests.daemon.pubsub.kit import NODES, STEPS_PER_SECOND, Listener, World, message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_messages_published_after_the_confirmation_are_delivered(seed: int) -> None:
     generator = random.Random(seed)

@@ -81,6 +81,7 @@ def test_a_restarted_gateway_is_not_used_before_it_knows_the_subscriptions_of_it
     assert numbers(clients[2, 2]) == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_messages_keep_their_order_through_restarts_and_broken_links(seed):
     world, draw = World(UNEQUAL, seed), random.Random(seed)

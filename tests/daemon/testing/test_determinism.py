@@ -39,6 +39,7 @@ def test_a_run_has_the_same_trace_again(seed: int) -> None:
     assert first.history.operations == again.history.operations
 
 
+@pytest.mark.slow
 def test_another_seed_has_another_trace() -> None:
     assert first_run(14).digest != first_run(20).digest
 

@@ -152,6 +152,7 @@ def test_no_write_nests_a_document_beyond_128_levels(line: str) -> None:
     assert documents.text == text
 
 
+@pytest.mark.slow
 def test_no_result_depends_on_how_much_stack_is_left() -> None:
     deep = '{"a":' * 127 + "[1]" + "}" * 127
     lines = [

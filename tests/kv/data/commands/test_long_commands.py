@@ -128,6 +128,7 @@ def test_the_pending_entries_of_a_dump_are_read_in_slices() -> None:
     assert sum(1 for _ in parts) > MEMBERS // 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line", ["SORT l1", "SORT s1 BY none", "GEORADIUS g1 0 0 9000 km", "GEORADIUS g1 0 0 1700 km"]
 )
@@ -146,6 +147,7 @@ def test_the_long_result_of_a_write_that_only_reads_is_kept_in_images_too(line: 
         assert (result.whole() if isinstance(result, LongResult) else result) == found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_sliced", [False, True])
 @pytest.mark.parametrize("line", ["SINTERCARD 2 s1 s2", "DUMP s1", "SINTER s1 s2"])
 def test_a_long_read_in_a_repeated_batch_does_not_see_the_next_batch(
@@ -234,6 +236,7 @@ def test_a_consumer_is_removed_in_slices() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["LRANGE l1 0 -1", "XREAD STREAMS x1 0", "ZUNION 2 z1 z2"])
 def test_a_long_array_of_a_transaction_stays_in_pieces_and_as_it_was_read(line: str) -> None:
     replica, command = Replica(line), tuple(line.encode().split())

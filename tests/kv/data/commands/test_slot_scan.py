@@ -12,6 +12,7 @@ KEYS = sorted(b"key:%d" % number for number in range(150))
 SCRIPT = "return redis.call('SCAN', ARGV[1], 'COUNT', 7)"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("groups", "moves_before"), [(1, 0), (5, 0), (5, 1)])
 def test_clients_transactions_and_scripts_share_a_cursor_while_slots_move(
     groups: int, moves_before: int

@@ -1,5 +1,6 @@
 """Unions, intersections and differences of sorted sets, beside a real redis-server."""
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -7,6 +8,7 @@ from tests.differential.sorted_set_algebra import ENTRIES, KEYS, command
 from tests.kv.differential import Pair
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.tuples(ENTRIES, ENTRIES, ENTRIES), st.lists(command(), min_size=5, max_size=20))
 def test_sets_are_combined_as_redis_does(

@@ -1,5 +1,6 @@
 """Ranges of sorted sets, beside a real redis-server."""
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -14,6 +15,7 @@ from tests.differential.sorted_set_ranges import (
 from tests.kv.differential import Pair
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(ENTRIES, st.lists(st.one_of(BY_RANK, BY_SCORE), min_size=5, max_size=20))
 def test_ranges_of_ranks_and_scores_are_those_of_redis(

@@ -34,6 +34,7 @@ def test_an_error_names_the_key_and_the_group_that_is_not_there(key: bytes, grou
     assert caught.value.line == f"-NOGROUP No such key {names}"
 
 
+@pytest.mark.slow
 def test_entries_are_shown_with_their_fields() -> None:
     stream = read_stream(with_stream(), b"s", 0)
     assert stream is not None

@@ -1,5 +1,6 @@
 """Consumer groups of streams, beside a real redis-server."""
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -8,6 +9,7 @@ from tests.kv.differential import Pair
 from tests.kv.stream_comparison import run_streams
 
 
+@pytest.mark.slow
 @settings(max_examples=250, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMANDS, min_size=5, max_size=40))
 def test_groups_deliver_as_those_of_redis(pair: Pair, commands: list[list[Command]]) -> None:

@@ -71,6 +71,7 @@ def test_a_long_script_that_has_written_continues_at_maxmemory() -> None:
     assert Group(replicas=2).write([*command]) == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "rounds"),
     [

@@ -12,6 +12,7 @@ SINCE_7_2 = {b"return redis.call('blpop','zz',0)": None, b"return redis.call('wa
 """The results of scripts that Redis 7.0 and feature level 1 refuse."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", FILES, ids=[file.stem for file in FILES])
 def test_scripts_give_the_same_replies_and_data_as_in_redis(pair: Pair, file: Path) -> None:
     pair.clear()

@@ -65,6 +65,7 @@ COMPARE = b"""
 """
 
 
+@pytest.mark.slow
 def test_random_patterns_match_as_in_c() -> None:
     sources = [
         files("rafter_kv.data.lua_runtime").joinpath(f"lua/{name}.lua").read_bytes()

@@ -20,6 +20,7 @@ from tests.support.raw_client import RawClient, request
 from tests.support.redis_server import running_redis
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("classes", ["KEA", *("E" + letter for letter in "g$lshzt")])
 def test_events_and_their_classes_are_those_of_redis(tmp_path: Path, classes: str) -> None:
     databases = Databases()

@@ -18,6 +18,7 @@ AGGREGATIONS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(3, 120)))
 def test_random_searches_equal_brute_force_however_the_keys_are_divided(seed: int) -> None:
     rng, is_json, metric = Random(seed), seed % 2 == 1, ("L2", "IP", "COSINE")[seed % 3]

@@ -140,6 +140,7 @@ def test_an_image_frees_in_small_steps_what_was_flushed_meanwhile(
     _assert_freed_gradually([*blocks, sys.getallocatedblocks()])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_expiry", [False, True])
 def test_many_medium_values_are_not_freed_at_once(by_expiry: bool) -> None:
     keys = [b"k%d" % number for number in range(50)]
@@ -162,6 +163,7 @@ def test_many_keys_are_freed_in_small_steps() -> None:
     assert not keys
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("removal", [b"DEL k", b"FLUSHALL"])
 def test_what_a_long_reply_was_read_from_is_freed_in_small_steps(removal: bytes) -> None:
     state = Machine(*FILLING["set"])

@@ -175,6 +175,7 @@ def test_a_malformed_large_frame_is_refused(body: bytes, message: str) -> None:
         ImageReader().read([first, frame])
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(st.data())
 def test_a_damaged_image_is_refused(data: st.DataObject) -> None:

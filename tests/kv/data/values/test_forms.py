@@ -90,6 +90,7 @@ def rested(value: Any) -> Any:
     return packed.unpack()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(1, 10)))
 @pytest.mark.parametrize("size", [8, 16, 128, 300, 512, 1100])
 @pytest.mark.parametrize("kind", KINDS)

@@ -51,6 +51,7 @@ def test_a_fork_is_independent() -> None:
     assert members.has(b"m5")
 
 
+@pytest.mark.slow
 def test_no_dict_grows_with_a_large_set() -> None:
     members = filled(200_000)
     sizes = [len(piece) for piece in members.allocations()]

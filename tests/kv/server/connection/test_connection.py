@@ -210,6 +210,7 @@ def test_a_client_over_the_limit_is_told_so_and_closed() -> None:
             assert four.command(b"PING") == b"+PONG\r\n"
 
 
+@pytest.mark.slow
 def test_a_flood_of_commands_stops_being_read_until_half_is_answered() -> None:
     limits = ClientLimits(unanswered_commands_max=1000)
     front_end = FakeFrontEnd(limits=limits)

@@ -59,6 +59,7 @@ def test_random_commands_have_the_same_results_and_effects_and_leave_the_base() 
         compare(steps[:third], steps[third:-third], steps[::-3], steps[-third:])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CHANGES)
 def test_clones_of_large_values_share_no_change_with_the_base(kind: str) -> None:
     filling = [*large.FILLING, *large.STREAM, (b"SETRANGE", b"text", b"3000000", b"x")]

@@ -50,6 +50,7 @@ def test_a_loop_that_could_go_on_for_ever_stops_making_progress(body: str) -> No
     assert last_progress(body) < ROUNDS // 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "total_seconds", "setting"),
     [

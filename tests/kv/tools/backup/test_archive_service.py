@@ -244,6 +244,7 @@ def test_storage_that_denies_reading_a_missing_file_gets_an_archive(
     bench.check(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_restarted", [False, True])
 @pytest.mark.parametrize("is_truncated", [False, True])
 @pytest.mark.parametrize("lost", [0, 2, 3, 4], ids=["copy", "first", "middle", "last"])
