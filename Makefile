@@ -12,13 +12,14 @@ BIN := $(VENV)/bin
 # The environment has three parts: the server, its compiled modules, and the development tools.
 INTERPRETED := $(VENV)/.interpreted
 COMPILED := $(VENV)/.runnable
+PROFILED := $(VENV)/.profiled
 DEV_TOOLS := $(VENV)/.installed
 COMPLETE := $(DEV_TOOLS) $(COMPILED)
 # Quick targets use compiled modules if there are any, and wait for them only with RAFTER_COMPILE=1.
 QUICK := $(DEV_TOOLS) $(if $(filter 1,$(RAFTER_COMPILE)),$(COMPILED))
 REWRITTEN := $(VENV)/.rewritten
 # Installations wait for each other and for running tests, since `make run` builds in the background.
-LOCK := $(if $(shell command -v flock),flock --close $(VENV))
+LOCK := $(if $(shell flock --close compiling echo works 2> /dev/null),flock --close $(VENV))
 PYTEST := $(LOCK:flock=flock --shared) $(BIN)/python -m pytest -rsfE
 WHEEL_CHECK := build/wheel-check
 COVERAGE := build/coverage
@@ -59,11 +60,11 @@ $(INTERPRETED): pyproject.toml constraints.txt
 	@RAFTER_COMPILE=0 $(INSTALL) --editable '.[server]'
 	@touch $@
 
-$(COMPILED): $(INTERPRETED)
+$(COMPILED) $(PROFILED): $(INTERPRETED)
 	@echo "Installing the compiler"
 	@$(INSTALL) setuptools 'mypy[mypyc]'
 	$(COMPILE)
-	@touch $@
+	@touch $(COMPILED) $@
 
 # If compilation is impossible, rafter runs interpreted. RAFTER_COMPILE=1 makes that an error, and
 # RAFTER_COMPILE=0 skips compilation.
@@ -75,6 +76,7 @@ define COMPILE
 endef
 
 compile: $(COMPILED) ## Compile the hot path, also after an edit; until then rafter runs interpreted
+	@rm -f $(PROFILED)
 	$(COMPILE)
 
 # Installing '.[dev]' would build rafter again. Most files of these packages are never imported.
@@ -87,17 +89,19 @@ $(DEV_TOOLS): $(INTERPRETED)
 	@touch $@
 
 run: $(INTERPRETED) ## Start a server on 127.0.0.1:7379 in the foreground (Ctrl-C stops it)
-	@[ $(COMPILED) -nt $(INTERPRETED) ] || exec $(BIN)/python -m compiling.first_run \
-	  build/compile.log 'make $(COMPILED)' $(BIN)/rafterd --banner $(ARGS); \
+	@[ $(PROFILED) -nt $(INTERPRETED) ] || exec $(BIN)/python -m compiling.first_run \
+	  build/compile.log 'make $(PROFILED)' $(BIN)/rafterd --banner $(ARGS); \
 	  exec $(BIN)/rafterd --banner $(ARGS)
 
 cluster: $(INTERPRETED) ## Start three nodes on this machine in the foreground, to try failover
+	@[ -e $(COMPILED) ] || echo "The nodes run interpreted, which is slower, until 'make compile'"
 	@exec $(BIN)/python -m rafterd.local_cluster $(ARGS)
 
 # The suite uses three workers on two cores, since many tests wait. Tests selected with ARGS run in
 # one process, so --pdb works. Tests start Python hundreds of times and need its bytecode cache.
 test test-slow test-all: export PYTHONDONTWRITEBYTECODE :=
 test: $(QUICK) tools $(if $(ARGS),,$(REWRITTEN)) ## Run the quick tests, before each commit
+	@$(LOCK:flock=flock --shared --nonblock) true || echo "Waiting for an installation in $(VENV)"
 	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not slow and not long' --durations 5)
 
 test-slow: $(COMPLETE) tools programs $(REWRITTEN) ## Run the tests that CI adds to `make test`

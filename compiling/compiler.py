@@ -20,8 +20,9 @@ import shutil
 import sys
 import sysconfig
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -115,6 +116,12 @@ def compile_packages(root: Path, say: Say) -> Compiled:
     """Compile what `chosen_modules` returns, unless that was done before. Raises NotCompiled."""
     if reason := missing_tool():
         raise NotCompiled(reason)
+    with _locked(root, say):
+        return _compile(root, say)
+
+
+@contextmanager
+def _locked(root: Path, say: Say) -> Iterator[None]:
     (root / OUTPUT).mkdir(parents=True, exist_ok=True)
     with (root / OUTPUT / "lock").open("w") as lock:
         try:
@@ -122,7 +129,7 @@ def compile_packages(root: Path, say: Say) -> Compiled:
         except BlockingIOError:
             say("waiting for another build, such as that of `make run`")
             fcntl.flock(lock, fcntl.LOCK_EX)
-        return _compile(root, say)
+        yield
 
 
 def _compile(root: Path, say: Say) -> Compiled:
@@ -199,7 +206,8 @@ def check(root: Path, say: Say) -> None:
         if _is_made(compiled, key):
             say(f"all {len(_paths(compiled.modules))} modules are compiled")
             return
-    translate(root, say)
+    with _locked(root, say):
+        translate(root, say)
 
 
 def translate(root: Path, say: Say) -> None:

@@ -80,7 +80,7 @@ def _build(server: Server, command: str, log: Path) -> bool:
     while not server.address:
         if not server.keeps_running():
             return False
-    _say(f"serving interpreted, which is slower, while rafter is compiled; see {log}")
+    _say(f"serving with slower code while rafter is compiled; see {log}")
     log.parent.mkdir(parents=True, exist_ok=True)
     with log.open("wb") as output:
         build = subprocess.Popen(

@@ -67,9 +67,10 @@ def is_required() -> bool:
 
 
 def training_source(root: Path) -> bytes:
-    """Return the source of the training, on which the profile depends; empty if there is none."""
+    """Return the source of all that makes the profile; empty if there is no training."""
     name = _training(root)
-    return root.joinpath(*name.split(".")).with_suffix(".py").read_bytes() if name else b""
+    modules = [name, "compiling.trainee", "compiling.profiling"] if name else []
+    return b"".join((root / f"{each.replace('.', '/')}.py").read_bytes() for each in modules)
 
 
 def _training(root: Path) -> str:
