@@ -122,3 +122,27 @@ def test_leaders_of_an_older_release_are_not_asked_to_list_changes() -> None:
         clients[0].front.feature_level = SHARED_READS_LEVEL - 1
         assert gathered(clients, ["MGET a b"], ["MGET a b"]) == [[[None, None]]] * 2
         assert not any(words[0].endswith(LIST_CHANGES) for words in sent(clients[0], VERSION))
+
+
+@pytest.mark.parametrize("line", ["DEL a", "FLUSHDB", "SWAPDB 0 1", "MOVE a 1", "expiration"])
+def test_a_loss_within_the_first_round_is_not_seen_without_an_earlier_write(line: str) -> None:
+    with connected() as client:
+        front: Any = client.front
+        front.lanes.fixed_ms = 1_000_000
+        client.run("SET a 1 PX 500")
+        assert client.run("MGET b a") == [None, b"1"]
+        submit = front.submit
+
+        def interrupted(group: int, *rest: Any) -> None:
+            if group == front.group_of(b"a"):
+                front.submit = submit
+                front._run()  # the group of `b` answers
+                front.execute(front.group_of(b"b"), [b"SET", b"b", b"2"], front.lanes.fixed_ms)
+                if line == "expiration":
+                    front.lanes.fixed_ms += 1000
+                else:
+                    front.execute(group, line.encode().split(), front.lanes.fixed_ms)
+            submit(group, *rest)
+
+        front.submit = interrupted
+        assert client.run("MGET b a") == [b"2", None]
