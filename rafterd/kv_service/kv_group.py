@@ -47,7 +47,7 @@ from rafter_kv.data.machine.direct_requests import (
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import TOGETHER, CommitStep, decode_unit
 from rafter_kv.data.machine.wall_times import with_wall_times
-from rafter_kv.data.script_requests import AWAITED, KILL, LEASE, PREPARED, RENEW, RUN, has_scripts
+from rafter_kv.data.script_requests import AWAITED, KILL, LEASE, RENEW, RUN, has_scripts
 from rafter_kv.data.state.databases import count_names
 from rafterd.counters import Counter
 from rafterd.kv_service import long_answers
@@ -260,7 +260,8 @@ class KvService(KvQueue):
             return
         if scripts is not None and not request.is_read:
             request.start_by_ms = self._start_by_ms(request)
-            if request.batch.commands[-1][0] == PREPARED:
+            step = request.step
+            if step is not None and isinstance(step, CommitStep) and step.token is not None:
                 scripts.prepare(request)
             else:
                 request.has_scripts = needs_evaluation

@@ -27,7 +27,13 @@ from rafter_core.features import (
 )
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver, deliver_all
-from rafter_kv.data.machine.steps import FINISH, NOT_STARTED, TOO_LATE, TRANSACTION, step_of
+from rafter_kv.data.machine.steps import (
+    NOT_STARTED,
+    TOO_LATE,
+    is_commit_step,
+    is_finish,
+    transaction_length,
+)
 from rafter_kv.data.script_requests import AWAITED, RECALL, has_scripts
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
@@ -323,11 +329,11 @@ class KvRouter(Router):
             self._mark(route)
 
     def _is_awaited(self, outbound: OutboundBatch) -> bool:
-        return step_of(outbound.batch.commands)[0] != FINISH and not outbound.route.detour
+        return not (is_finish(outbound.batch.commands) or outbound.route.detour)
 
     def _detour_of(self, outbound: OutboundBatch) -> int:
         route = outbound.route
-        if route.main is None and not (outbound.is_read or step_of(outbound.batch.commands)[0]):
+        if route.main is None and not (outbound.is_read or is_commit_step(outbound.batch.commands)):
             return ASIDE if self.feature_level >= EFFECTS_LEVEL else 0
         return route.detour
 
@@ -473,9 +479,7 @@ def between_transactions(commands: list[list[bytes]], count: int) -> int:
     end = 0
     while end < count:
         begin = end
-        end += 1
-        if commands[begin][0] == TRANSACTION:
-            end += int(commands[begin][1])
-            if begin and end > count:
-                return begin
+        end += 1 + transaction_length(commands[begin])
+        if end > count and begin:
+            return begin
     return end

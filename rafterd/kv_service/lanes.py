@@ -10,7 +10,15 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
-from rafter_kv.data.machine.steps import DECIDE, FINISH, FORGET, HOLD, TOGETHER, step_of
+from rafter_kv.data.machine.steps import (
+    FORGET,
+    TOGETHER,
+    DecideStep,
+    FinishStep,
+    HoldStep,
+    decode_unit,
+    is_commit_step,
+)
 from rafter_kv.data.script_requests import LEASE
 from rafter_kv.data.state.transactions import HOLD_SECONDS_MAX
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
@@ -38,13 +46,13 @@ _LEASE_LANE: Final = -1
 class _Lease:
     """A transaction that may have locks, and its last step in each group."""
 
-    __slots__ = ("began_ms", "name", "number", "steps")
+    __slots__ = ("began_ms", "is_preparing", "number", "steps")
 
     def __init__(self, number: int, began_ms: int) -> None:
         self.number = number
         self.began_ms = began_ms
-        self.name = HOLD
-        """The name of the last step."""
+        self.is_preparing = True
+        """Whether the last step was a HOLD."""
         self.steps: dict[int, Replies] = {}
 
 
@@ -96,12 +104,12 @@ class RouterLanes(TransactionLanes):
         return self._router.feature_level >= EFFECTS_LEVEL
 
     def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
-        name, number = step_of(commands)
+        step = decode_unit(commands) if is_commit_step(commands) else None
         lease = self._leases.get(lane)
-        if name == HOLD and (lease is None or lease.number != number):
-            lease = self._leases[lane] = _Lease(number, self._clock.elapsed_ms())
-        if lease is not None and name in (HOLD, DECIDE, FINISH):
-            lease.name, lease.steps[group] = name, slot
+        if isinstance(step, HoldStep) and (lease is None or lease.number != step.number):
+            lease = self._leases[lane] = _Lease(step.number, self._clock.elapsed_ms())
+        if lease is not None and isinstance(step, (HoldStep, DecideStep, FinishStep)):
+            lease.is_preparing, lease.steps[group] = isinstance(step, HoldStep), slot
         self._router.submit_on_lane(lane, group, commands, slot)
 
     def call(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
@@ -145,7 +153,7 @@ class RouterLanes(TransactionLanes):
     def _is_in_progress(self, lane: int, lease: _Lease) -> bool:
         """Return whether a transaction may keep its locks: not while a group has failed."""
         unanswered = [group for group, slot in lease.steps.items() if slot.waiting]
-        if lease.name != HOLD:
+        if not lease.is_preparing:
             return bool(unanswered)
         return not any(self._router.is_unreachable(lane, group) for group in unanswered)
 

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Final, cast
 from rafter_core.errors import InvariantError
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.data.machine.steps import ONLY_KEY, TOGETHER, TRANSACTION, keys_of
+from rafter_kv.data.machine.steps import ONLY_KEY, Unit, is_unit, keys_of, transaction_length
 from rafter_kv.data.script_requests import RUN, is_run
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
@@ -79,7 +79,12 @@ class _Submission:
     @property
     def has_header(self) -> bool:
         """Whether it is a transaction, whose first command is only a header."""
-        return self.commands[0][0] in (TOGETHER, TRANSACTION)
+        return is_unit(self.commands) or transaction_length(self.commands[0]) > 0
+
+    @property
+    def is_complete(self) -> bool:
+        """False for a small transaction that still lacks some of its commands."""
+        return len(self.commands) > transaction_length(self.commands[0])
 
 
 class _Backlog:
@@ -314,11 +319,9 @@ class Rerouter:
             if at or not first.has_header:
                 transaction.steps.append(Step(database, [*command], relay, at))
         if first.has_header:
-            transaction.end, header = partial(_end_transaction, relay), first.commands[0]
-            transaction.watched = {
-                (int(header[at]), header[at + 1]): header[at + 2]
-                for at in range(1, len(header) - 2, 3)
-            }
+            transaction.end = partial(_end_transaction, relay)
+        if is_unit(first.commands):
+            transaction.watched = Unit(first.commands).watch_tokens()
         assert self.coordinator is not None, "slots move only where clients are served"
         self.coordinator.submit(transaction)
         return len(transaction.steps)
@@ -326,8 +329,7 @@ class Rerouter:
 
 def _add(waiting: deque[_Submission], new: _Submission, command: list[bytes], at: int) -> None:
     """Add a command to the small transaction that it belongs to, or else as `new`."""
-    last = waiting[-1].commands if waiting else None
-    if last is None or last[0][0] != TRANSACTION or len(last) > int(last[0][1]):
+    if not waiting or waiting[-1].is_complete:
         waiting.append(new)
     waiting[-1].commands.append(command)
     waiting[-1].positions.append(at)

@@ -36,7 +36,7 @@ from rafter_core.slices import Slices
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.table import names_with
 from rafter_kv.data.machine.admission import measured_positions
-from rafter_kv.data.machine.batch_rules import REFUSED
+from rafter_kv.data.machine.batch_rules import REFUSED, refusal_of
 from rafter_kv.data.machine.direct_requests import Execute, Kill, WorkspaceRequest
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import NOT_STARTED, CommitStep, Unit
@@ -168,8 +168,8 @@ class ScriptService(ScriptHooks):
             timed = with_group_times(batch, evaluator.ahead_ms) if evaluator.ahead_ms else batch
             tried = evaluator.rewrite(timed.commands, measured_positions(batch))
             claims.reserve(request, evaluator.overlay.grown_bytes + evaluator.reply_bytes)
-            if isinstance(request.step, Unit) and tried[0][0] == REFUSED:
-                refuse(request, tried[0][1].decode())
+            if isinstance(request.step, Unit) and (error := refusal_of(tried[0])):
+                refuse(request, error)
             else:
                 pairs = zip(tried, batch.commands, strict=True)
                 commands = [x if x[0] == REFUSED else y for x, y in pairs]

@@ -20,7 +20,14 @@ from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.machine.batch_rules import REFUSED, TRANSACTION_WITHOUT_MEMORY, refuse_all
 from rafter_kv.data.machine.growth import COPYING, ESTIMATED, Allowance, Growth
 from rafter_kv.data.machine.growth_bound import MAY_EXPAND, MAY_MULTIPLY, MAY_REPLY_MUCH, may_expand
-from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, OTHER, TOGETHER, TRANSACTION, step_of
+from rafter_kv.data.machine.steps import (
+    OTHER,
+    TOGETHER,
+    TRANSACTION,
+    is_finish,
+    is_undecided,
+    is_unit,
+)
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, Databases, count_names, split_database
 from rafter_kv.data.state.feed_set import Feed, FeedSet
 from rafter_kv.data.values.expansion import EXPANDED_BYTES_MAX
@@ -46,8 +53,8 @@ _CHECKED_OR_MARK: Final = (
 
 def needs_check(batch: Batch) -> bool:
     """Return whether `admitted` or a dry run could refuse anything. Called for all writes."""
-    if len(batch.commands) > _UNCHECKED_COMMANDS_MAX and batch.commands[0][0] == TOGETHER:
-        return step_of(batch.commands)[0] in (b"", HOLD, DECIDE)
+    if len(batch.commands) > _UNCHECKED_COMMANDS_MAX and is_unit(batch.commands):
+        return is_undecided(batch.commands)
     has_transaction = False
     for command in batch.commands:
         name = command[0]
@@ -56,10 +63,10 @@ def needs_check(batch: Batch) -> bool:
         if name in (TOGETHER, TRANSACTION):
             has_transaction = True
         elif _is_checked(command):
-            return step_of(batch.commands)[0] != FINISH
+            return not is_finish(batch.commands)
     for command in batch.writes() if has_transaction else ():
         if split_database(command)[1][0] in MAY_REPLY_MUCH:
-            return step_of(batch.commands)[0] in (b"", HOLD, DECIDE)
+            return is_undecided(batch.commands)
     return False
 
 
@@ -97,7 +104,7 @@ def admitted(
     growth.free_bytes = allowance.free_bytes
     positions: Sequence[int] = batch.write_positions or range(len(batch.commands))
     checked = yield from _checked(batch, positions, partial(_error_of, growth if grows else None))
-    is_discarded = checked is not batch and batch.commands[0][0] == TOGETHER
+    is_discarded = checked is not batch and is_unit(batch.commands)
     if not is_discarded:
         allowance.taken_bytes += growth.total_bytes
     return checked
@@ -114,7 +121,7 @@ def _checked(
     for at, position in enumerate(positions):
         database, command = split_database(batch.commands[position])
         error = error_of(database, command)
-        if error and batch.commands[0][0] == TOGETHER:
+        if error and is_unit(batch.commands):
             return refuse_all(batch, _discarded(error))
         if error:
             errors[position] = error
@@ -141,7 +148,7 @@ def _error_of(growth: Growth | None, database: int, command: Arguments) -> str:
 
 def without_expansion(commands: Sequence[Arguments], positions: Sequence[int]) -> list[Arguments]:
     """Refuse those of some commands that may add or return much, and the transactions with them."""
-    if commands[0][0] == TOGETHER:
+    if is_unit(commands):
         return [(REFUSED, TRANSACTION_WITHOUT_MEMORY.encode())] * len(commands)
     plain = [split_database(command)[1] for command in commands]
     found = [at for at in positions if may_expand(plain[at]) or plain[at][0] in MAY_REPLY_MUCH]
@@ -150,9 +157,8 @@ def without_expansion(commands: Sequence[Arguments], positions: Sequence[int]) -
 
 def without_writes(batch: Batch) -> Incremental[Batch]:
     """Refuse the writes of a batch that is too large for a replica, unless it has committed."""
-    if batch.commands[0][0] == TOGETHER:
-        is_decided = step_of(batch.commands)[0] == FINISH
-        return batch if is_decided else refuse_all(batch, TRANSACTION_WITHOUT_MEMORY)
+    if is_unit(batch.commands):
+        return batch if is_finish(batch.commands) else refuse_all(batch, TRANSACTION_WITHOUT_MEMORY)
     positions: Sequence[int] = batch.write_positions or range(len(batch.commands))
     return (yield from _checked(batch, positions, lambda _database, _command: NO_ADDRESS_SPACE))
 
@@ -201,7 +207,7 @@ def has_full_feed(feeds: FeedSet) -> bool:
 
 def within_feed_limits(batch: Batch, feeds: FeedSet) -> Incremental[Batch]:
     """Return a batch with refusals in place of the writes that match a feed with a full outbox."""
-    if not has_full_feed(feeds) or step_of(batch.commands)[0] == FINISH:
+    if not has_full_feed(feeds) or is_finish(batch.commands):
         return batch
     positions = range(len(batch.commands))
     return (yield from _checked(batch, positions, partial(full_feed_error, feeds)))

@@ -18,14 +18,15 @@ from rafter_kv.data.machine.chains import CHAIN
 from rafter_kv.data.machine.effects import MESSAGES
 from rafter_kv.data.machine.steps import (
     DECIDE,
-    FINISH,
     HOLD,
     TOGETHER,
     TRANSACTION,
     TRANSACTION_COMMANDS_MAX,
     VERSION,
     WATCH,
+    is_finish,
     is_step,
+    is_unit,
     step_of,
 )
 from rafter_kv.data.script_requests import (
@@ -74,9 +75,8 @@ def without_growth(batch: Batch) -> Incremental[Batch]:
     counts = yield from count_names(batch.commands)
     if _GROWING.isdisjoint(counts) and LOGGED_SCRIPTS.isdisjoint(counts):
         return batch
-    if batch.commands[0][0] == TOGETHER:
-        is_decided = step_of(batch.commands)[0] == FINISH
-        if is_decided or _GROWING.isdisjoint(counts):
+    if is_unit(batch.commands):
+        if is_finish(batch.commands) or _GROWING.isdisjoint(counts):
             return batch
         return refuse_all(batch, TRANSACTION_WITHOUT_MEMORY)
     names = names_in(batch.commands)
@@ -110,6 +110,11 @@ def refuse_all(batch: Batch, error: str) -> Batch:
     blob = LongBytes([array_header(count) + packed * rest, *[packed * CHECKS_PER_PAGE] * pages])
     group, session, sequence = batch.group, batch.session, batch.sequence
     return Batch(group, session, sequence, batch.acknowledged_below, [refusal] * count, None, blob)
+
+
+def refusal_of(command: Sequence[bytes]) -> str:
+    """Return the error of a refusal, or an empty string for any other command."""
+    return command[1].decode() if command[0] == REFUSED else ""
 
 
 def _refusal(error: str) -> Sequence[bytes]:

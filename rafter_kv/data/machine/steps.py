@@ -136,6 +136,11 @@ class Unit:
         """The watched keys alone."""
         return self.watched[1::3]
 
+    def watch_tokens(self) -> dict[tuple[int, bytes], bytes]:
+        """Return the token of each watched key, by database and key."""
+        words = self.watched
+        return {(int(words[at]), words[at + 1]): words[at + 2] for at in range(0, len(words), 3)}
+
 
 class CommitStep(Unit):
     """A step of the transaction `number`. A MIGRATE has no further fields, and no subclass."""
@@ -246,9 +251,34 @@ def is_step(command: Arguments) -> bool:
     return least is not None and len(command) >= least and all(map(bytes.isdigit, command[1:]))
 
 
+def is_unit(commands: Sequence[Arguments]) -> bool:
+    """Return whether a batch is executed as a whole or not at all: see `decode_unit`."""
+    return commands[0][0] == TOGETHER
+
+
+def is_commit_step(commands: Sequence[Arguments]) -> bool:
+    """Return whether a batch is a `CommitStep`, without decoding it."""
+    return is_unit(commands) and len(commands) > 1 and commands[1][0] in LEAST_ARGUMENTS
+
+
+def is_finish(commands: Sequence[Arguments]) -> bool:
+    """Return whether a batch is a `FinishStep`, without decoding it."""
+    return is_commit_step(commands) and commands[1][0] == FINISH
+
+
+def is_undecided(commands: Sequence[Arguments]) -> bool:
+    """Return whether a batch brings commands of a client that may still be refused."""
+    return not is_commit_step(commands) or commands[1][0] in (HOLD, DECIDE)
+
+
+def transaction_length(command: list[bytes]) -> int:
+    """Return the number of commands in the small transaction that this one heads, or 0."""
+    return int(command[1]) if command[0] == TRANSACTION else 0
+
+
 def step_of(commands: Sequence[Arguments]) -> tuple[bytes, int]:
     """Return the name of the step that a batch is, and the number of its transaction, or b"", 0."""
-    if commands[0][0] == TOGETHER and len(commands) > 1 and commands[1][0] in LEAST_ARGUMENTS:
+    if is_commit_step(commands):
         return commands[1][0], int(commands[1][1])
     return b"", 0
 
