@@ -5,13 +5,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from rafter_kv.data.script_requests import CALL
+from rafter_kv.data.script_requests import CALL, EXECUTE
 from rafter_kv.data.search import portions
 from rafter_kv.data.search.index_set import followers_of, index_set_of
 from rafter_kv.data.search.indexing.follower import Follower
 from rafter_kv.data.search.libraries import LIBRARIES
 from rafter_kv.data.search.resources import IndexEnvironment
 from rafter_kv.server.script_effects import searches
+from rafter_kv.server.transactions.relocation import Homes
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.kv.server.transactions.kit import Client
 
@@ -110,3 +111,11 @@ def test_no_search_gives_way_beside_version_0_5(front, client, waiting) -> None:
     front.feature_level = 5
     waiting(LONG_MS)
     assert client.pipeline("MULTI", SUM, SCRIPT, "EXEC")[-1] == [total(3)] * 2
+
+
+def test_a_stopped_script_is_not_run_again_by_another_shard(client, waiting, monkeypatch) -> None:
+    homes = iter([None])  # the first attempt finds that another shard would be better
+    monkeypatch.setattr(Homes, "choose", lambda *_: next(homes, client.front.groups[-1]))
+    waiting(LONG_MS)
+    assert "BUSY The search has kept" in client.run(SCRIPT)
+    assert not client.requests(EXECUTE)
