@@ -133,19 +133,27 @@ class KvService(KvQueue):
         )
 
     def longest_wait_ms(self) -> int:
-        """Return the longest wait behind locks, a script or a long read; 0 if nothing waits."""
+        """Return the longest wait behind locks, a script or a long read; 0 if nothing waits.
+
+        Batches of the script's own session may be from its own client, so only their router can
+        tell who waits: see `ReportedWait`.
+        """
         now_ms, elapsed_ms = self.now_ms(), self._clock.elapsed_ms()
         waits = [now_ms - request.waits_since_ms for request in self.locked_keys.waiting()]
         waits += self._reported_wait.waits_ms(now_ms)
         behind: list[Request] = []
+        session = self._long_session
         if self.scripts is not None and self.scripts.is_evaluating:
-            behind = [*self._queue][1:]
+            behind = [*self._queue]
+            session = next((each.batch.session for each in behind if not each.is_read), 0)
             if not self.locked_keys.is_idle:  # a workspace waits for the script
                 waits.append(0)
         elif self.replica.is_busy:
             behind = self.pending_requests()
             behind += [each for round_ in self._read_rounds.values() for each in round_.requests]
         for request in behind:
+            if request.batch.session == session:
+                continue
             if request.is_read:
                 waits.append(now_ms - request.admitted_ms)
             else:

@@ -106,8 +106,8 @@ class KvRouter(Router):
                 return_idle(route, now_seconds)
             if has_owners and route.main is not None:
                 self._answer_bystanders(route, now_seconds)
-                if route.outstanding and now_seconds < route.named_seconds + _ENTRY_SECONDS:
-                    self._report_bystanders(route.outstanding[0])
+                if now_seconds < route.named_seconds + _ENTRY_SECONDS:
+                    self._report_bystanders(route)
             if route.queue.commands and _is_behind_long_work(route, now_seconds):
                 self._refuse_late(route, now_seconds)
             if self.deferred.waiting and any(is_abandoned := self.deferred.abandoned_in(route)):
@@ -136,12 +136,13 @@ class KvRouter(Router):
                 if unknown_count:
                     self._counters[Counter.TIMEOUTS_TOTAL] += unknown_count
 
-    def _report_bystanders(self, running: OutboundBatch) -> None:
+    def _report_bystanders(self, route: Route) -> None:
         """Tell the leader of those who wait here for a script, so that its searches give way."""
-        if self.feature_level >= SEARCH_PORTIONS_LEVEL and has_scripts(running.batch.commands):
-            count = len(connections_on(running.route)) - 1
+        scripted = [each for each in route.outstanding if has_scripts(each.batch.commands)]
+        if scripted and self.feature_level >= SEARCH_PORTIONS_LEVEL:
+            count = len(connections_on(route)) - 1
             if count > 0:
-                self._tell_leader(running, [AWAITED, b"%d" % count])
+                self._tell_leader(scripted[0], [AWAITED, b"%d" % count])
 
     def learn(self, table: SlotTable) -> None:
         """Keep a slot table for the next round, if it is the newest."""

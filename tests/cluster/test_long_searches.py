@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -19,12 +20,17 @@ SLOW = ["APPLY", "+".join(["abs(@n)"] * 20), "AS", "m"] * 20
 SUM = ["FT.AGGREGATE", "i", "*", "LOAD", 3, "$.n", "AS", "n", *SLOW]
 SUM += ["GROUPBY", 0, "REDUCE", "SUM", 1, "@n", "AS", "sum"]
 ENDLESS = "while true do redis.pcall(unpack(ARGV)) end"
+LAYOUTS: dict[str, dict[str, Any]] = {
+    "one group": {"groups": 1, "shards": 2},
+    "four groups": {"groups": 4, "shards": 2},
+    "overlapping": {"groups": 1, "shards": 1, "extra": {"raft": "batches_in_flight_max = 4"}},
+}
 
 
-@pytest.fixture(scope="module", params=[1, 4], ids=["one group", "four groups"])
+@pytest.fixture(scope="module", params=LAYOUTS)
 def client(request: pytest.FixtureRequest, tmp_path_factory) -> Iterator[redis.Redis]:
     directory = tmp_path_factory.mktemp("long_searches")
-    with running_cluster(directory, 1, shards=2, groups=request.param) as cluster:
+    with running_cluster(directory, 1, **LAYOUTS[request.param]) as cluster:
         wait_for(cluster[1].has_all_commands)
         with connect(cluster[1].client_port, seconds=120) as client:
             create(client, "i", "$.t AS t TAG", "ON JSON")
@@ -65,9 +71,17 @@ def test_a_script_fails_instead_of_others(client: redis.Redis, other: str, write
     assert not client.exists("undone")
 
 
-def test_a_script_is_answered_while_nobody_waits(client: redis.Redis) -> None:
-    pipeline: Any = client.pipeline(transaction=False)
-    ask(pipeline, "EVAL", "return redis.call(unpack(ARGV))", 0, *SUM)
-    for _ in range(3000):  # its own commands, in several batches
-        pipeline.get("other")
-    assert pipeline.execute()[0] == [1, [b"sum", b"%d" % COUNT]]
+@pytest.mark.parametrize("command", ["EVAL", "EVAL_RO"])
+def test_a_script_is_answered_while_nobody_waits(client: redis.Redis, command: str) -> None:
+    connection: Any = client.connection_pool.get_connection()
+    connection.send_command(command, "return redis.call(unpack(ARGV))", 0, *SUM)
+    count = 0
+    while not connection.can_read(0.2):  # its own commands, in later batches
+        connection.send_command("SET", "other", 1)
+        connection.send_command("GET", "other")
+        count += 2
+    assert connection.read_response() == [1, [b"sum", b"%d" % COUNT]]
+    for _ in range(count):  # or they would wait for the next test's script
+        with suppress(redis.ResponseError):  # a write at the leader keeps its deadline
+            connection.read_response()
+    client.connection_pool.release(connection)

@@ -235,6 +235,8 @@ class GroupService(ReplicaListener):
         # The chunks of the first queued write, while they are being proposed.
         self._chunks: EntryChunks | None = None
         self._read_rounds: dict[int, _ReadRound] = {}
+        # The session for which `with_keepalives` has last worked; 0 if it was for several.
+        self._long_session = 0
         self._round_number = 0
         self.in_flight: deque[ProposedEntry] = deque()
 
@@ -566,6 +568,7 @@ class GroupService(ReplicaListener):
         That keeps them from timing out or resending the request.
         """
         due_ms = self._clock.elapsed_ms() + KEEPALIVE_MILLISECONDS
+        self._long_session = requests[0].batch.session if len(requests) == 1 else 0
         while True:
             try:
                 steps = next(work)
