@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias
 
 import numpy as np
@@ -75,31 +75,42 @@ def unranked(keys: list[bytes], numbers: Array) -> Incremental[list[Ranked]]:
     return ranked
 
 
+def _items(
+    keys: list[bytes],
+    numbers: list[int],
+    values: list[Any],
+    positions: Iterable[int],
+    is_descending: bool,
+) -> list[Ranked]:
+    has, lacks = is_descending, not is_descending
+    return [
+        (has, value, keys[number], at)
+        if value is not None and value == value
+        else (lacks, 0, keys[number], at)
+        for value, number, at in zip(values, numbers, positions, strict=True)
+    ]
+
+
 def ranking(
     keys: list[bytes], numbers: Array, values: Values, count: int, is_descending: bool
 ) -> Incremental[list[Ranked]]:
     """Return the first `count` documents."""
+    if not callable(values) and len(numbers) <= _FILTERED_MIN:
+        few = _items(keys, numbers.tolist(), values.tolist(), range(len(numbers)), is_descending)
+        return sorted(few, reverse=is_descending)[:count]
     positions = np.arange(len(numbers))
-    if not callable(values) and len(numbers) > max(count, _FILTERED_MIN):
+    if not callable(values) and len(numbers) > count:
         signed = -values if is_descending else values
         bound = np.partition(signed, count - 1)[count - 1]
         if not np.isnan(bound):
             positions = np.flatnonzero(signed <= bound)
         yield cost_of(4 * len(numbers))
     selection = Selection(count, is_descending)
-    has, lacks = is_descending, not is_descending
     for begin in range(0, len(positions), _PAGE):
         page = positions[begin : begin + _PAGE]
         documents = numbers[page].tolist()
         found = (yield from values(documents)) if callable(values) else values[page].tolist()
-        selection.add(
-            [
-                (has, value, keys[number], at)
-                if value is not None and value == value
-                else (lacks, 0, keys[number], at)
-                for value, number, at in zip(found, documents, page.tolist(), strict=True)
-            ]
-        )
+        selection.add(_items(keys, documents, found, page.tolist(), is_descending))
         yield len(page) // 2
     ranked: list[Ranked] = []
     for items in (yield from selection.ordered()):

@@ -98,12 +98,26 @@ class VectorColumn(DenseColumn):
         numbers = as_array(documents & self.present if count else BitMap())
         if len(numbers) > count + _MEASURED_DIRECTLY // len(query):
             yield from self._measure_norms(documents)
-            numbers = yield from self._candidates(numbers, query, count)
+            if len(self._blocks) == 1:
+                numbers = self._candidates_at_once(numbers, query, count)
+                yield cost_of(len(self._numbers) * (4 + len(query) // 8))
+            else:
+                numbers = yield from self._candidates(numbers, query, count)
         distances = yield from self.distances(numbers, query)
         if len(numbers) <= count:
             return numbers, distances
         is_kept = distances <= np.partition(distances, count - 1)[count - 1]
         return numbers[is_kept], distances[is_kept]
+
+    def _candidates_at_once(self, numbers: Array, query: Array, count: int) -> Array:
+        """Do as `_candidates` in a column of one block, whose rows may be read in any order."""
+        block, rows = self._blocks[0][: len(self._numbers)], self._rows_of(numbers)
+        is_dense = len(block) < _DENSE_SHARE * len(rows)
+        with np.errstate(all="ignore"):
+            products = block.dot(query).take(rows) if is_dense else block.take(rows, 0).dot(query)
+            low, high = self._bounds(numbers, products, query)
+        high.partition(count - 1)
+        return numbers.compress(~(low > high[count - 1]))
 
     def _candidates(self, numbers: Array, query: Array, count: int) -> Incremental[Array]:
         kept: list[tuple[Array, Array]] = []
@@ -117,8 +131,6 @@ class VectorColumn(DenseColumn):
             is_kept = ~(low > bound)
             kept.append((span[is_kept], low[is_kept]))
             yield cost_of(4 * len(span))
-        if len(kept) == 1:
-            return np.sort(kept[0][0])
         return np.sort(np.concatenate([span[~(low > bound)] for span, low in kept]))
 
     def within(self, documents: BitMap, query: Array, radius: float) -> Incremental[BitMap]:
@@ -159,21 +171,24 @@ class VectorColumn(DenseColumn):
                     parts.append(_products(block, rows, query))
                     cost += cost_of(len(rows) * len(query) // 8)
             yield cost
-        products = parts[0] if len(parts) == 1 else np.concatenate(parts)
-        norms, exact = self._norms.take(numbers), query.astype(np.float64)
         with np.errstate(all="ignore"):
-            norm = math.sqrt(exact.dot(exact))
-            norm = norm if _NORMS[0] < norm < _NORMS[1] else np.nan
-            margin: Array | float
-            if self.form.metric == b"COSINE":
-                middle, margin = 1 - products / (norms * norm), self._margin
-            elif self.form.metric == b"IP":
-                middle = 1 - products.astype(np.float64)
-                margin = norms * (norm * self._margin) + 1e-15
-            else:
-                squares = norms * norms + norm * norm
-                middle, margin = squares - 2 * products, squares * self._margin
-            return middle - margin, middle + margin
+            return self._bounds(numbers, np.concatenate(parts), query)
+
+    def _bounds(self, numbers: Array, products: Array, query: Array) -> tuple[Array, Array]:
+        """Do as `_estimates`, given the products. The caller silences warnings of overflows."""
+        norms, exact = self._norms.take(numbers), query.astype(np.float64)
+        norm = math.sqrt(exact.dot(exact))
+        norm = norm if _NORMS[0] < norm < _NORMS[1] else np.nan
+        margin: Array | float
+        if self.form.metric == b"COSINE":
+            middle, margin = 1 - products / (norms * norm), self._margin
+        elif self.form.metric == b"IP":
+            middle = 1 - products.astype(np.float64)
+            margin = norms * (norm * self._margin) + 1e-15
+        else:
+            squares = norms * norms + norm * norm
+            middle, margin = squares - 2 * products, squares * self._margin
+        return middle - margin, middle + margin
 
     def distances(self, numbers: Array, query: Array) -> Incremental[Array]:
         """Return the distance of each of these ascending documents: that of its closest vector."""
