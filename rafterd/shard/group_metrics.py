@@ -14,6 +14,8 @@ from rafterd.shard.memory import ShardMemory
 
 LIVE_BYTES_MAX: Final = 128 << 20
 """The memory budget of a shard for unpacked small collections."""
+SIGNS_GRACE_SECONDS: Final = 2.0
+"""How long eviction may take to make room, before the sign bits of vectors are freed."""
 
 PERIOD_SECONDS = 1.0
 """The shortest time between two counts of the same group."""
@@ -47,6 +49,7 @@ class GroupMetrics:
         self._sessions: dict[int, int] = {}
         self._sessions_total = 0
         self._indexes: dict[int, Figures] = {}
+        self._full_since: float | None = None
 
     def remove(self, group: int) -> None:
         """Stop counting a group that this shard no longer serves."""
@@ -60,6 +63,10 @@ class GroupMetrics:
         self.key_counts.begin(now_seconds)
         self.unfinished.clear()
         live_bytes_max = min(LIVE_BYTES_MAX, self._memory.cache_bytes_max())
+        if live_bytes_max:
+            self._full_since = None
+        else:
+            self._free_signs(now_seconds)
         for replica in self._engine.active:
             pending += replica.proposals_count
             machine = replica.machine
@@ -83,6 +90,19 @@ class GroupMetrics:
         self.unfinished |= self.key_counts.outdated
         self._counters[Counter.PROPOSALS_PENDING] = pending
         self._counters[Counter.SESSIONS] = self._sessions_total
+
+    def _free_signs(self, now_seconds: float) -> None:
+        """Make the sign bits of all groups give way to data, and to the builds of other indexes."""
+        if self._full_since is None:
+            self._full_since = now_seconds
+        if self._memory.evictor.is_on and now_seconds < self._full_since + SIGNS_GRACE_SECONDS:
+            return
+        for replica in filter(None, map(self._engine.replicas.get, self._indexes)):
+            machine = replica.machine
+            if not isinstance(machine, KeyValueMachine) or machine.is_mid_entry:
+                continue
+            if machine.index_builder.give_up_signs(machine):
+                self._engine.mark(replica)  # only groups that are awake are measured
 
     def _count_indexes(self, group: int, figures: Figures, is_starting: bool = False) -> None:
         if figures.percent or figures.failed:

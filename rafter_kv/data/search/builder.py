@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple, Protocol
 
 from rafter_core.slices import STEPS_PER_SLICE, Slices, Work
-from rafter_kv.data.search.index_set import followers_of, index_set_of
+from rafter_kv.data.search.index_set import IndexSet, followers_of, index_set_of
 from rafter_kv.data.search.libraries import LIBRARIES
 from rafter_kv.data.search.resources import IndexEnvironment
 from rafter_kv.data.state.databases import Databases
@@ -88,6 +88,14 @@ class Builder:
             self._is_running = True
             slices.begin_soon(self._working(machine))
         return is_behind or self.figures.failed > 0 or any(each.portions for each in sets)
+
+    def give_up_signs(self, machine: Machine) -> bool:
+        """Free the sign bits of all indexes; return whether there were any."""
+        freed = 0
+        for keyspace in machine.databases.used():
+            if isinstance(indexes := keyspace.indexes, IndexSet):
+                freed += sum([each.give_up_signs() for each in indexes.followers.values()])
+        return freed > 0
 
     def _working(self, machine: Machine) -> Work:
         """Catch up between entries. A snapshot or a flush releases the followers, which stop."""

@@ -145,6 +145,14 @@ class Follower:
         self._uncounted += cost
         return cost
 
+    def give_up_signs(self) -> bool:
+        """Free the sign bits; return whether there were any. Searches may be in progress."""
+        freed = 0 if self.is_released else sum([c.give_up_signs() for c in self.index.signed])
+        if freed:
+            self._uncounted += 1
+            self._count()
+        return freed > 0
+
     def _next_work(
         self, keyspace: KeySpace, is_thorough: bool, stale_max: int
     ) -> Incremental[None] | None:
@@ -178,10 +186,9 @@ class Follower:
         host = self._account.host
         if self._full_since is None:
             self._full_since = host.now_seconds()
-        if not host.makes_space() or host.now_seconds() > self._full_since + EVICTION_SECONDS:
-            if not any(column.give_up_signs() for column in self.index.signed):
-                raise MemoryError
-            self._uncounted += 1
+        may_wait = host.makes_space() and host.now_seconds() <= self._full_since + EVICTION_SECONDS
+        if not (may_wait or self.give_up_signs()):
+            raise MemoryError
         return False
 
     def _fail(self, keyspace: KeySpace, error: Exception) -> None:

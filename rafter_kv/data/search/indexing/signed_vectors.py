@@ -67,10 +67,12 @@ class SignedColumn(VectorColumn):
         self.used_bytes += self._sign_bytes - before
 
     def give_up_signs(self) -> bool:
-        """Do without signs from now on; return whether that has freed memory."""
-        had_signs, self._may_sign = self._sign_bytes > 0, False
+        """If it has signs, free them and do without from now on. Return whether it had any."""
+        if not self._sign_bytes:
+            return False
+        self._may_sign = False
         self._drop_signs()
-        return had_signs
+        return True
 
     def allocations(self) -> list[object]:
         return [*super().allocations(), *self._signs.values()]

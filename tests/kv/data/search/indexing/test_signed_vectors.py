@@ -111,6 +111,17 @@ def test_signing_may_go_on_during_a_search() -> None:
     assert 2090 in finish(work)
 
 
+@pytest.mark.parametrize("steps", range(1, 20, 2))
+def test_signs_may_be_given_up_during_a_search(steps: int) -> None:
+    vectors = clustered(2500, WIDTH)
+    column = signed(vectors)
+    work = column.perhaps_nearest(column.present, vectors[2090], 1)
+    for _ in range(steps):
+        next(work)
+    assert column.give_up_signs()
+    assert 2090 in finish(work)
+
+
 def test_the_center_follows_vectors_that_are_replaced() -> None:
     vectors = clustered(2010, WIDTH)
     column = signed(vectors[:2000] + 5)
