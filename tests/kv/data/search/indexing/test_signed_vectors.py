@@ -182,3 +182,38 @@ def test_an_index_that_fits_only_without_signs_is_built_without_them() -> None:
     assert store.keys("*=>[KNN 1 @v $q]", "PARAMS 2 q", vectors[5].tobytes()) == ["5"]
     assert shard.machine.used_bytes <= shard.bytes_max
     assert not shard.reports
+
+
+@pytest.mark.parametrize("metric", METRICS)
+def test_a_column_of_one_block_finds_what_measuring_all_does(monkeypatch, metric: bytes) -> None:
+    monkeypatch.setattr(row_columns, "BLOCK_BYTES", 4 << 20)
+    vectors = clustered(300, WIDTH).repeat(3, axis=0)
+    for at, factor in enumerate([0, 1e-30, 1e30]):
+        vectors[at::50] *= factor
+    column = signed(vectors, metric)
+    for number in range(0, 900, 7):
+        column.remove(number)
+    for documents in (column.present, column.present[::6]):
+        numbers = np.array(documents)
+        for query in vectors[48:56]:
+            distances = finish(column.distances(numbers, query))
+            found, _ = finish(column.nearest(documents, query, 4))
+            assert [*found] == [*numbers[distances <= np.sort(distances)[3]]]
+
+
+@pytest.mark.parametrize("element", ["FLOAT16", "BFLOAT16"])
+def test_signs_change_no_page_of_tied_neighbors(element: str) -> None:
+    vectors = clustered(600, WIDTH).repeat(3, axis=0)
+    blobs = vectors.astype("<f2") if element == "FLOAT16" else vectors.view("<u2")[:, 1::2]
+    store = indexed(f"v VECTOR HNSW {FIELD.replace('FLOAT32', element)}", *writes_of(blobs))
+    Shard(store.groups[0]).rest()
+
+    def pages(may_approximate: bool) -> list[Any]:
+        store.may_approximate = may_approximate
+        return [
+            store.keys("*=>[KNN 5 @v $q]", f"LIMIT {offset} 2 PARAMS 2 q", blob.tobytes())
+            for blob in blobs[::300]
+            for offset in (0, 2, 4)
+        ]
+
+    assert pages(True) == pages(False)
