@@ -69,6 +69,8 @@ class RouterLanes(TransactionLanes):
         self._free: list[int] = []
         self._count = 0
         self._finished: dict[int, list[int]] = {}
+        # The groups that have had a FORGET in this second. Each costs a log entry.
+        self._told_lately: set[int] = set()
         self._seconds = 0
         self._used: set[int] = set()
         self._leases: dict[int, _Lease] = {}
@@ -123,10 +125,13 @@ class RouterLanes(TransactionLanes):
         if self._leases and self.has_timing():
             self._renew(self._clock.elapsed_ms())
         for coordinator in [*self._finished]:
+            numbers = self._finished[coordinator]
+            if coordinator in self._told_lately and len(numbers) < FORGOTTEN_MAX:
+                continue
             lane = self.take()
             if not lane:
                 return
-            numbers = self._finished[coordinator]
+            self._told_lately.add(coordinator)
             told, rest = numbers[:FORGOTTEN_MAX], numbers[FORGOTTEN_MAX:]
             if rest:
                 self._finished[coordinator] = rest
@@ -158,7 +163,8 @@ class RouterLanes(TransactionLanes):
         return not any(self._router.is_unreachable(lane, group) for group in unanswered)
 
     def housekeep(self) -> None:
-        """Free what unused lanes keep. Called once a second."""
+        """Free what unused lanes keep, and allow the next FORGET. Called once a second."""
+        self._told_lately.clear()
         self._seconds += 1
         if self._seconds % UNUSED_SECONDS == 0:
             self._router.close_lanes({lane for lane in self._free if lane not in self._used})

@@ -58,6 +58,19 @@ def test_finished_transactions_are_reported_in_batches() -> None:
     assert len(router.steps) == 2
 
 
+def test_finished_transactions_gather_for_a_while_unless_they_fill_a_batch() -> None:
+    router = FakeRouter()
+    own = lanes_of(router)
+    for count, batches in [(1, 1), (1, 1), (lanes.FORGOTTEN_MAX, 2), (0, 2)]:
+        for number in range(count):
+            own.forget(4, number)
+        own.tick()
+        assert len(router.steps) == batches
+    own.housekeep()
+    own.tick()
+    assert len(router.steps) == 3
+
+
 @pytest.mark.interpreted
 def test_the_lane_count_equals_the_peak_of_concurrent_transactions(
     monkeypatch: pytest.MonkeyPatch,
