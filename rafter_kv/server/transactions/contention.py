@@ -50,6 +50,8 @@ LINGER_MS_MAX: Final = 10
 Otherwise the clients would form two halves that take turns."""
 _WIDE_PART: Final = 3
 """Writes that use less than one in so many groups rarely find a common coordinator group."""
+_SCATTERED_PART: Final = 3
+"""Pipelines are scattered if fewer use the commonest group for each one that does not."""
 _ARGUMENT_BYTES: Final = 16
 _CHECKS_MAX: Final = 3
 """How often a watcher leaves the queue to check its keys."""
@@ -153,7 +155,7 @@ class Round:
         self.expected = 0
         """After it ends: the number of waiters at which the next round starts immediately."""
         self.coordinator = 0
-        """The coordinator group of a static commit; 0 for the highest."""
+        """The coordinator group of a static commit, if it has to prepare; 0 for the highest."""
         self.commit: StaticCommit | None = None
         self.is_open = True
         self.is_late = False
@@ -347,7 +349,7 @@ class ContentionQueue:
         """Close a static round, and return its commits. No two of them share a key."""
         members, waiting = gathered.members, self._take_waiting(gathered)
         apart: list[Round] = []
-        pipelines: list[Member] = []
+        pipelines: list[list[Member]] = []
         writes: list[list[Member]] = []
         for positions in related([each.keys for each in members]) if len(members) > 1 else [[0]]:
             relatives = [members[at] for at in positions]
@@ -355,21 +357,32 @@ class ContentionQueue:
             if b"" in pools:
                 apart.append(self._closed_round(relatives))
             elif _PIPELINES in pools:
-                pipelines += relatives
+                pipelines.append(relatives)
             else:
                 writes.append(relatives)
         rounds = self._rounds_of_writes(writes)
         if rounds and len(members) + len(self._in_flight) >= CROWD_MIN:
             self._lead_pool(rounds[0], _SHORT_WRITES)
         if pipelines:
-            rounds.append(self._closed_round(pipelines))
-            self._lead_pool(rounds[-1], _PIPELINES)
+            shared = self._rounds_of_pipelines(pipelines)
+            self._lead_pool(shared[0], _PIPELINES)
+            rounds += shared
         rounds += apart
         rounds[0].waiting += waiting
         return rounds
 
+    def _rounds_of_pipelines(self, pipelines: list[list[Member]]) -> list[Round]:
+        """Do as `_rounds_of_writes`, unless pipelines are so scattered that it would cost much."""
+        coordinator, members, others = _by_commonest_group(pipelines)
+        rest = [member for relatives in others for member in relatives]
+        widths = [len(each.groups) for each in members + rest]
+        are_wide = 2 * sum(widths) >= len(widths) * len(self._groups.table.groups)
+        if rest and are_wide and (len(others) == 1 or _SCATTERED_PART * len(rest) <= len(members)):
+            return self._rounds_of_writes(pipelines)
+        return [self._closed_round(members + rest, coordinator)]
+
     def _rounds_of_writes(self, writes: list[list[Member]]) -> list[Round]:
-        """Cover lists of related short writes with few commits. A small rest is postponed, once.
+        """Cover lists of related writes with few commits. A small rest is postponed, once.
 
         Nobody can leave a commit whose decision is in doubt. So its coordinator group must be one
         that all its lists need anyway.
@@ -377,8 +390,7 @@ class ContentionQueue:
         rounds: list[Round] = []
         while writes:
             coordinator, members, writes = _by_commonest_group(writes)
-            rounds.append(self._closed_round(members))
-            rounds[-1].coordinator = coordinator
+            rounds.append(self._closed_round(members, coordinator))
             rest = [member for relatives in writes for member in relatives]
             is_small = 2 * len(rest) < len(rounds[0].members)
             if is_small and not any(each.was_postponed for each in rest):
@@ -388,9 +400,11 @@ class ContentionQueue:
                 break
         return rounds
 
-    def _closed_round(self, members: list[Member]) -> Round:
+    def _closed_round(self, members: list[Member], coordinator: int = 0) -> Round:
         round_ = Round(False)
         round_.is_open = False
+        if coordinator and any(max(each.groups) != coordinator for each in members):
+            round_.coordinator = coordinator
         for member in members:
             self._admit(round_, member)
         return round_

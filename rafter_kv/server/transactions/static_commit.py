@@ -2,8 +2,8 @@
 
 The participants lock their keys at once if they are free. Otherwise the attempt waits for the
 lowest that has refused, while it holds no locks in higher groups, so no two transactions wait for
-each other. The coordinator group is by default the highest, which can wait last. Any other has to
-prepare like a participant.
+each other. The coordinator group is by default the highest, which can wait last. One that is given
+prepares like a participant, so the attempt can still abort if that group turns out to be silent.
 """
 
 from __future__ import annotations
@@ -51,10 +51,9 @@ class StaticCommit:
         seconds = min(1 + count // _COMMANDS_PER_LEASE_SECOND, _LEASE_SECONDS_MAX)
         number = with_hold_seconds(lanes.new_number(), seconds)
         groups = sorted(parts)
-        coordinator = coordinator or groups[-1]
-        self._commit = Commit(self._lane, number, coordinator, lanes.has_timing())
+        self._commit = Commit(self._lane, number, coordinator or groups[-1], lanes.has_timing())
         self._parts = parts
-        self._participants = groups[:-1] if coordinator == groups[-1] else groups
+        self._participants = groups if coordinator else groups[:-1]
         self._end = end
         self._now_seconds = now_seconds
         self._awaited: list[Answer] = []

@@ -131,6 +131,35 @@ def test_a_silent_coordinator_group_delays_only_those_that_use_it(clients: list[
     assert clients[1].replies(1) == [OK]
 
 
+def gather_pipelines(clients: list[Client], *spans: tuple[str, str]) -> None:
+    """Let each client increment a key in two groups, behind a pipeline of another client."""
+    with stalled(clients[0]):
+        clients[-1].post(f"INCR {A}other", f"INCR {B}other")
+        for at, tags in enumerate(spans):
+            clients[at].post(*[f"INCR {tag}{at}" for tag in tags])
+    assert clients[-1].replies(2) == [1, 1]
+    clients[0].settle()
+
+
+@pytest.mark.parametrize("users", [1, 3])
+def test_a_slow_decision_delays_only_the_pipelines_that_use_its_group(
+    clients: list[Client], users: int
+) -> None:
+    with obstructed(clients[0], lambda group, step: (group, step_of(step)[0]) == (4, DECIDE)):
+        gather_pipelines(clients, (A, B), *[(C, D)] * users)
+        become_late(clients[0])
+        assert clients[0].replies(2) == [1, 1]
+    assert [each.replies(2) for each in clients[1 : 1 + users]] == [[1, 1]] * users
+
+
+def test_scattered_pipelines_leave_a_commit_with_a_lost_coordinator(clients: list[Client]) -> None:
+    with obstructed(clients[0], lambda group, _: group == 4):
+        gather_pipelines(clients, (A, B), (A, B), (C, D), (C, D))
+        become_late(clients[0])
+        assert clients[0].replies(2) == clients[1].replies(2) == [1, 1]
+    assert clients[2].replies(2) == clients[3].replies(2) == [1, 1]
+
+
 def test_a_group_that_all_members_use_decides(clients: list[Client]) -> None:
     gather(clients, *[f"MULTI; INCRBY {A}{tag} 5; INCR {tag}; EXEC" for tag in (B, C, D)])
     assert [each.replies(4)[3] for each in clients[:3]] == [[5, 1]] * 3
