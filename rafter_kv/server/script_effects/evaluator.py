@@ -59,7 +59,7 @@ from rafter_kv.server.script_effects.script_run import (
     ScriptRun,
     stopped,
 )
-from rafter_kv.server.script_effects.searches import LockedGroups
+from rafter_kv.server.script_effects.searches import LockedGroups, SearchBudget
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of, slot_of_pattern, slot_ranges
 
@@ -112,6 +112,7 @@ class Evaluator(ScriptData):
         self._overlay_bytes_max, self._grown_bytes_max = OVERLAY_BYTES_ASSURED, GROWN_BYTES_ASSURED
         self._functions: tuple[ScriptStore, Functions] | None = None
         self._savepoint = 0
+        self._searches: SearchBudget | None = None
         self.position = 0
         """Which command of its batch `rewrite` is evaluating."""
         self.reply_bytes = 0
@@ -135,6 +136,9 @@ class Evaluator(ScriptData):
         first, earlier_bytes = overlay.savepoint(), self.reply_bytes
         logged = [*range(len(commands))] if positions is None else positions
         chain_end = skipped_end = 0
+        self._searches = None
+        if commands and commands[0][0] == TOGETHER:
+            self._searches = SearchBudget(overlay.fiber, self._environment.now_seconds)
         for at in logged:
             if at < skipped_end:
                 continue
@@ -196,6 +200,7 @@ class Evaluator(ScriptData):
             if word_at(command, 2) not in RUNNING_SCRIPTS:
                 return self._manage(command[2:])
             run = ScriptRun(self._environment, self, self.overlay.fiber, word_at(command, 1))
+            run.searches = self._searches
             return run.execute(database, command[2:])
         except (ScriptStopped, CommandError) as error:
             line = error.line

@@ -277,7 +277,8 @@ class ScriptRun(ScriptCalls):
         self._is_read_only = False
         self._may_grow = False
         self._sample: Sample | None = None
-        self._searches: SearchBudget | None = None
+        self.searches: SearchBudget | None = None
+        """The budget of its transaction. Without one, its first search starts its own."""
         self.is_killed = False
 
     @property
@@ -400,10 +401,10 @@ class ScriptRun(ScriptCalls):
     def _search(self, command: list[bytes]) -> Result:
         if self._sample is not None:
             self._sample.add_search()
-        if self._searches is None:
-            self._searches = SearchBudget(self._fiber, self._environment.now_seconds)
+        if self.searches is None:
+            self.searches = SearchBudget(self._fiber, self._environment.now_seconds)
         groups = self._data.locked_groups(self._database)
-        return self._searches.run_in_script(LockedSearch(groups, command, self._user))
+        return self.searches.run_in_script(LockedSearch(groups, command, self._user))
 
     def _needs_newer_level(self, spec: CommandSpec, command: list[bytes]) -> bool:
         level = spec.needed_level(command)

@@ -14,6 +14,7 @@ from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.data.machine.steps import TRANSACTION
 from rafter_kv.data.script_requests import LOCKED_KEYS_MAX, RUN
+from rafter_kv.data.search.protocol import OBSTRUCTING
 from rafter_kv.results import OK, OUT_OF_MEMORY, Result
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.script_effects.evaluator import NO_MEMORY_LEFT
@@ -91,8 +92,15 @@ class StepRunner:
         except ScriptStopped as stop:
             if len(self._stopped) == stopped_count:  # a plain command has reached a limit
                 member.outcome = _refusal(transaction, stop.line)
+            elif transaction.is_atomic and self._have_given_way(steps) > 1:
+                # Each costs another attempt, for which the others would wait again.
+                member.outcome = RequestOutcome(Status.REFUSED, OBSTRUCTING)
             raise
         member.results = results
+
+    def _have_given_way(self, steps: list[Step]) -> int:
+        """Return how many scripts were stopped because their searches kept others waiting."""
+        return sum(self._stopped.get(step, "").startswith(OBSTRUCTING) for step in steps)
 
     def _run_step(
         self, data: ClusterData, transaction: Transaction, at: int, results: list[Result]
@@ -126,12 +134,15 @@ class StepRunner:
             else:
                 take(self._run_script(data, transaction, step))
 
+    def _budget(self, data: ClusterData) -> SearchBudget:
+        if self._searches is None:
+            self._searches = SearchBudget(data.participants.fiber, self._environment.now_seconds)
+        return self._searches
+
     def _search(
         self, data: ClusterData, search: LockedSearch, transaction: Transaction, at: int
     ) -> Result:
-        if self._searches is None:
-            self._searches = SearchBudget(data.participants.fiber, self._environment.now_seconds)
-        self._searches.run(search, may_postpone=True)
+        self._budget(data).run(search, may_postpone=True)
         if search.results:
             return search.results[0]
         self.postponed.setdefault(transaction, {})[at] = search
@@ -140,6 +151,8 @@ class StepRunner:
     def _run_script(self, data: ClusterData, transaction: Transaction, step: Step) -> Result:
         data.dispatcher.flush()
         run = ScriptRun(self._environment, data, data.participants.fiber, transaction.user)
+        if transaction.is_atomic:
+            run.searches = self._budget(data)
         self._running = run, step
         data.messages = None
         if transaction.messages is not None:

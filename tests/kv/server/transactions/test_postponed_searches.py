@@ -119,3 +119,13 @@ def test_a_stopped_script_is_not_run_again_by_another_shard(client, waiting, mon
     waiting(LONG_MS)
     assert "BUSY The search has kept" in client.run(SCRIPT)
     assert not client.requests(EXECUTE)
+
+
+def test_short_scripts_of_one_transaction_give_way_together(client, waiting, monkeypatch) -> None:
+    monkeypatch.setattr(searches, "PORTION_SECONDS", 1e-9)  # so the budget counts steps
+    monkeypatch.setattr(searches, "ASSURED_SECONDS", 150e-9)
+    waiting(LONG_MS)
+    assert client.pipeline(SCRIPT, "DEL k") == [total(3), 1]
+    replies = client.pipeline("MULTI", *[SCRIPT] * 40, "EXEC")[-1]
+    assert "BUSY The search has kept" in str(replies)
+    assert client.pipeline("EXISTS k") == [int(isinstance(replies, list))]
