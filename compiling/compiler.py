@@ -29,7 +29,7 @@ from typing import NamedTuple
 from compiling import profiling
 from compiling.declarations import Declarations
 from compiling.imports import with_imports
-from compiling.literals import name_literals, without_size
+from compiling.literals import name_literals, renumbered, without_size
 from compiling.toolchain import (
     C_OPTIONS,
     GROUP,
@@ -274,7 +274,8 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
         if file.stem.startswith("__native_") and file.stem != f"__native_{GROUP}":
             text, places = name_literals(text, file.stem)
             script += places
-        texts[kept / f"{file.stem}-{_hash(common, declarations.used_by(text), text)}.o"] = text
+        key = _hash(common, declarations.used_by(text), renumbered(text))
+        texts[kept / f"{file.stem}-{key}.o"] = text
     missing = [path for path in texts if not path.exists()]
     # The longest first, so that no processor is left with one at the end.
     missing.sort(key=lambda path: len(texts[path]), reverse=True)

@@ -1,4 +1,4 @@
-"""Keeps a module's C code unchanged when another module gains a literal.
+"""Keeps a module's C code unchanged when another module gains a literal or a temporary.
 
 mypyc stores all literals in one table, `CPyStatics`, and inlines their indexes, so one new string
 changes nearly every file. Here each file uses symbols instead, which the linker resolves.
@@ -13,6 +13,7 @@ from typing import NamedTuple
 TABLE = "CPyStatics"
 _PLACE = re.compile(rf"\b{TABLE}\[(\d+)\]")
 _LAST_INCLUDE = re.compile(r"\A(?:#include .*\n)+")
+_TEMPORARY = re.compile(r"__(?:tmp|LL)\d+\b")
 _POINTER_BYTES = struct.calcsize("P")
 
 
@@ -40,6 +41,12 @@ def name_literals(text: str, prefix: str) -> Named:
         for place, name in names.items()
     )
     return Named(text[:position] + declarations + text[position:], script)
+
+
+def renumbered(text: str) -> str:
+    """Number a file's temporaries and labels from 0, for a cache key: mypyc counts across files."""
+    names: dict[str, str] = {}
+    return _TEMPORARY.sub(lambda found: names.setdefault(found[0], f"__tmp{len(names)}"), text)
 
 
 def without_size(header: str) -> str:

@@ -78,7 +78,11 @@ def test_an_edit_recompiles_only_the_modules_that_it_affects(tmp_path: Path) -> 
         "from rafter_core.numbers import Step\n"
         "def first(number: int) -> int:\n    return number + Step().size\n"
     )
+    unaffected = tmp_path / "rafterd/sums/numbers.py"
+    with_labels = "def name(text: str = '') -> str:\n    return text\n"
+    unaffected.write_text(unaffected.read_text() + with_labels)
     project.compile()
+    core.write_text(core.read_text() + with_labels)
     # The attribute moves, which changes the object of its user but not its C file.
     core.write_text(core.read_text().replace("    size", "    other: int = 100\n    size"))
     assert "compiled 3 of 3 files" in project.compile()  # with the table of literals
