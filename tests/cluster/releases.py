@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.kit import Cluster, Node
+from tests.support.tar_files import extract
 
 ROOT = Path(__file__).parents[2]
 INSTALLED = "rafter_snapshots_installed_total"
@@ -37,7 +38,7 @@ def packages_of(commit: str, directory: Path) -> Path:
             "old versions are not installed: in a shallow clone, run `git fetch --unshallow`"
         )
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extractall(directory, filter="data")
+        extract(files, directory)
     return directory
 
 
@@ -52,5 +53,5 @@ def with_data_of(commit: str, directory: Path) -> Cluster:
     limits = {"storage": "segment_bytes = 4194304", "client": "value_bytes_max = 2097152"}
     cluster = Cluster(directory, 1, groups=2, extra=limits)
     with tarfile.open(Path(__file__).with_name(f"data-{commit}.tar.xz")) as archive:
-        archive.extractall(cluster[1].data_directory, filter="data")
+        extract(archive, cluster[1].data_directory)
     return cluster

@@ -28,6 +28,7 @@ from rafter_storage.snapshot_store import SnapshotStore
 from tests.storage.histories import said_by
 from tests.storage.support import all_entries, append, entries, entry, log_of, open_manager
 from tests.storage.verification_support import JOINT
+from tests.support.tar_files import extract
 
 FIXTURES = Path(__file__).parent / "fixtures"
 SEQUENCE = 7
@@ -120,7 +121,7 @@ def test_snapshot_of_format_1_is_read(tmp_path: Path) -> None:
 def test_all_keys_of_a_released_node_are_read_from_its_snapshots_and_logs(tmp_path: Path) -> None:
     """A node with two shards and three groups, which was killed, stored these keys."""
     with tarfile.open(FIXTURES / "node.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        extract(archive, tmp_path)
     directory = DataDirectory.acquire(tmp_path / "node")
     identity = Identity.load_or_create(
         directory,
