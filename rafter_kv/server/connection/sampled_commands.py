@@ -30,7 +30,7 @@ _NOTED_MAX: Final = 4
 _SEPARABLE: Final = frozenset(
     name
     for name, spec in DATA_COMMANDS.items()
-    if not spec.is_write and spec.routing in (Routing.SPLIT_ARRAY, Routing.SPLIT_SUM)
+    if not spec.is_write and spec.routing in (Routing.KEY, Routing.SPLIT_ARRAY, Routing.SPLIT_SUM)
 )
 
 
@@ -44,12 +44,15 @@ def sample_command(
     if not sampler.is_due():
         return
     sample = _sample([] if command[0] in RUNNING_SCRIPTS else [command], ())
-    sample.is_separable = command[0] in _SEPARABLE and len(sample.slots) > 1
     is_ordered = connection.front_end.limits.orders_across_groups
     if is_ordered and not connection.answers_for_shard and len(sample.slots) == 1:
         keys = _first_keys(read, SLOTS_MAX)
         sample.add(keys, range(len(keys)), False)
         sample.commands, sample.is_pipeline = 1, len(sample.slots) > 1
+    if command[0] in _SEPARABLE and len(sample.slots) > 1:
+        # One write turns a pipeline into a two-phase commit.
+        names = [each[0].upper() for each in read[:KEYS_MAX] if each]
+        sample.is_separable = _SEPARABLE.issuperset(names)
     sampler.keep(sample)
 
 

@@ -48,7 +48,9 @@ def test_the_rate_of_cross_group_commands_is_published_without_questions() -> No
     ("pipeline", "shards", "level", "slots"),
     [
         (b"MGET a b", 8, 6, 1),
-        (b"GET a; GET b", 8, 6, 2),
+        (b"GET a; get b", 8, 6, 1),
+        (b"GET a; GET b", 4, 6, 2),
+        (b"MGET a b; SET a 1", 8, 6, 2),
         (b"MGET a b", 4, 6, 2),
         (b"MGET a b", 8, 5, 2),
         (b"SINTER a b", 8, 6, 2),

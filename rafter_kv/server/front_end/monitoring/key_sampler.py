@@ -42,7 +42,7 @@ class Sample:
         self.is_write = False
         self.is_pipeline = False
         self.is_separable = False
-        """Whether it is a read of several slots that each group answers for itself, like MGET."""
+        """Whether it and its pipeline only read, and each group can answer for its own slots."""
         self.slots: list[int] = []
         self._keys_left = KEYS_MAX
 
