@@ -6,7 +6,8 @@ from collections.abc import Callable
 import redis
 from rq import Queue
 
-queue = Queue(connection=redis.Redis.from_url(os.environ["REDIS_URL"]))
+# The default timeout of the socket would end the wait for a result early.
+queue = Queue(connection=redis.Redis.from_url(os.environ["REDIS_URL"], socket_timeout=70))
 
 
 def square(number: int) -> int:
