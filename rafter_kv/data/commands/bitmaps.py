@@ -29,7 +29,7 @@ _STEP_BYTES: Final = 8192
 """Bytes converted to one integer at a time; more would not be faster."""
 _KERNEL_BYTES_MIN: Final = 4 << 10
 """For less, calling numpy costs more than it saves."""
-_SPAN_BYTES: Final = 256 << 10
+_SPAN_BYTES: Final = 128 << 10
 """BITCOUNT and BITOP read about this much between two yields."""
 _ZEROS: Final = bytes(_STEP_BYTES)
 _ZERO_BLOCK: Final = bytes(BLOCK_BYTES)
