@@ -165,6 +165,7 @@ class Trait(Flag):
     NO_OP_IF_ZERO = auto()  # a reply of 0 or nil means that nothing changed
     DEFERRABLE = auto()  # adds members; scripts can defer it: see `new_member` in the overlay
     DROPPABLE_REPLY = auto()  # a write whose reply is not the only copy of the data
+    SHORT_WRITE = auto()  # quick, with a short reply; implied by "fast" with Access.WRITE
     MAY_REPLICATE = auto()  # not a write, but CLIENT PAUSE WRITE suspends it
     NEEDS_CLUSTER = auto()  # a server command that may wait for a Raft group
     INDEPENDENT = auto()  # a server command that need not wait for earlier commands

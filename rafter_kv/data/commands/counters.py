@@ -3,6 +3,7 @@
 from typing import Final
 
 from rafter_kv.data.algorithms import long_double
+from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
 from rafter_kv.data.commands.declare import GROW_FAST, data_commands
 from rafter_kv.data.state.keyspace import KeySpace
@@ -19,19 +20,22 @@ from rafter_kv.results import (
 command: Final = data_commands(group="string")
 
 
-@command(b"INCR", 2, GROW_FAST, "1.0.0", "Increments the integer value of a key by one.")
+@command(b"INCR", 2, GROW_FAST, "1.0.0", "Increments the integer value of a key by one.",
+         traits=Trait.SHORT_WRITE)  # fmt: skip
 def incr(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """INCR key."""
     return _increment(keyspace, arguments[1], 1, now_ms)
 
 
-@command(b"DECR", 2, GROW_FAST, "1.0.0", "Decrements the integer value of a key by one.")
+@command(b"DECR", 2, GROW_FAST, "1.0.0", "Decrements the integer value of a key by one.",
+         traits=Trait.SHORT_WRITE)  # fmt: skip
 def decr(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DECR key."""
     return _increment(keyspace, arguments[1], -1, now_ms)
 
 
-@command(b"INCRBY", 3, GROW_FAST, "1.0.0", "Increments the integer value of a key by a number.")
+@command(b"INCRBY", 3, GROW_FAST, "1.0.0", "Increments the integer value of a key by a number.",
+         traits=Trait.SHORT_WRITE)  # fmt: skip
 def incrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """INCRBY key increment."""
     amount = parse_integer(arguments[2])
@@ -40,7 +44,8 @@ def incrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return _increment(keyspace, arguments[1], amount, now_ms)
 
 
-@command(b"DECRBY", 3, GROW_FAST, "1.0.0", "Decrements the integer value of a key by a number.")
+@command(b"DECRBY", 3, GROW_FAST, "1.0.0", "Decrements the integer value of a key by a number.",
+         traits=Trait.SHORT_WRITE)  # fmt: skip
 def decrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DECRBY key decrement."""
     amount = parse_integer(arguments[2])

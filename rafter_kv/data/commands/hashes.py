@@ -198,7 +198,8 @@ def hdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return change_members(keyspace, arguments, fields, remove_members, b"hdel")
 
 
-@command(b"HINCRBY", 4, GROW_FAST, "2.0.0", "Increments the integer value of a field.")
+@command(b"HINCRBY", 4, GROW_FAST, "2.0.0", "Increments the integer value of a field.",
+         traits=Trait.SHORT_WRITE)  # fmt: skip
 def hincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HINCRBY key field increment."""
     key, field, text = arguments[1:]

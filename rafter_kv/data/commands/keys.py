@@ -49,7 +49,7 @@ command: Final = data_commands(group="generic")
 
 @command(b"DEL", -2, WRITE, "1.0.0", "Deletes one or more keys.", PER_KEY, positions=EACH,
          routing=Routing.SPLIT_SUM, tips=(*BY_SHARD, *SUMMED), access=Access.WRITE,
-         traits=Trait.DELETES | Trait.NO_OP_IF_ZERO)  # fmt: skip
+         traits=Trait.DELETES | Trait.NO_OP_IF_ZERO | Trait.SHORT_WRITE)  # fmt: skip
 @command(b"UNLINK", -2, WRITE_FAST, "4.0.0", "Deletes one or more keys.", PER_KEY, positions=EACH,
          routing=Routing.SPLIT_SUM, tips=(*BY_SHARD, *SUMMED), access=Access.WRITE,
          traits=Trait.DELETES | Trait.NO_OP_IF_ZERO)  # fmt: skip

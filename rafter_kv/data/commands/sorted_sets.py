@@ -104,7 +104,8 @@ def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return add_members(keyspace, arguments[1], options, arguments[first:], now_ms)
 
 
-@command(b"ZINCRBY", 4, GROW_FAST, "1.2.0", "Increments the score of a member.", _LOG)
+@command(b"ZINCRBY", 4, GROW_FAST, "1.2.0", "Increments the score of a member.", _LOG,
+         traits=Trait.SHORT_WRITE)  # fmt: skip
 def zincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZINCRBY key increment member."""
     if arguments[2].upper() in _ADD_OPTIONS:

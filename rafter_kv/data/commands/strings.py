@@ -125,9 +125,9 @@ def setnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"PSETEX", 4, GROW, "2.6.0", "Sets the value of a key and its expiration in milliseconds.",
-         access=Access.WRITE)  # fmt: skip
+         access=Access.WRITE, traits=Trait.SHORT_WRITE)  # fmt: skip
 @command(b"SETEX", 4, GROW, "2.0.0", "Sets the value of a key and its expiration in seconds.",
-         access=Access.WRITE)  # fmt: skip
+         access=Access.WRITE, traits=Trait.SHORT_WRITE)  # fmt: skip
 def setex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETEX key seconds value, and PSETEX key milliseconds value."""
     name, key, amount, value = arguments
@@ -210,7 +210,7 @@ def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
 
 @command(b"MSET", -3, GROW, "1.0.1", "Sets the values of one or more keys atomically.", PER_KEY,
          positions=PAIRS, routing=Routing.SAME_GROUP, tips=(*BY_SHARD, *ALL_SUCCEEDED),
-         access=Access.WRITE)  # fmt: skip
+         access=Access.WRITE, traits=Trait.SHORT_WRITE)  # fmt: skip
 @command(b"MSETNX", -3, GROW, "1.0.1",
          "Sets the values of one or more keys, only if none of them exists.", PER_KEY,
          positions=PAIRS, routing=Routing.SAME_GROUP, tips=(*BY_SHARD, "response_policy:agg_min"),

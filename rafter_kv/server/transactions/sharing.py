@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from rafter_kv.data.command_spec import Access, Routing
-from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.command_spec import Access, Routing, Trait
+from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
@@ -19,7 +19,7 @@ _SHORT_WRITES: Final = frozenset(
     name
     for name, spec in DATA_COMMANDS.items()
     if spec.is_write and "fast" in spec.flags and spec.access is Access.WRITE
-).union(b"DECR DECRBY DEL HINCRBY INCR INCRBY MSET PSETEX SETEX ZINCRBY".split())
+).union(names_with(Trait.SHORT_WRITE))
 _SEARCHES: Final = frozenset(
     name for name, spec in DATA_COMMANDS.items() if spec.routing is Routing.SEARCH
 )
