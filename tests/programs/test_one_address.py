@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
+import redis
 
 from tests.cluster.kit import HOST, running_cluster
 from tests.cluster.workload import connect
@@ -143,9 +144,15 @@ def test_an_idle_worker_survives_the_loss_of_the_majority(tmp_path, tasks, worke
             with running(log, "python", "square_requests.py", tasks, 2, url=url) as client:
                 return ask(client, log, 2)
 
+        def is_idle():
+            # The count of blocked clients would include one that has just waited for a result.
+            with redis.Redis.from_url(url) as client:
+                blocked = {each["cmd"] for each in client.client_list() if "b" in each["flags"]}
+            return blocked & {"blmove", "blpop", "brpop"}
+
         with running(log, *worker.format(url=url).split(), url=url) as process:
             assert squares() == ["1", "4"]
-            wait_for(lambda: cluster[1].metric("rafter_clients_blocked"), "the worker is idle")
+            wait_for(is_idle, "the worker is idle")
             for node in others:
                 node.kill()
             time.sleep(15)  # the outage: longer than the disconnection plus a request timeout
