@@ -65,10 +65,12 @@ _NO_EMPTY: Final = (
 
 _END: Final = token(rb"\Z")
 _PUNCTUATION: Final = rb"[\s,./;!?&+^#`<>]|=(?!>)"
-_LEVEL_5_NOISE: Final = token(rb"(?:%b)*+" % _PUNCTUATION)
+# Before Python 3.11.5, a possessive repeat goes on from where its failed attempt has ended. So these
+# end with an alternative that fails without moving. An atomic group would take memory per repeat.
+_LEVEL_5_NOISE: Final = token(rb"(?:%b|(?!))*+" % _PUNCTUATION)
 _NOISE: Final = {
-    1: token(rb"(?:%b|(?!(?<![^\s:(|])''(?![\w']))')*+" % _PUNCTUATION),
-    2: token(rb"(?:%b|'(?!(?:[^'\\]++|\\.)*+'))*+" % _PUNCTUATION),
+    1: token(rb"(?:%b|(?!(?<![^\s:(|])''(?![\w']))'|(?!))*+" % _PUNCTUATION),
+    2: token(rb"(?:%b|'(?!(?:[^'\\]++|\\.)*+')|(?!))*+" % _PUNCTUATION),
 }
 """By dialect. Single quotes enclose only the empty string in 1, and must be paired in 2."""
 _HYPHEN: Final = re.compile(rb"-(?=\d)")
@@ -79,7 +81,7 @@ _OPEN: Final = token(rb"\(")
 _CLOSE: Final = token(rb"\)")
 _SIGN: Final = token(rb"([-~])")
 _STAR: Final = token(rb"\*")
-_FIELDS: Final = token(rb"@(%b(?:\|%b)*+)\s*+(:|[=!<>]=|[<>])" % (WORD, WORD))
+_FIELDS: Final = token(rb"@(%b(?:\|%b|(?!))*+)\s*+(:|[=!<>]=|[<>])" % (WORD, WORD))
 _FIELD_NAMES: Final = re.compile(WORD, re.DOTALL)
 _IS_MISSING: Final = token(rb"(?i:ismissing)\(\s*+@(%b)\s*+\)" % WORD)
 _WILDCARD: Final = token(rb"w%b" % STRING)
