@@ -44,7 +44,7 @@ def name_literals(text: str, prefix: str) -> Named:
 
 
 def renumbered(text: str) -> str:
-    """Number a file's temporaries and labels from 0, for a cache key: mypyc counts across files."""
+    """Return a file with its temporaries and labels numbered from 0, for use in a cache key."""
     names: dict[str, str] = {}
     return _TEMPORARY.sub(lambda found: names.setdefault(found[0], f"__tmp{len(names)}"), text)
 

@@ -65,7 +65,7 @@ _NO_EMPTY: Final = (
 
 _END: Final = token(rb"\Z")
 _PUNCTUATION: Final = rb"[\s,./;!?&+^#`<>]|=(?!>)"
-# Before Python 3.11.5, a possessive repeat goes on from where its failed attempt has ended. So these
+# Before Python 3.11.5, a possessive repeat goes on from where its failed attempt has ended. These
 # end with an alternative that fails without moving. An atomic group would take memory per repeat.
 _LEVEL_5_NOISE: Final = token(rb"(?:%b|(?!))*+" % _PUNCTUATION)
 _NOISE: Final = {
