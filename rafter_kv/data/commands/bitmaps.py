@@ -231,7 +231,7 @@ def _combined(operation: bytes, parts: list[bytes]) -> bytes:
 
 def _applied(
     operation: bytes, parts: list[bytes], length: int, convert: Callable[[bytes], Any]
-) -> Any:  # noqa: ANN401
+) -> Any:  # noqa: ANN401 - the type that `convert` returns
     """Apply an operation to padded chunks, which are converted to integers or read-only arrays."""
     total = convert(parts[0].ljust(length, b"\0"))
     if operation == b"NOT":

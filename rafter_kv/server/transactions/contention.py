@@ -64,7 +64,7 @@ CallLater: TypeAlias = Callable[[float, Callable[[], None]], object]
 
 
 def size_of(command: list[bytes]) -> int:
-    """Return a command's size for COMMIT_BYTES."""
+    """Return a command's size for the limits of commits and shared reads."""
     size_bytes = 0
     for argument in command:
         size_bytes += len(argument) + _ARGUMENT_BYTES

@@ -10,13 +10,13 @@ from rafter_kv.data.machine.steps import ONLY_KEY, keys_of
 from rafter_kv.data.state.databases import split_database, with_database
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
+from rafter_kv.server.transactions.contention import size_of
 from rafter_kv.server.transactions.division import Division
 from rafter_kv.server.transactions.outcomes import DONE
 from rafter_kv.server.transactions.read_pages import PAGE_KEYS, Page, Pages
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
 
-_ARGUMENT_BYTES: Final = 16
 _SMALL_BYTES: Final = 16 << 10
 
 
@@ -86,7 +86,7 @@ class MgetRequest(ReadRequest):
         self._keys = transaction.steps[0].command[1:]
         group_by_slot = table.group_by_slot
         self.groups = [group_by_slot[slot_of(key)] for key in self._keys]
-        self.size_bytes = _size_of(self._keys)
+        self.size_bytes = size_of(self._keys)
 
     def answer(self) -> None:
         positions = self.positions
@@ -115,7 +115,7 @@ class SingleKeysRequest(ReadRequest):
         for step in transaction.steps:
             self._keys.append(step.command[ONLY_KEY[step.command[0]]])
             self.groups.append(table.group_by_slot[step.hash_slot])
-            self.size_bytes += _size_of(step.command)
+            self.size_bytes += size_of(step.command)
 
     def answer(self) -> None:
         positions = self.positions
@@ -155,7 +155,7 @@ class DividedRequest(ReadRequest):
                 self._commands.append(commands)
                 self._keys.append([*keys])
                 if self.is_small:
-                    self.size_bytes += sum([_size_of(each) for each in commands])
+                    self.size_bytes += sum([size_of(each) for each in commands])
                 cost += max(len(keys), len(commands))
                 if cost >= PAGE_KEYS:
                     yield cost
@@ -192,13 +192,6 @@ def undivided(transaction: Transaction, table: SlotTable) -> ReadRequest | None:
     if all(step.hash_slot >= 0 and step.command[0] in ONLY_KEY for step in steps):
         return SingleKeysRequest(transaction, table)
     return None
-
-
-def _size_of(arguments: list[bytes]) -> int:
-    size_bytes = _ARGUMENT_BYTES * len(arguments)
-    for argument in arguments:
-        size_bytes += len(argument)
-    return size_bytes
 
 
 def _pieces(commands: list[list[bytes]]) -> Iterator[list[list[bytes]]]:
