@@ -2,7 +2,7 @@
 
 import sys
 
-VERSION = "0.5.0"
+VERSION = "0.6.0"
 
 
 def require_supported_platform() -> None:
