@@ -7,7 +7,7 @@ from functools import partial
 
 from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
-from tests.sim.plans import Plan, light, quick_with_transactions, small_with_migrations
+from tests.sim.plans import Plan, light, quick_with_transactions
 
 ROUTER = "tests/daemon/multiraft/routing/test_router.py::"
 AGAIN = "tests/daemon/multiraft/routing/test_router_repetition.py::"
@@ -65,7 +65,9 @@ MUTANTS = (
         "follower-read-of-moved-slot",
         "a follower answers for a slot that its group has handed over",
         (Change(FOLLOWER + "_advance", "read.outbound.epoch < machine.epoch", "False"),),
-        Sim((), reads_at_followers, small_with_migrations),
+        Script(
+            (FOLLOWER_TESTS + "test_a_key_is_found_although_its_slot_moves_while_the_read_waits",)
+        ),
     ),
     Mutant(
         "follower-read-expires-key",

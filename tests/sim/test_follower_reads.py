@@ -9,6 +9,7 @@ import pytest
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.plain_reads import PLAIN_READS
+from rafter_kv.slots import slot_of
 from rafterd.kv_service.follower_reads import WORDS_MIN
 from rafterd.kv_service.read_index import BURST_KEYS, KEYS_PER_SECOND, IndexRequests
 from rafterd.multiraft.counters import Counter
@@ -109,6 +110,27 @@ def test_a_later_write_of_the_connection_does_not_overtake_a_follower_read(
     group.at_leader("SET other v")
     replies = send(group.cluster, group.follower, READ, "SET k v", READ, gap_seconds=gap_seconds)()
     assert (replies[0], replies[-1]) == ("0", "1")
+
+
+def test_a_key_is_found_although_its_slot_moves_while_the_read_waits() -> None:
+    with scripted(groups=2) as cluster:
+        group = Group(cluster)
+        host = cluster.nodes[group.follower].shards[0].services.host
+        reads, keys = host.router.follower_reads, host.services[1].machine.databases.first
+        group.at_leader("SET k v")
+        group.wait(0.5)
+        replica = group.replicas.pop(1)
+        group.at_leader("SET k w")
+        read = send(cluster, group.follower, "EXISTS" + " k" * WORDS_MIN)
+        cluster.world.wait(1.0, lambda: bool(reads.waiting))
+        delayed = reads.waiting.pop()
+        group.replicas[1] = replica
+        slot = slot_of(b"k")
+        send(cluster, group.leader, f"RAFTER.RESHARD MOVE 2 {slot}-{slot}")
+        cluster.world.wait(10.0, lambda: keys.peek(b"k", 0) is None)
+        assert delayed.outbound.attempt == 1, "it was forwarded before the slot had moved"
+        reads.waiting.append(delayed)
+        assert read() == [str(WORDS_MIN)]
 
 
 def test_a_sick_node_forwards(group: Group) -> None:
