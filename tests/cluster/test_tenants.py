@@ -10,6 +10,7 @@ import redis
 from rafterd.offline_tools.certificates import make_authority, open_authority
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.resident import MIB, resident_bytes
+from tests.cluster.searching import create
 from tests.cluster.tenants import (
     APPLICATIONS,
     CARELESS,
@@ -24,6 +25,20 @@ from tests.cluster.workload import PATIENT
 from tests.support.waiting import wait_for
 
 LIMIT_BYTES = 96 * MIB
+SEARCH_LIBRARY_BYTES_MAX = 24 * MIB
+
+
+def load_search_libraries(cluster: Cluster, site: Site) -> None:
+    """Check this fixed cost of a shard apart from what data and clients take."""
+    before = {node.node: resident_bytes(node) for node in cluster}
+    with site.client() as client:
+        create(client, "sample", "label TAG")
+        for number in range(32):  # some in each group
+            client.hset(f"sample:{number}", "label", "x")
+    for node in cluster:
+        wait_for(lambda x=node: x.metric("rafter_search_documents") == 32, "it indexes", SECONDS)
+        grown_bytes = resident_bytes(node) - before[node.node]
+        assert grown_bytes < SEARCH_LIBRARY_BYTES_MAX * len(node.shard_pids())
 
 
 def fill(site: Site, policy: str) -> None:
@@ -96,9 +111,10 @@ def test_also_with_tls_several_shards_eviction_of_any_key_and_a_failover(tmp_pat
     certificate, key = open_authority(tmp_path / "tls").issue_node("node", [HOST], 10)
     lines = f'{PATIENT["client"]}\ntls_certificate = "{certificate}"\ntls_key = "{key}"'
     with running_cluster(tmp_path, shards=2, groups=4, extra={"client": lines}) as cluster:
-        empty = {node.node: resident_bytes(node) for node in cluster}
         leader = cluster[wait_for(lambda: cluster.leader_of(1))]
         site = Site(cluster[leader.node % 3 + 1].client_port, str(ca), evicts_all=True)
+        load_search_libraries(cluster, site)
+        empty = {node.node: resident_bytes(node) for node in cluster}
         fill(site, "allkeys-lru")
         with running(site) as applications:
             for has_failover in (False, True, False):
