@@ -122,13 +122,21 @@ def _without_retries(backups: list[str], names: set[str]) -> list[str]:
     return scheduled
 
 
-def cluster_count(store: FileStore, names: Iterable[str]) -> int:
-    """Count the clusters that wrote these backups. Pass them in order: nodes change over time."""
-    count, known = 0, set[str]()
-    for nodes in filter(None, (_nodes_of(store, name) for name in names)):
-        count += known.isdisjoint(nodes)
-        known.update(nodes)
-    return count
+def newest_of_clusters(store: FileStore, names: Iterable[str]) -> list[str]:
+    """Return the last backup of each cluster. Pass them in order: nodes change over time."""
+    newest: dict[str, set[str]] = {}
+    for name in names:
+        if nodes := {*_nodes_of(store, name)}:
+            earlier = [each for each, known in newest.items() if known & nodes]
+            newest[name] = nodes.union(*(newest.pop(each) for each in earlier))
+    return [*newest]
+
+
+def exact_moment_ms(store: FileStore, named_ms: int) -> int:
+    """Add the milliseconds to the time in a backup's name, if its header can be read."""
+    with suppress(OSError, BackupError), store.read(dated_name(named_ms)) as file:
+        return max(named_ms, BackupReader(file).header.moment_ms)
+    return named_ms
 
 
 def _nodes_of(store: FileStore, name: str) -> list[str]:

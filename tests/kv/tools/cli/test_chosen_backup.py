@@ -5,6 +5,8 @@ from pathlib import Path
 import click
 import pytest
 
+from rafter_kv.tools.backup.archive_folder import chunk_name, copy_name
+from rafter_kv.tools.backup.backup_file import BackupWriter, Header, Totals
 from rafter_kv.tools.backup.file_store import file_store
 from rafter_kv.tools.backup.retention import dated_name
 from rafter_kv.tools.cli.chosen_backup import chosen_backup
@@ -28,3 +30,49 @@ def test_a_folder_stands_for_its_last_backup_until_a_time(
     put_backup(file_store(folder), dated_name(5000), "other")
     chosen_backup(folder)
     assert "backups of 2 clusters" in capsys.readouterr().err
+
+
+def test_a_backup_from_later_in_the_same_second_is_not_chosen(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for moment_ms in (1500, 5900):
+        with (tmp_path / dated_name(moment_ms)).open("wb") as file:
+            BackupWriter(file, Header(moment_ms, 0, "0.1.0")).finish(Totals(0))
+    (tmp_path / dated_name(7000)).touch()  # damage must be reported, not skipped
+    for to_ms, moment_ms in ((5000, 1500), (5899, 1500), (5900, 5900), (7000, 7000)):
+        assert chosen_backup(str(tmp_path), to_ms).name.endswith(dated_name(moment_ms))
+    with pytest.raises(click.exceptions.Exit):
+        chosen_backup(str(tmp_path), 1499)
+    assert "begin at 1970-01-01 00:00:01.500 UTC" in capsys.readouterr().err
+
+
+def test_backups_cover_the_times_that_an_archive_lacks(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    folder = str(tmp_path)
+    for name in (dated_name(1000), chunk_name(3000), dated_name(5000), chunk_name(9000)):
+        (tmp_path / name).touch()
+    assert chosen_backup(folder, 2999) == (str(tmp_path / dated_name(1000)), None)
+    for to_ms in (999, 3000, 6000):
+        assert chosen_backup(folder, to_ms) == (folder, 9000)
+        assert (f"{dated_name(5000)} is newer" in capsys.readouterr().err) == (to_ms == 6000)
+
+
+def test_a_backup_does_not_hide_an_archive_without_restore_points(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = str(tmp_path / put_backup(file_store(str(tmp_path)), dated_name(1000)))
+    (tmp_path / copy_name(2000, 1)).touch()
+    with pytest.raises(click.exceptions.Exit):
+        chosen_backup(str(tmp_path))
+    assert file in capsys.readouterr().err
+    assert chosen_backup(str(tmp_path), prefers_archive=False).name == file
+
+
+def test_the_newest_backup_of_each_cluster_is_named(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for moment_ms, nodes in ((1000, "ab"), (2000, "x"), (3000, "bc"), (4000, "x")):
+        put_backup(file_store(str(tmp_path)), dated_name(moment_ms), *nodes)
+    chosen_backup(str(tmp_path))
+    assert capsys.readouterr().err.endswith(f"are {dated_name(3000)}, {dated_name(4000)}\n")
