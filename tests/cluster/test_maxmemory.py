@@ -52,6 +52,7 @@ def test_a_node_grows_by_maxmemory_and_no_more(tmp_path: Path) -> None:
             is_steady = max(sizes) - min(sizes) < 1 << 20 and is_refused(client, GROWING[0])
             return (sizes[0] - before, info) if is_steady else None
 
+        is_full()  # the deadline is for settling, not for the first 100,000 writes
         grown, info = wait_for(seen_when_full, "everything that needs memory is refused", 60)
         assert 0.9 * MAX_BYTES <= grown <= 1.1 * MAX_BYTES
         assert abs(info["used_memory"] - grown) <= 0.1 * grown
