@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-from tests.mutants.mutant import Mutant, Sim
+from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
-from tests.sim.plans import Plan, small_with_migrations
+from tests.sim.plans import small_with_migrations
 
 DRIVER = "rafterd.slot_migration.driver:Driver."
 NO_FAULTS = Sim((), change=small_with_migrations)
-
-
-def times_out_soon(plan: Plan) -> bool:
-    """Take plans whose routers give up while their replies are lost."""
-    return plan.nodes > 1 and plan.settings["client.request_timeout_seconds"] == 0.5
-
+REROUTER = "tests/daemon/kv_service/test_rerouter.py::"
 
 MUTANTS = (
     Mutant(
@@ -29,7 +24,12 @@ MUTANTS = (
                 "    if error == UNKNOWN_OUTCOME:",
             ),
         ),
-        Sim(("split reads",), times_out_soon, small_with_migrations),
+        Script(
+            (
+                REROUTER
+                + "test_a_write_that_times_out_during_a_handover_is_not_sent_to_the_new_owner",
+            )
+        ),
     ),
     Mutant(
         "overtakes-unanswered",

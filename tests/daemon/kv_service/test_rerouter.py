@@ -161,3 +161,18 @@ def test_a_write_behind_a_read_keeps_its_deadline_through_a_handover() -> None:
     rerouter.advance()
     assert not slot.waiting
     assert slot.replies[0].split()[0] == "-TIMEOUT"
+
+
+def test_a_write_that_times_out_during_a_handover_is_not_sent_to_the_new_owner() -> None:
+    bench = leading()
+    bench.shared.set_route(2, 3, 1)
+    rerouter = Rerouter(bench.router, initial_table(1))
+    slot = bench.submit("INCR a", connection=FakeConnection())
+    only(bench.round())
+    rerouter.learn(initial_table(1).with_moved(1, UPPER, 2))
+    rerouter.advance()
+    bench.tick(TIMEOUT_SECONDS + 1)
+    rerouter.advance()
+    assert bench.round() == []
+    assert bench.router.epoch == 1
+    assert [reply.split()[0] for reply in slot.replies] == ["-TIMEOUT"]
