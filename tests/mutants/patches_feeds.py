@@ -14,8 +14,8 @@ def _calm(plan: Plan) -> Plan:
 
 
 AUDIT = Sim((), change=_calm)
-DENSE_AUDIT = Script(
-    ("tests/sim/test_feeds.py::test_entries_match_the_history_while_transactions_empty_the_stream",)
+WATCH = Script(
+    ("tests/sim/test_feeds.py::test_a_write_in_flight_aborts_a_transaction_that_watches_the_stream",)
 )
 PAUSES = "rafterd.kv_service.feed_pauses:FeedPauses."
 
@@ -36,7 +36,7 @@ MUTANTS = (
         "append-passes-watch",
         "a feed appends to its stream between the check of WATCH and the transaction",
         (Change(PAUSES + "admit", "number = UNLOCKED", "return True"),),
-        DENSE_AUDIT,
+        WATCH,
     ),
     Mutant(
         "append-passes-workspace",
