@@ -14,9 +14,7 @@ def _calm(plan: Plan) -> Plan:
 
 
 AUDIT = Sim((), change=_calm)
-WATCH = Script(
-    ("tests/sim/test_feeds.py::test_a_write_in_flight_aborts_a_transaction_that_watches_the_stream",)
-)
+WATCH = Script(("tests/sim/test_feeds.py::test_a_write_in_flight_aborts_a_watch_of_the_stream",))
 PAUSES = "rafterd.kv_service.feed_pauses:FeedPauses."
 
 MUTANTS = (

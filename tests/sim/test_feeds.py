@@ -70,7 +70,7 @@ def test_entries_match_the_history_while_transactions_empty_the_stream(groups, s
         assert len(audit.entries) > 200
 
 
-def test_a_write_in_flight_aborts_a_transaction_that_watches_the_stream():
+def test_a_write_in_flight_aborts_a_watch_of_the_stream():
     with scripted(nodes=1) as cluster:
         assert ask(cluster, 1, "RAFTER.FEED CREATE s MATCH a") == ["OK"]
         assert ask(cluster, 1, "WATCH s", "SET a 1", "MULTI", "DEL s", "EXEC")[-1] == "None"
