@@ -35,8 +35,12 @@ def load_search_libraries(cluster: Cluster, site: Site) -> None:
         create(client, "sample", "label TAG")
         for number in range(32):  # some in each group
             client.hset(f"sample:{number}", "label", "x")
+    wait_for(
+        lambda: all(node.metric("rafter_search_documents") == 32 for node in cluster),
+        "all nodes have the index",
+        SECONDS,
+    )
     for node in cluster:
-        wait_for(lambda x=node: x.metric("rafter_search_documents") == 32, "it indexes", SECONDS)
         grown_bytes = resident_bytes(node) - before[node.node]
         assert grown_bytes < SEARCH_LIBRARY_BYTES_MAX * len(node.shard_pids())
 

@@ -117,6 +117,7 @@ def test_a_key_is_found_although_its_slot_moves_while_the_read_waits() -> None:
         group = Group(cluster)
         host = cluster.nodes[group.follower].shards[0].services.host
         reads, keys = host.router.follower_reads, host.services[1].machine.databases.first
+        assert reads is not None
         group.at_leader("SET k v")
         group.wait(0.5)
         replica = group.replicas.pop(1)
