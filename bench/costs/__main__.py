@@ -13,6 +13,7 @@ from __future__ import annotations
 import argparse
 import statistics
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from fnmatch import fnmatchcase
@@ -88,11 +89,21 @@ def _servers(program: str) -> Iterator[tuple[Server, Server]]:
     ):
         node = cluster[1]
         wait_for(node.has_all_commands, "the feature level is raised")
+        _load_kernels(node.client_port)
         with (
             closing(Server(node.client_port, node.shard_pids())) as rafter,
             closing(Server(port, [client.info()["process_id"]], is_redis=True)) as redis,
         ):
             yield rafter, redis
+
+
+def _load_kernels(port: int) -> None:
+    """Make the shard import numpy now, or the import would count toward the first bulk commands."""
+    with connect(port) as client:
+        client.set("bits", b"x" * (2 << 20))
+        client.bitcount("bits")
+        client.delete("bits")
+    time.sleep(3)
 
 
 def _is_possible(sample: Sample, size: int) -> bool:
