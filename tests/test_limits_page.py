@@ -31,7 +31,7 @@ from rafter_kv.tools.backup import archive_table, backup_settings, s3_bucket
 from rafter_transport.express.limits import ExpressLimits
 from rafterd import rpc
 from rafterd.config.schema import Config
-from rafterd.kv_service import lanes
+from rafterd.kv_service.router import lanes
 from rafterd.library.api import config, events, group, socket_server, values
 from rafterd.multiraft import placement, settings
 from rafterd.objects import deadlines, dict_commits, dict_state, lines, queues, shapes

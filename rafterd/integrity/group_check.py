@@ -10,7 +10,7 @@ from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.results import Result, is_error
 from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
 from rafterd.integrity.examiner import FILES, KEYS, UNKNOWN, WORKING, map_query
-from rafterd.kv_service.lanes import NO_CLIENT
+from rafterd.kv_service.router.lanes import NO_CLIENT
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.repair.verdict import INCOMPLETE, Verdict, judge, partition

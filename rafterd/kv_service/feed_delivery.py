@@ -17,9 +17,9 @@ from rafter_kv.server.front_end.in_flight.reply_slot import Answers
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
 from rafter_kv.slots import slot_of
-from rafterd.kv_service.kv_group import KvService
-from rafterd.kv_service.lanes import NO_CLIENT
-from rafterd.kv_service.rerouter import Rerouter
+from rafterd.kv_service.leader.kv_group import KvService
+from rafterd.kv_service.router.lanes import NO_CLIENT
+from rafterd.kv_service.router.rerouter import Rerouter
 
 DELIVERY_BYTES: Final = 4 << 20
 

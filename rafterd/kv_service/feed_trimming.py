@@ -22,8 +22,8 @@ from rafter_kv.data.values.entry_table import EntryTable
 from rafter_kv.data.values.stream import Stream
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
-from rafterd.kv_service.kv_group import KvService
-from rafterd.kv_service.lanes import NO_CLIENT
+from rafterd.kv_service.leader.kv_group import KvService
+from rafterd.kv_service.router.lanes import NO_CLIENT
 
 TRIM_PERCENT: Final = 90
 """Streams grow until a node uses this share of its limit. Eviction begins above it."""

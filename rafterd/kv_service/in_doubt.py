@@ -28,8 +28,8 @@ from rafter_kv.server.front_end.in_flight.transaction_lanes import (
     TakeResults,
     TransactionLanes,
 )
-from rafterd.kv_service.kv_group import KvService
-from rafterd.kv_service.lanes import NO_CLIENT
+from rafterd.kv_service.leader.kv_group import KvService
+from rafterd.kv_service.router.lanes import NO_CLIENT
 
 OUTCOME_MILLISECONDS: Final = 5000
 """The age at which an unfinished outcome is recovered. It blocks nothing, and is checked once a

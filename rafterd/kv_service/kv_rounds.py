@@ -2,9 +2,9 @@
 
 from mypy_extensions import mypyc_attr
 
-from rafterd.kv_service.follower_reads import FollowerReads
-from rafterd.kv_service.kv_router import KvRouter
-from rafterd.kv_service.rerouter import Rerouter
+from rafterd.kv_service.router.follower_reads import FollowerReads
+from rafterd.kv_service.router.kv_router import KvRouter
+from rafterd.kv_service.router.rerouter import Rerouter
 from rafterd.multiraft.host.rounds import Rounds
 
 

@@ -12,7 +12,7 @@ from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
 from rafter_kv.server.front_end.client_memory import UNLIMITED, ClientMemory
 from rafter_kv.server.front_end.message_hub import MessageHub
 from rafterd.counters import Counter
-from rafterd.kv_service.kv_router import KvRouter
+from rafterd.kv_service.router.kv_router import KvRouter
 from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.shared import SharedState
 

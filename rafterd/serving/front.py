@@ -41,8 +41,8 @@ from rafterd.cluster_map.requests import MapRequests
 from rafterd.config.parameters import PARSERS, parameter_values
 from rafterd.config.schema import Config
 from rafterd.config.size_limits import compatible_request_bytes
-from rafterd.kv_service.kv_router import KvRouter
-from rafterd.kv_service.rerouter import Rerouter
+from rafterd.kv_service.router.kv_router import KvRouter
+from rafterd.kv_service.router.rerouter import Rerouter
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.client_budget import ClientBudget

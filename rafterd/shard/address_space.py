@@ -20,7 +20,7 @@ from rafter_kv.data.script_requests import has_scripts
 from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
 from rafter_transport.registry import Registry
 from rafterd.counters import Counter
-from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.multiraft.admin import AdminLinks, AdminMessage, Handlers
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState

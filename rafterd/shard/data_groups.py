@@ -22,9 +22,9 @@ from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.slots import owned_slots
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
-from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.kv_service.script_service import ScriptService
+from rafterd.kv_service.leader.kv_group import KvService
+from rafterd.kv_service.leader.script_service import ScriptService
 from rafterd.multiraft.counters import GroupCounter
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.replica_making import Unservable

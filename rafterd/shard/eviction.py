@@ -17,7 +17,7 @@ from rafter_kv.data.state.victims import Victims
 from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults
 from rafterd.counters import Counter
 from rafterd.kv_service.feed_trimming import stream_bytes
-from rafterd.kv_service.lanes import NO_CLIENT
+from rafterd.kv_service.router.lanes import NO_CLIENT
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

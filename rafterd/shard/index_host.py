@@ -8,7 +8,7 @@ from rafter_core.log_event import LogEvent
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.search.resources import IndexEnvironment
 from rafter_kv.results import printable
-from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.shard.memory import ShardMemory
 

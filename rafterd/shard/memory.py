@@ -29,7 +29,7 @@ from rafter_kv.data.growth_rules import UNLIMITED
 from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafterd.counters import Counter
 from rafterd.kv_service.feed_trimming import all_reserved_bytes
-from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.multiraft.engine.replica import Replica

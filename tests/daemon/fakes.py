@@ -26,7 +26,7 @@ from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import group_by_slot
 from rafter_transport.payload import Channel, pack_item, unpack
-from rafterd.kv_service.kv_router import KvRouter
+from rafterd.kv_service.router.kv_router import KvRouter
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.engine.replica import Replica
 

@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 from rafter_kv.data.machine.batch_rules import KV_RULES
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport.payload import Channel, pack_item, unpack
-from rafterd.kv_service.kv_group import KvService
-from rafterd.kv_service.kv_router import KvRouter
+from rafterd.kv_service.leader.kv_group import KvService
+from rafterd.kv_service.router.kv_router import KvRouter
 from rafterd.kv_service.router_errors import REPLIES
 from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.routing.requests import Reply, ReplyStatus, Request, decode_request

@@ -14,7 +14,7 @@ from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.script_requests import CALL, OPEN, PREPARED, RUN
 from rafter_kv.results import finish
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
-from rafterd.kv_service.script_service import ScriptService
+from rafterd.kv_service.leader.script_service import ScriptService
 from rafterd.multiraft.routing.requests import ReplyStatus, Request
 from tests.daemon.fakes import reraise, script_environment
 from tests.daemon.service_bench import DONE, Bench

@@ -9,8 +9,8 @@ from rafter_core import Config, Membership, MemoryStorage, Message, MessageKind,
 from rafter_core.sessions.batch import Batch, pack_payload, unpack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafterd.kv_service.blocked_at_leader import WaiterId
-from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.leader.blocked_at_leader import WaiterId
+from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.routing.clock import Clock

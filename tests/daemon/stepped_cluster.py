@@ -17,11 +17,11 @@ from rafter_kv.server.transactions.coordinator import Coordinator
 from rafter_kv.slots import owned_slots
 from rafter_transport.payload import Channel
 from rafterd.kv_service.in_doubt import InDoubtTransactions
-from rafterd.kv_service.kv_group import KvService
-from rafterd.kv_service.kv_router import KvRouter
-from rafterd.kv_service.lanes import RouterLanes
+from rafterd.kv_service.leader.kv_group import KvService
+from rafterd.kv_service.leader.script_service import ScriptService
+from rafterd.kv_service.router.kv_router import KvRouter
+from rafterd.kv_service.router.lanes import RouterLanes
 from rafterd.kv_service.router_errors import REPLIES
-from rafterd.kv_service.script_service import ScriptService
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import shard_of_group

@@ -6,7 +6,9 @@ from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
 
 AGREEMENT = Script(
-    ("tests/daemon/kv_service/test_replica_agreement.py::test_leader_follower_and_snapshot_agree",)
+    (
+        "tests/daemon/kv_service/leader/test_replica_agreement.py::test_leader_follower_and_snapshot_agree",
+    )
 )
 CHAOS = Script(
     ("tests/core/test_chaos.py::test_any_options_stay_safe_in_elections_with_stalling_disks",)

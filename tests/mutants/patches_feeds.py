@@ -15,7 +15,7 @@ def _calm(plan: Plan) -> Plan:
 
 AUDIT = Sim((), change=_calm)
 WATCH = Script(("tests/sim/test_feeds.py::test_a_write_in_flight_aborts_a_watch_of_the_stream",))
-PAUSES = "rafterd.kv_service.feed_pauses:FeedPauses."
+PAUSES = "rafterd.kv_service.leader.feed_pauses:FeedPauses."
 
 MUTANTS = (
     Mutant(
@@ -41,7 +41,7 @@ MUTANTS = (
         "a feed appends to a stream that a cross-group command or script has read",
         (
             Change(
-                "rafterd.kv_service.workspaces:Workspaces._await_blockers",
+                "rafterd.kv_service.leader.workspaces:Workspaces._await_blockers",
                 "self._pause_feeds(workspace, fiber)",
                 "pass",
             ),
@@ -53,7 +53,7 @@ MUTANTS = (
         "a script does not see what the earlier commands of its entry have appended",
         (
             Change(
-                "rafterd.kv_service.script_service:ScriptService._evaluate",
+                "rafterd.kv_service.leader.script_service:ScriptService._evaluate",
                 "if self._machine.databases.feeds.feeds:",
                 "if False:",
             ),

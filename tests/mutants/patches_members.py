@@ -37,7 +37,7 @@ MUTANTS = (
         "clients that one write wakes take their elements in any order",
         (
             Change(
-                "rafterd.kv_service.blocked_at_leader:WaitingList._could_overtake",
+                "rafterd.kv_service.leader.blocked_at_leader:WaitingList._could_overtake",
                 "return True",
                 "return False",
             ),
@@ -49,7 +49,7 @@ MUTANTS = (
         "a new leader does not hear of the clients that wait for its keys",
         (
             Change(
-                "rafterd.kv_service.blocked_at_client:ClientKeyWaits.tick",
+                "rafterd.kv_service.router.blocked_at_client:ClientKeyWaits.tick",
                 "if told != present",
                 "if told is None",
             ),
@@ -61,12 +61,12 @@ MUTANTS = (
         "a client that waits is forgotten when the link to the leader of its keys breaks",
         (
             Change(
-                "rafterd.kv_service.blocked_at_client:ClientKeyWaits._tell_again",
+                "rafterd.kv_service.router.blocked_at_client:ClientKeyWaits._tell_again",
                 "waiting[number] = None",
                 "pass",
             ),
             Change(
-                "rafterd.kv_service.blocked_at_client:ClientKeyWaits._take_answer",
+                "rafterd.kv_service.router.blocked_at_client:ClientKeyWaits._take_answer",
                 "waiting[number] = None",
                 "pass",
             ),
@@ -78,7 +78,7 @@ MUTANTS = (
         "clients that wait are served in any order",
         (
             Change(
-                "rafterd.kv_service.blocked_at_leader:WaitingList.begin",
+                "rafterd.kv_service.leader.blocked_at_leader:WaitingList.begin",
                 "else began_us",
                 "else -began_us",
             ),

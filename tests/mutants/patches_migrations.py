@@ -8,7 +8,7 @@ from tests.sim.plans import small_with_migrations
 
 DRIVER = "rafterd.slot_migration.driver:Driver."
 NO_FAULTS = Sim((), change=small_with_migrations)
-REROUTER = "tests/daemon/kv_service/test_rerouter.py::"
+REROUTER = "tests/daemon/kv_service/router/test_rerouter.py::"
 
 MUTANTS = (
     Mutant(
@@ -36,7 +36,7 @@ MUTANTS = (
         "commands go to the new owner while the old one has not answered earlier ones",
         (
             Change(
-                "rafterd.kv_service.kv_router:KvRouter.end_drain",
+                "rafterd.kv_service.router.kv_router:KvRouter.end_drain",
                 "route.outstanding or route.queue.commands",
                 "route.queue.commands",
             ),
@@ -66,7 +66,7 @@ MUTANTS = (
         "a group executes commands that were routed before its slots moved",
         (
             Change(
-                "rafterd.kv_service.kv_queue:KvQueue._check_epoch",
+                "rafterd.kv_service.leader.kv_queue:KvQueue._check_epoch",
                 "refuse(request, MOVED)",
                 "pass",
             ),

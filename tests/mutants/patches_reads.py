@@ -14,12 +14,12 @@ AGAIN = "tests/daemon/multiraft/routing/test_router_repetition.py::"
 THESIS = "tests/paper/test_thesis_6_reads.py::"
 LEASES = "tests/sim/test_leases.py::"
 CORE_LEASES = "tests/core/test_leases.py::"
-BARRIER = "tests/daemon/kv_service/test_read_barrier.py::"
+BARRIER = "tests/daemon/kv_service/leader/test_read_barrier.py::"
 REPEATERS = Sim(("reset", "shard crash"))
 READS = partial(light, groups=4, operations=1500)
 DEPOSED = Sim(("wake alone",), lambda plan: "raft.read_mode" not in plan.settings, READS)
 RENEWALS = Sim((), change=quick_with_transactions)
-FOLLOWER = "rafterd.kv_service.follower_reads:FollowerReads."
+FOLLOWER = "rafterd.kv_service.router.follower_reads:FollowerReads."
 FOLLOWER_TESTS = "tests/sim/test_follower_reads.py::"
 
 
@@ -48,7 +48,7 @@ MUTANTS = (
         "the leader gives a follower an index before its last commit",
         (
             Change(
-                "rafterd.kv_service.leader_reads:LeaderReads._answer_index",
+                "rafterd.kv_service.leader.leader_reads:LeaderReads._answer_index",
                 "node.commit",
                 "node.commit - 1",
             ),
@@ -99,7 +99,7 @@ MUTANTS = (
         "a read finds a key expired while a renewal with an earlier timestamp is in flight",
         (
             Change(
-                "rafterd.kv_service.read_barrier:ReadBarrier._must_wait",
+                "rafterd.kv_service.leader.read_barrier:ReadBarrier._must_wait",
                 "request.admitted_ms <= final_ms",
                 "True",
             ),
@@ -114,7 +114,7 @@ MUTANTS = (
         "a cross-group script finds an undeclared key that others have seen expired",
         (
             Change(
-                "rafterd.kv_service.workspaces:Workspaces._await_unexpired",
+                "rafterd.kv_service.leader.workspaces:Workspaces._await_unexpired",
                 "not may_expire(self._machine.databases, keys, workspace.now_ms, now_ms)",
                 "True",
             ),

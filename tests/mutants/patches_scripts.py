@@ -6,8 +6,8 @@ from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
 from tests.sim.plans import quick_with_transactions
 
-SERVICE = "tests/daemon/kv_service/test_script_service.py::"
-WORKSPACES = "tests/daemon/kv_service/test_workspaces.py::"
+SERVICE = "tests/daemon/kv_service/leader/test_script_service.py::"
+WORKSPACES = "tests/daemon/kv_service/leader/test_workspaces.py::"
 PICKS = "tests/differential/test_random_picks.py::"
 SLOW_COMMITS = Sim(("slow disk",), change=quick_with_transactions)
 ELECTIONS = Sim(("leader transfer",), change=quick_with_transactions)
@@ -18,7 +18,7 @@ MUTANTS = (
         "a script is evaluated while entries are in flight, and does not see their writes",
         (
             Change(
-                "rafterd.kv_service.kv_queue:KvQueue._evaluate",
+                "rafterd.kv_service.leader.kv_queue:KvQueue._evaluate",
                 "self.in_flight or ",
                 "",
             ),
@@ -30,7 +30,7 @@ MUTANTS = (
         "a workspace reads keys without waiting for the writes that were admitted before its locks",
         (
             Change(
-                "rafterd.kv_service.workspaces:Workspaces._find_blockers",
+                "rafterd.kv_service.leader.workspaces:Workspaces._find_blockers",
                 "may_touch(request, keys)",
                 "False",
             ),
@@ -42,7 +42,7 @@ MUTANTS = (
         "a script sees the writes of batches that their sessions will not run",
         (
             Change(
-                "rafterd.kv_service.script_service:ScriptService._evaluate",
+                "rafterd.kv_service.leader.script_service:ScriptService._evaluate",
                 "batch.sequence == last + 1",
                 "True",
             ),
@@ -54,7 +54,7 @@ MUTANTS = (
         "a new leader prepares a transaction whose locks and writes were lost in the election",
         (
             Change(
-                "rafterd.kv_service.workspaces:Workspaces.prepare",
+                "rafterd.kv_service.leader.workspaces:Workspaces.prepare",
                 "refuse(request, LOST)",
                 "refuse(request, OK)",
             ),
@@ -66,7 +66,7 @@ MUTANTS = (
         "a new leader confirms the reads of a transaction whose locks were lost in the election",
         (
             Change(
-                "rafterd.kv_service.workspaces:Workspaces.receive",
+                "rafterd.kv_service.leader.workspaces:Workspaces.receive",
                 "elif workspace is None:",
                 "elif workspace is None and isinstance(step, Close): self._answer(request, OK)\n"
                 "    elif workspace is None:",
@@ -79,7 +79,7 @@ MUTANTS = (
         "a leader that is elected again commits a workspace of its earlier term",
         (
             Change(
-                "rafterd.kv_service.script_service:ScriptService.leadership_lost",
+                "rafterd.kv_service.leader.script_service:ScriptService.leadership_lost",
                 "self._workspaces.clear()",
                 "pass",
             ),

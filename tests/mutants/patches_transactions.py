@@ -8,10 +8,10 @@ from tests.sim.plans import quick_with_transactions
 
 STEPS = "tests/kv/data/machine/test_steps.py::"
 ACROSS = "tests/kv/server/transactions/test_static_commit.py::"
-HELD_KEYS = "tests/daemon/kv_service/test_lock_admission.py::"
-DETOURS = "tests/daemon/kv_service/test_detours.py::"
-REPORTS = "tests/daemon/kv_service/test_lock_reports.py::"
-TIMES = "tests/daemon/kv_service/test_transaction_times.py::"
+HELD_KEYS = "tests/daemon/kv_service/leader/test_lock_admission.py::"
+DETOURS = "tests/daemon/kv_service/router/test_detours.py::"
+REPORTS = "tests/daemon/kv_service/leader/test_lock_reports.py::"
+TIMES = "tests/daemon/kv_service/leader/test_transaction_times.py::"
 CRASHES = Sim(("node crash", "snapshot storm"), change=quick_with_transactions)
 
 MUTANTS = (
@@ -73,7 +73,7 @@ MUTANTS = (
         "keys are free as soon as the HOLD is applied, before home has decided",
         (
             Change(
-                "rafterd.kv_service.lock_admission:LockedKeys.applied",
+                "rafterd.kv_service.leader.lock_admission:LockedKeys.applied",
                 "number not in self._machine.holds and ",
                 "",
             ),
@@ -85,7 +85,7 @@ MUTANTS = (
         "commands that are not about transactions pass by held keys",
         (
             Change(
-                "rafterd.kv_service.lock_admission:LockedKeys.concerns",
+                "rafterd.kv_service.leader.lock_admission:LockedKeys.concerns",
                 "not self._locks.is_idle or ",
                 "",
             ),
@@ -97,7 +97,7 @@ MUTANTS = (
         "a repeated HOLD is taken for another transaction, which wants the same keys",
         (
             Change(
-                "rafterd.kv_service.lock_admission:LockedKeys.admit",
+                "rafterd.kv_service.leader.lock_admission:LockedKeys.admit",
                 "is_known = locks.is_held(number)",
                 "is_known = False",
             ),
@@ -109,7 +109,7 @@ MUTANTS = (
         "a new leader does not know which keys are held",
         (
             Change(
-                "rafterd.kv_service.lock_admission:LockedKeys.begin",
+                "rafterd.kv_service.leader.lock_admission:LockedKeys.begin",
                 "self._locks.hold(None, number, keys, hold.timestamp_ms)",
                 "pass",
             ),
@@ -193,7 +193,7 @@ MUTANTS = (
         "a batch that may have been executed is sent again under another session",
         (
             Change(
-                "rafterd.kv_service.detours:_is_divisible",
+                "rafterd.kv_service.router.detours:_is_divisible",
                 "return False",
                 "pass",
             ),
@@ -207,7 +207,7 @@ MUTANTS = (
         "a command passes a timed-out write of its connection that waits on a detour",
         (
             Change(
-                "rafterd.kv_service.detours:note_timeout",
+                "rafterd.kv_service.router.detours:note_timeout",
                 "IDLE_MILLISECONDS_MAX / 1000",
                 "0",
             ),
@@ -221,7 +221,7 @@ MUTANTS = (
         "a read passes the waiting write before it when that is sent again",
         (
             Change(
-                "rafterd.kv_service.lock_admission:LockedKeys.withdraw",
+                "rafterd.kv_service.leader.lock_admission:LockedKeys.withdraw",
                 "each.ticket >= request.ticket",
                 "each is request",
             ),
@@ -233,7 +233,7 @@ MUTANTS = (
         "a locked key is removed although it outlives the timestamp of its transaction",
         (
             Change(
-                "rafterd.kv_service.lock_admission:LockedKeys.expiry_ms",
+                "rafterd.kv_service.leader.lock_admission:LockedKeys.expiry_ms",
                 "return expiry_ms",
                 "return now_ms",
             ),

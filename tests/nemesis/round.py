@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from rafter_kv.slot_table import initial_table
-from rafterd.kv_service.follower_reads import SPLIT_WORDS_MIN
+from rafterd.kv_service.router.follower_reads import SPLIT_WORDS_MIN
 from tests.cluster.kit import HOST, STOP_SECONDS
 from tests.linear.history import History, Outcome
 from tests.nemesis import judge

@@ -25,7 +25,7 @@ raw_node.RawNode.read_index = read_index
 """,
     # A follower answers without waiting for the read index.
     "stale-followers": """
-from rafterd.kv_service.follower_reads import FollowerReads
+from rafterd.kv_service.router.follower_reads import FollowerReads
 
 take_index = FollowerReads.take_index
 

@@ -13,7 +13,7 @@ from tests.nemesis.sabotage import SABOTAGES, sabotaged
 
 METHODS = {
     "stale-reads": ("rafter_core.raw_node", "RawNode.read_index"),
-    "stale-followers": ("rafterd.kv_service.follower_reads", "FollowerReads.take_index"),
+    "stale-followers": ("rafterd.kv_service.router.follower_reads", "FollowerReads.take_index"),
     "double-writes": ("rafter_core.sessions.session", "Sessions.admit"),
     "forgotten-writes": ("rafter_kv.data.machine.machine", "KeyValueMachine.update"),
 }

@@ -13,7 +13,7 @@ import hiredis
 import pytest
 
 from rafter_kv.slots import slot_of
-from rafterd.kv_service.blocked_at_client import CALL_SECONDS
+from rafterd.kv_service.router.blocked_at_client import CALL_SECONDS
 from rafterd.multiraft.counters import Counter
 from tests.sim.idle import leaders, running
 from tests.sim.plans import CLIENT_PORT

@@ -10,8 +10,8 @@ from rafter_core.sessions.batch import Batch
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.plain_reads import PLAIN_READS
 from rafter_kv.slots import slot_of
-from rafterd.kv_service.follower_reads import WORDS_MIN
 from rafterd.kv_service.read_index import BURST_KEYS, KEYS_PER_SECOND, IndexRequests
+from rafterd.kv_service.router.follower_reads import WORDS_MIN
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.routing.batch_forming import NO_WRITES
 from tests.sim.campaign import run_seed

@@ -9,7 +9,7 @@ from rafter_kv.data.state.transactions import CommittedTransaction
 from rafter_kv.results import OK, Result
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafterd.kv_service.in_doubt import InDoubtTransactions
-from rafterd.kv_service.lanes import LANES_MAX, RouterLanes
+from rafterd.kv_service.router.lanes import LANES_MAX, RouterLanes
 from rafterd.multiraft.routing.clock import Clock
 from rafterd.multiraft.routing.group_time import GroupTime
 

@@ -22,8 +22,8 @@ from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.counters import Counter, GroupCounter
-from rafterd.kv_service.kv_router import KvRouter
-from rafterd.kv_service.rerouter import Rerouter
+from rafterd.kv_service.router.kv_router import KvRouter
+from rafterd.kv_service.router.rerouter import Rerouter
 from rafterd.kv_service.router_errors import REPLIES
 from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.shared import SharedState

@@ -9,7 +9,7 @@ import pytest
 
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
-from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.shared import SharedState

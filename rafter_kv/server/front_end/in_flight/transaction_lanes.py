@@ -30,7 +30,7 @@ class StepResults(Replies):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class TransactionLanes:
-    """Lanes from this shard to all groups; `rafterd.kv_service.lanes` implements them.
+    """Lanes from this shard to all groups; `rafterd.kv_service.router.lanes` implements them.
 
     A step may wait at its group for keys that another transaction holds. So each transaction that
     is in flight has a lane of its own, where its steps keep their order and delay no others.

@@ -6,7 +6,7 @@ import pytest
 
 from rafter_kv.data.machine.steps import TRANSACTION
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
-from rafterd.kv_service.kv_router import between_transactions
+from rafterd.kv_service.router.kv_router import between_transactions
 from rafterd.multiraft.routing.batch_forming import (
     BATCH_BYTES_MAX,
     BATCH_COMMANDS_MAX,

@@ -1,0 +1,70 @@
+"""What may share a log entry, and the trailer that tells the replicas how to apply it."""
+
+from rafter_core.features import ENTRY_RULES_LEVEL
+from rafter_core.sessions.batch import with_trailer
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.steps import Unit
+from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
+from rafter_kv.results import CHANGED
+from rafter_transport.payload import pack_item
+from rafterd.kv_service.leader.entry_keys import EntryKeys
+from rafterd.kv_service.leader.expiry_pace import ExpiryPace
+from rafterd.kv_service.leader.feed_pauses import FeedPauses
+from rafterd.kv_service.leader.lock_admission import LockedKeys, refuse
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.routing.requests import Request
+
+
+class EntryRules:
+    """The state from which the leader of one group shapes its entries."""
+
+    def __init__(self, replica: Replica, machine: KeyValueMachine, locks: LockedKeys) -> None:
+        self._replica = replica
+        self._machine = machine
+        self.expiry_pace = ExpiryPace(machine)
+        self.feed_pauses = FeedPauses(machine, locks)
+        self.entry_keys: EntryKeys | None = None
+        """The keys of the entry that is forming. Reset it before each entry."""
+
+    def may_enter(self, request: Request, unit: Unit, writes: list[Request], now_ms: int) -> bool:
+        """Return whether a batch may follow `writes` in the entry that is forming.
+
+        If the client of a transaction watches keys, all earlier entries have to be applied, and the
+        writes must not touch these keys: only then is it known whether they have changed. If they
+        have, it is refused in the log, since an earlier attempt may have been executed. `now_ms`
+        will be the timestamp of the entry. For the streams of feeds, see `FeedPauses`.
+        """
+        node = self._replica.node
+        if unit.watched and not self._machine.are_unchanged(unit.watched, now_ms):
+            refuse(request, CHANGED)
+            return True
+        if self._machine.databases.feeds.feeds:
+            is_next = node.applied == node.last_index and not writes
+            if not self.feed_pauses.admit(request, unit, is_next):
+                return False
+        if not unit.watched:
+            return True
+        keys = self.entry_keys = self.entry_keys or EntryKeys()
+        return node.applied == node.last_index and not keys.touch(writes, unit.watched_keys)
+
+    def add_trailer(
+        self, payload: bytes, expiry_ms: int, now_ms: int, paused: list[bytes], resumed: list[bytes]
+    ) -> bytes:
+        """Return the payload of an entry that removes expired keys up to `expiry_ms`.
+
+        `paused` and `resumed` come from `FeedPauses.of_entry`.
+        """
+        level = self._machine.feature_level()
+        if level >= ENTRY_RULES_LEVEL:
+            removals = self.expiry_pace.removals(len(payload))
+            trailer: list[object] = [expiry_ms, paused, level, removals]
+            if self._machine.value_bytes_max > STRING_BYTES_DEFAULT:
+                trailer += (resumed, self._machine.value_bytes_max)
+            elif resumed:
+                trailer.append(resumed)
+            payload = with_trailer(payload, trailer, pack_item)
+        elif paused:
+            payload = with_trailer(payload, [expiry_ms, paused])
+        elif expiry_ms < now_ms:
+            payload = with_trailer(payload, [expiry_ms])
+        return payload

@@ -1,0 +1,486 @@
+"""The router of a server's shard: adds transaction lanes, detours and slot table epochs.
+
+It owns the routes of lanes, and decides when the parts in `detours.py`, `bystanders.py`,
+`deferred_reads.py`, `follower_reads.py` and `inquiry.py` act on a route. Beyond the invariants of
+`Router`, it keeps these:
+
+- All unanswered commands that a connection has submitted to a group are on one route: the main
+  route, or one detour. Only an inquiry takes some away. A lane has its own route to each group.
+- No batch follows one that is being recalled or read at a follower, and none overtakes a read of
+  the same connection that may be deferred.
+- A batch never ends within a small transaction.
+- The routes of connections take a new epoch only while they are all empty (`end_drain`). A lane
+  keeps the epoch at which its transaction began.
+- A command of a connection that is refused with MOVED gets no result here: its batch goes to
+  `refused`, for the `Rerouter`.
+- Long work keeps all batches of a route in flight, but only its owner waits beyond its deadline.
+"""
+
+from typing import Any, Final
+
+from rafter_core.features import (
+    DEADLINES_LEVEL,
+    EFFECTS_LEVEL,
+    FOLLOWER_READS_LEVEL,
+    PROGRESS_LEVEL,
+    SEARCH_PORTIONS_LEVEL,
+)
+from rafter_core.sessions.batch import Batch
+from rafter_core.sessions.completion import Completion, deliver, deliver_all
+from rafter_kv.data.machine.steps import (
+    NOT_STARTED,
+    TOO_LATE,
+    is_commit_step,
+    is_finish,
+    transaction_length,
+)
+from rafter_kv.data.script_requests import AWAITED, RECALL, has_scripts
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
+from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
+from rafter_transport.payload import Channel, PayloadError
+from rafterd.counters import Counter
+from rafterd.kv_service.deferred_reads import DeferredReads, would_overtake
+from rafterd.kv_service.long_answers import take_page, whole_results
+from rafterd.kv_service.router.bystanders import Owners
+from rafterd.kv_service.router.detours import (
+    ASIDE,
+    STAY_SECONDS,
+    Detours,
+    connections_on,
+    note_timeout,
+    return_idle,
+)
+from rafterd.kv_service.router.follower_reads import FollowerReads
+from rafterd.kv_service.router.inquiry import take_over
+from rafterd.multiraft.routing.batch_forming import (
+    NO_WRITES,
+)
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.multiraft.routing.requests import (
+    LATE_SHARE,
+    Reply,
+    ReplyStatus,
+    Request,
+    encode_request,
+)
+from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME, Router
+
+_ENTRY_SECONDS: Final = 0.5
+_PRECISION_SECONDS: Final = 0.05
+
+
+class KvRouter(Router):
+    """Routes the Redis commands of one shard. Takes the arguments of `Router`."""
+
+    def __init__(self, **arguments: Any) -> None:  # noqa: ANN401
+        super().__init__(**arguments)
+        self._boundary = between_transactions
+        self._detours = Detours(self._timeout.seconds, self._new_route)
+        self._owners = Owners(self._timeout.seconds)
+        # By group and lane.
+        self._lanes: dict[tuple[int, int], Route] = {}
+        self._lane_epochs: dict[int, int] = {}
+        # For the `Rerouter`: the epoch of its table, a table to install, and batches to reroute.
+        self.epoch = 0
+        self.newer_table: SlotTable | None = None
+        self.refused: list[OutboundBatch] = []
+        self.is_draining = False
+        self.follower_reads: FollowerReads | None = None
+        self.deferred = DeferredReads(self._buggify)
+        self._draining_groups: set[int] = set()
+
+    def set_members(self, group: int, members: tuple[int, ...]) -> None:
+        """Update the members in all routes of a group."""
+        for route in [*self._routes[group].with_detours(), *self._lanes.values()]:
+            if route.group == group:
+                route.set_members(members, self._node)
+
+    def tick(self) -> None:
+        """Like `Router.tick`, with detours and the deadlines of commands beside long ones."""
+        if self.is_draining:
+            self.scheduler.schedule()
+        now_seconds = self._now_seconds()
+        has_owners = self._owners.expire(now_seconds)
+        for route in [*self._busy]:
+            if route.detour:
+                return_idle(route, now_seconds)
+            if has_owners and route.main is not None:
+                self._answer_bystanders(route, now_seconds)
+                if now_seconds < route.named_seconds + _ENTRY_SECONDS:
+                    self._report_bystanders(route)
+            if route.queue.commands and _is_behind_long_work(route, now_seconds):
+                self._refuse_late(route, now_seconds)
+            if self.deferred.waiting and any(is_abandoned := self.deferred.abandoned_in(route)):
+                self._fail_waiting(route, NOT_STARTED, route.queue.postpone_others(is_abandoned))
+        if self.deferred.waiting:
+            self.deferred.keep_only(self._busy)
+        super().tick()
+
+    def _refuse_late(self, route: Route, now_seconds: float) -> None:
+        """Fail the unsent commands that the leader could not give back in time. Owners may wait."""
+        count = route.queue.count_due(now_seconds + self._timeout.seconds / LATE_SHARE)
+        slots = route.queue.slots
+        count = next((at for at in range(count) if self._owners.has(slots[at].source)), count)
+        if count:
+            self._fail_waiting(route, self._unanswered(route), count)
+
+    def _answer_bystanders(self, route: Route, now_seconds: float) -> None:
+        if (
+            route.outstanding
+            and route.outstanding[0].due_seconds < route.outstanding[0].deadline_seconds
+        ):
+            self._owners.postpone(route)
+        for outbound in [*route.outstanding]:
+            if outbound.due_seconds <= now_seconds < outbound.deadline_seconds:
+                unknown_count = self._owners.answer_others(outbound)
+                if unknown_count:
+                    self._counters[Counter.TIMEOUTS_TOTAL] += unknown_count
+
+    def _report_bystanders(self, route: Route) -> None:
+        """Tell the leader of those who wait here for a script, so that its searches give way."""
+        scripted = [each for each in route.outstanding if has_scripts(each.batch.commands)]
+        if scripted and self.feature_level >= SEARCH_PORTIONS_LEVEL:
+            count = len(connections_on(route)) - 1
+            if count > 0:
+                self._tell_leader(scripted[0], [AWAITED, b"%d" % count])
+
+    def learn(self, table: SlotTable) -> None:
+        """Keep a slot table for the next round, if it is the newest."""
+        newer = self.newer_table
+        if table.epoch > (self.epoch if newer is None else newer.epoch):
+            self.newer_table = table
+            self.scheduler.schedule()
+
+    def end_drain(self, groups: set[int]) -> bool:
+        """Move the routes of groups to the current epoch and return True, if all are idle."""
+        routes = [route for group in groups for route in self._routes[group].with_detours()]
+        self.is_draining = any(route.outstanding or route.queue.commands for route in routes)
+        self._draining_groups = {*groups} if self.is_draining else set()
+        if not self.is_draining:
+            for route in routes:
+                route.epoch = self.epoch
+        return not self.is_draining
+
+    def new_deadline(self, part: float = 1.0) -> float:
+        """Return the deadline of a command that has this part of the timeout left."""
+        return self._now_seconds() + part * self._timeout.seconds
+
+    def busy_connections(self) -> set[object]:
+        """Return the connections that have unanswered commands, except on lanes."""
+        return {each for route in self._busy if route.main for each in connections_on(route)}
+
+    def begin_lane(self, lane: int) -> None:
+        """Record that the next transaction on a lane uses the current slot table."""
+        self._lane_epochs[lane] = self.epoch
+
+    def submit_on_lane(
+        self, lane: int, group: int, commands: list[list[bytes]], slot: Completion
+    ) -> None:
+        """Submit a step of a transaction, whose results go to `slot`.
+
+        It is a batch of writes, and no batch that is not on the same lane delays it.
+        """
+        route = self._lane_route(lane, group)
+        route.queue.add_unit(commands, True, slot, 0)
+        route.queue.set_deadline(self._deadline_of(slot))
+        if not route.is_dirty:
+            self._mark(route)
+
+    def _deadline_of(self, slot: Completion) -> float:
+        """Return when to give up a request on a lane. Each has enough time for one log entry."""
+        now_seconds, timeout_seconds = self._now_seconds(), self._timeout.seconds
+        wanted_seconds = slot.deadline_seconds() if isinstance(slot, Replies) else 0.0
+        if wanted_seconds <= now_seconds:
+            return now_seconds + timeout_seconds
+        return max(wanted_seconds, now_seconds + min(timeout_seconds, _ENTRY_SECONDS))
+
+    def call_on_lane(
+        self, lane: int, group: int, commands: list[list[bytes]], slot: Completion
+    ) -> None:
+        """Send a batch that the log does not see, without waiting for a round or a wave."""
+        route, count = self._lane_route(lane, group), len(commands)
+        self.newest_ticket += 1
+        batch = Batch(group, route.session, 0, 0, commands, [], NO_WRITES)
+        deadline_seconds = self._deadline_of(slot)
+        outbound = OutboundBatch(
+            route, self.newest_ticket, batch, [slot] * count, [*range(count)], deadline_seconds
+        )
+        self._tickets[outbound.ticket] = outbound
+        route.outstanding.append(outbound)
+        self._watch(route)
+        self._send_waiting(route)
+        if slot.waiting:
+            self.scheduler.schedule_flush()
+
+    def _lane_route(self, lane: int, group: int) -> Route:
+        route = self._lanes.get((group, lane))
+        if route is None:
+            route = self._new_route(group, self._routes[group].members)
+            route.lane, self._lanes[group, lane] = lane, route
+        route.epoch = self._lane_epochs.get(lane, 0)
+        return route
+
+    def is_unreachable(self, lane: int, group: int) -> bool:
+        """Return whether a lane finds no leader of a group, or has to repeat its step."""
+        route = self._lanes[group, lane]
+        is_repeated = any(each.attempt > 1 or each.target is None for each in route.outstanding)
+        return is_repeated or not self._leaders.find(route)
+
+    def close_lanes(self, lanes: set[int]) -> None:
+        """Forget the sessions of lanes on which nothing is in flight."""
+        for place in [place for place in self._lanes if place[1] in lanes]:
+            route = self._lanes[place]
+            if not (route.outstanding or route.queue.commands):
+                del self._lanes[place]
+
+    def _revisit(self, route: Route) -> None:
+        """Recall the batches of a route that wait for locks, or divert them once all are back."""
+        self._follow_leader(route)
+        if route.is_reading_locally():
+            return  # a recall names the last batch, which the leader does not have
+        is_wanted, route.needs_recall = route.needs_recall, False
+        if is_wanted and route.outstanding:
+            self._recall(route.outstanding[-1])
+        if route.is_recalled():
+            self._take_back(route)
+            for outbound in route.outstanding:
+                outbound.recalled_attempt = -1
+            if route.main is not None:
+                self._detours.divert(route, self._tickets, self._now_seconds())
+            for each in (route.main or route).with_detours():
+                if (each.queue.commands or each.outstanding) and not each.is_dirty:
+                    self._mark(each)
+
+    def _recall(self, last: OutboundBatch) -> None:
+        if last.has_target():
+            last.wanted_attempt = last.attempt
+            self._tell_leader(last, [RECALL, b"%d" % last.attempt])
+
+    def _tell_leader(self, about: OutboundBatch, command: list[bytes]) -> None:
+        """Send a request without a reply, under the ticket of a batch."""
+        route, target = about.route, about.target
+        if target is None:
+            return
+        batch = Batch(route.group, 0, 0, 0, [command], [], NO_WRITES)
+        request = Request(batch, about.ticket, 0, None)
+        request.detour = route.detour
+        if target != (self._node, self._shard):
+            self._links.post(*target, Channel.REQUEST, encode_request(request))
+        elif route.group in self._services:
+            self._services[route.group].submit(request)
+
+    def _note_moved(self, outbound: OutboundBatch, results: list[Any], table: bytes) -> None:
+        """Leave refused commands to the `Rerouter`. A transaction on a lane restarts by itself."""
+        if MOVED in results:
+            try:
+                self.learn(unpack_table(table))
+            except ValueError as error:
+                raise PayloadError(f"a reply's slot table is malformed: {error}") from error
+            if outbound.route.main is not None:
+                outbound.moved = [at for at, result in enumerate(results) if result == MOVED]
+                self.refused.append(outbound)
+                self.is_draining = True
+
+    def _ready_count(self, route: Route) -> int:
+        count = len(route.queue.commands)
+        if self.deferred.waiting:
+            # While a route is drained, all connections wait for its commands.
+            is_urgent = route.group in self._draining_groups
+            count = self.deferred.arrange(route, self._now_seconds(), is_urgent)
+        return 0 if route.outstanding and would_overtake(route) else count
+
+    def _form(self, route: Route, count_max: int) -> None:
+        super()._form(route, count_max)
+        outbound, reads = route.outstanding[-1], self.follower_reads
+        if outbound.batch.write_positions is None or route.main is None:
+            return
+        may_overlap = route.queue.has_units or self._batches_outstanding_max > 1
+        if reads is not None and self.feature_level >= FOLLOWER_READS_LEVEL:
+            local = reads.choose(outbound, self.newest_ticket + 1)
+            if local is not None:
+                local.is_local = True
+            if local is not None and local is not outbound:
+                self.newest_ticket = local.ticket
+                self._tickets[local.ticket] = local
+                route.outstanding.append(local)
+                self.deferred.set_limit(local, len(self._tickets), may_overlap)
+        self.deferred.set_limit(outbound, len(self._tickets), may_overlap)
+
+    def _request_in_place(self, outbound: OutboundBatch) -> Batch:
+        assert self.follower_reads is not None, "it has chosen the batch"
+        return self.follower_reads.request_for(outbound)
+
+    def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
+        if not (outbound.is_local and reply.attempt == 1 and reply.results):
+            super()._take_results(outbound, reply)
+        elif self.follower_reads is not None:
+            self.follower_reads.take_index(outbound, reply)
+
+    def end_local_read(self, outbound: OutboundBatch, results: list[Any]) -> None:
+        """Deliver the results of a follower read, or forward the batch if there are none."""
+        route = outbound.route
+        if results:
+            self._counters[Counter.FOLLOWER_READS_TOTAL] += len(results)
+            self._finish(outbound, results)
+        else:
+            outbound.target, outbound.first_attempt = None, outbound.attempt + 1
+            self._send_waiting(route)
+            self.scheduler.schedule()
+        if route.needs_recall and not route.is_dirty:
+            self._mark(route)
+
+    def _is_awaited(self, outbound: OutboundBatch) -> bool:
+        return not (is_finish(outbound.batch.commands) or outbound.route.detour)
+
+    def _detour_of(self, outbound: OutboundBatch) -> int:
+        route = outbound.route
+        if route.main is None and not (outbound.is_read or is_commit_step(outbound.batch.commands)):
+            return ASIDE if self.feature_level >= EFFECTS_LEVEL else 0
+        return route.detour
+
+    def _left_ms(self, outbound: OutboundBatch) -> int:
+        is_lane = outbound.route.main is None
+        if (outbound.is_read and not is_lane) or self.feature_level < DEADLINES_LEVEL:
+            return 0
+        left_seconds = outbound.deadline_seconds - self._now_seconds()
+        is_fresh = left_seconds > self._timeout.seconds - _PRECISION_SECONDS
+        return 0 if is_fresh and not is_lane else max(1, int(1000 * left_seconds))
+
+    def _page_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
+        """Note for whom the leader works. Only that extends the deadline of a batch."""
+        route, slots, now_seconds = outbound.route, outbound.slots, self._now_seconds()
+        route.busy_seconds = outbound.sent_seconds = now_seconds
+        at = reply.start + max(0, len(reply.results) - 1)
+        slot = slots[at] if at < len(slots) else None
+        if slot is None or (isinstance(slot, Replies) and slot.is_shared()):
+            self.newest_answered = max(self.newest_answered, outbound.ticket)
+            return
+        if route.main is None:
+            self._owners.add(route.lane, route, now_seconds)
+        elif reply.results or self.feature_level >= PROGRESS_LEVEL:
+            self._owners.add(slot.source, route, now_seconds)
+        else:
+            for each in slots:
+                self._owners.add(each.source, route, now_seconds)
+        super()._page_arrived(outbound, reply)
+
+    def _wait_behind(self, outbound: OutboundBatch, now_seconds: float) -> None:
+        """Keep all batches of the route in flight, since they would time out together."""
+        route = outbound.route
+        route.busy_seconds = outbound.sent_seconds = now_seconds
+        if route.main is not None or self._owners.has(route.lane):
+            for each in route.outstanding:
+                each.prolong(now_seconds)
+            if route.main is None:
+                route.queue.extend_deadlines()
+
+    def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
+        if reply.status is ReplyStatus.RECALLED:
+            outbound.recalled_attempt, outbound.locks = reply.attempt, reply.results[0]
+            return
+        self.newest_answered = max(self.newest_answered, reply.ticket)
+        if self._detours.take_report(outbound, reply.results[0], self._now_seconds()):
+            outbound.route.needs_recall = True
+
+    def _take_page(self, outbound: OutboundBatch, reply: Reply) -> bool:
+        return take_page(outbound, reply)
+
+    def _joined_results(self, outbound: OutboundBatch) -> list[Any]:
+        return whole_results(outbound)
+
+    def _deliver(self, outbound: OutboundBatch, results: list[Any]) -> None:
+        slots, positions = outbound.slots, outbound.positions  # all 0 if answered otherwise
+        again = None
+        if outbound.limit is not None:
+            again = self.deferred.requeue(outbound, results, self._now_seconds())
+        if again:
+            self._counters[Counter.REPLIES_DROPPED_TOTAL] += len(again)
+            outbound.moved = [at for at in outbound.moved if at not in again]
+        if outbound.route.detour:
+            return_idle(outbound.route, self._now_seconds())
+        if again or outbound.moved:
+            for at in sorted({*range(len(results))} - {*outbound.moved, *(again or ())}):
+                deliver((slots[at],), (positions[at],), (results[at],))
+        elif outbound.is_unit and positions[-1] > positions[0]:
+            deliver_all(slots[0], positions[0], results)
+        else:
+            deliver(slots, positions, results)
+        if again or outbound.granted_bytes:
+            for slot in dict.fromkeys(slots):
+                if slot.waiting and isinstance(slot, ReplySlot):
+                    slot.connection.slot_advanced(slot)
+        if self.is_draining:
+            self.scheduler.schedule()
+
+    def _fail(self, outbound: OutboundBatch, error: str) -> None:
+        if error == UNKNOWN_OUTCOME:
+            note_timeout(outbound.route, self._now_seconds())
+        super()._fail(outbound, error)
+
+    def _link_lost(self, route: Route, target: tuple[int, int]) -> None:
+        if _may_crash_leaders(route, target):
+            self._time_out(route)
+        else:
+            super()._link_lost(route, target)
+
+    def _is_late(self, route: Route, now_seconds: float) -> bool:
+        """Fail reads alone behind long work: a timeout would leave later writes in doubt."""
+        if not super()._is_late(route, now_seconds):
+            return False
+        if not _is_behind_long_work(route, now_seconds):
+            return True
+        batches = [*route.outstanding]
+        overdue = [each for each in batches if each.deadline_seconds <= now_seconds]
+        are_first = len(overdue) < len(batches) and overdue == batches[: len(overdue)]
+        if not (are_first and all(each.is_read for each in overdue)):
+            return True
+        for outbound in overdue:
+            self._fail(outbound, self._unanswered(route))
+        return False
+
+    def _time_out(self, route: Route) -> None:
+        inquiry = take_over(route, self._node, self.newest_ticket, self._now_seconds())
+        for repeated in inquiry.outstanding:  # the next tick sends them
+            self.newest_ticket = repeated.ticket
+            self._tickets[repeated.ticket] = repeated
+            self._watch(inquiry)
+        super()._time_out(route)
+
+    def _unanswered(self, route: Route) -> str:
+        if self._now_seconds() < route.locked_seconds + STAY_SECONDS:
+            return TOO_LATE
+        if self._now_seconds() < route.busy_seconds + _ENTRY_SECONDS:
+            return NOT_STARTED
+        return super()._unanswered(route)
+
+
+def _is_behind_long_work(route: Route, now_seconds: float) -> bool:
+    """Return whether the leader has just sent keepalives on a route that is not a lane."""
+    return route.main is not None and now_seconds < route.busy_seconds + _ENTRY_SECONDS
+
+
+def _may_crash_leaders(route: Route, target: tuple[int, int]) -> bool:
+    """Note that a shard was lost; return whether it is the second to be lost with the same script.
+
+    The first may have been killed, which clients should not notice.
+    """
+    is_second = False
+    for outbound in route.outstanding:
+        if outbound.target == target and has_scripts(outbound.batch.commands):
+            is_second = is_second or outbound.lost_with not in (None, target)
+            outbound.lost_with = target
+    return is_second
+
+
+def between_transactions(commands: list[list[bytes]], count: int) -> int:
+    """Adjust a batch size of `count` commands so that no transaction is split.
+
+    The batch shrinks, unless the transaction comes first: then it includes all of it.
+    """
+    end = 0
+    while end < count:
+        begin = end
+        end += 1 + transaction_length(commands[begin])
+        if end > count and begin:
+            return begin
+    return end
