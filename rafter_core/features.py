@@ -6,7 +6,7 @@ receives what it cannot apply. Commands declare their level in `CommandSpec`.
 
 from typing import Final
 
-FEATURE_LEVEL: Final = 6
+FEATURE_LEVEL: Final = 7
 """The highest level that this version supports."""
 RELEASED_LEVEL: Final = 6
 """The level of the last release. Up to it, commands, entries, snapshots and messages are frozen."""
