@@ -149,7 +149,7 @@ class Evictor:
     def _evicting(self, pressed: _Pressed, wanted_bytes: int) -> Work:
         machine, service = pressed.replica.machine, self._host.services.get(pressed.replica.group)
         assert isinstance(machine, KeyValueMachine), "it is of a data group"
-        if service is None or service.frees_expired_data():
+        if service is None or service.admission.frees_expired_data():
             pressed.is_busy = pressed.falls_short = False
             return
         locks, used_bytes = service.locked_keys, machine.used_bytes

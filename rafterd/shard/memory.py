@@ -121,7 +121,7 @@ class ShardMemory:
         self._data_bytes += used_bytes - self._group_bytes.get(group, 0)
         self._group_bytes[group] = used_bytes
         if group in self.services:
-            claims = self.services[group].claims
+            claims = self.services[group].admission.claims
             claims.claim, claims.fits = (
                 partial(self._claim, group),
                 partial(self.may_propose, group),
@@ -235,7 +235,7 @@ class ShardMemory:
             for group, service in self.services.items():
                 short = full.intersection(self.members(group))
                 evicts = short.isdisjoint(self._exhausted) and self.evictor.makes_space(group)
-                service.may_grow = not short or evicts
+                service.admission.may_grow = not short or evicts
 
     def tell_leaders(self, replicas: Iterable[Replica]) -> None:
         """If memory is short, tell the leaders of these groups. Call it once a second.

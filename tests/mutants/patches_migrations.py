@@ -66,7 +66,7 @@ MUTANTS = (
         "a group executes commands that were routed before its slots moved",
         (
             Change(
-                "rafterd.kv_service.leader.kv_queue:KvQueue._check_epoch",
+                "rafterd.kv_service.leader.kv_queue:KvQueue.check_epoch",
                 "refuse(request, MOVED)",
                 "pass",
             ),

@@ -7,15 +7,18 @@ timestamp, which its entry gets. No later attempt replaces it, and it is never g
 Without writes, the leader proposes empty entries for expired keys, feeds and delayed reads.
 """
 
+from typing import Any
+
 from mypy_extensions import mypyc_attr
 
-from rafter_core.features import PROGRESS_LEVEL
+from rafter_core.features import EFFECTS_LEVEL, PROGRESS_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import NOT_STARTED, CommitStep, DecideStep, HoldStep, Unit
-from rafter_kv.data.machine.wall_times import with_group_times
+from rafter_kv.data.machine.wall_times import with_group_times, with_wall_times
 from rafter_kv.data.slot_transfer.commands import prepared_handover
 from rafter_kv.slot_table import MOVED
+from rafterd.counters import Counter
 from rafterd.kv_service.leader.entry_rules import EntryRules
 from rafterd.kv_service.leader.leader_reads import LeaderReads
 from rafterd.kv_service.leader.lock_admission import LockedKeys, refuse
@@ -29,7 +32,7 @@ from rafterd.multiraft.routing.requests import LATE_SHARE, ReplyStatus, ReplyWri
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class KvQueue(GroupService):
-    """Adds deadlines, scripts and expiry to the engine's queue. `KvService` decides what enters."""
+    """Adds deadlines, scripts and expiry to the engine's queue. `Admission` decides what enters."""
 
     def __init__(
         self,
@@ -44,24 +47,45 @@ class KvQueue(GroupService):
     ) -> None:
         super().__init__(replica, machine, clock, counters, scheduler, replies, buggify)
         self.machine = machine
-        self._timeout_ms = int(1000 * request_timeout_seconds)
+        self.timeout_ms = int(1000 * request_timeout_seconds)
         self.locked_keys = LockedKeys(machine, request_timeout_seconds)
         self.scripts: ScriptHooks | None = None
         self.entries = EntryRules(replica, machine, self.locked_keys)
         self._reads = LeaderReads(machine)
         self._may_expire_more = False
 
+    @property
+    def has_leases(self) -> bool:
+        """Whether all routers renew leases and take detours: from feature level 2 on."""
+        return self.scripts is not None and self.scripts.feature_level() >= EFFECTS_LEVEL
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no request is queued."""
+        return not self._queue
+
+    def schedule(self) -> None:
+        """Have `advance` called in the next round."""
+        self._scheduler.mark(self.replica)
+
+    def take_all(self) -> list[Request]:
+        """Remove and return the queued requests. None of them may have begun."""
+        requests = [*self._queue]
+        self._queue.clear()
+        self._queued_writes = 0
+        return requests
+
     def enqueue(self, requests: list[Request]) -> None:
         """Put requests that need not wait for keys into the queue; answer an OPEN instead."""
         for request in requests:
-            self._check_epoch(request)
+            self.check_epoch(request)
             if not request.opens:
-                self._push(request)
+                self.push(request)
         for request in requests:
             if request.opens and self.scripts is not None:
                 self.scripts.lock_wait_ended(request)
 
-    def _check_epoch(self, request: Request) -> None:
+    def check_epoch(self, request: Request) -> None:
         """Refuse a request for keys that has passed the locks, if slots have moved since its table.
 
         They cannot move before it is executed, since a handover locks all keys. Writes are refused
@@ -72,10 +96,11 @@ class KvQueue(GroupService):
             if isinstance(step, (HoldStep, DecideStep)) or not isinstance(step, CommitStep):
                 refuse(request, MOVED)
 
-    def _push(self, request: Request) -> None:
-        if request.is_read and self._is_settled:  # otherwise it is queued again later
+    def push(self, request: Request) -> None:
+        """Also fix the time at which a read sees the keys."""
+        if request.is_read and self.is_term_applied:  # otherwise it is queued again later
             request.admitted_ms = self.now_ms()
-        super()._push(request)
+        super().push(request)
 
     def pending_writes(self) -> list[Request]:
         """Return the batches with writes that have passed the locks and are not applied yet."""
@@ -93,6 +118,39 @@ class KvQueue(GroupService):
         super().leadership_lost()
 
     # Deadlines ----------------------------------------------------------------------------------
+
+    def start_by_ms(self, request: Request) -> int:
+        """Return the deadline of a write, which begins now unless it has one."""
+        left_ms = request.left_ms or self.timeout_ms
+        return request.start_by_ms or self._clock.elapsed_ms() + left_ms
+
+    def waits_behind_long_work_ms(self) -> list[int]:
+        """Return how long each request has waited that is behind a script or a long read.
+
+        Batches of the script's own session may be from its own client, so only their router can
+        tell who waits: see `ReportedWait`.
+        """
+        now_ms, elapsed_ms = self.now_ms(), self._clock.elapsed_ms()
+        waits: list[int] = []
+        behind: list[Request] = []
+        session = self._long_session
+        if self.scripts is not None and self.scripts.is_evaluating:
+            behind = [*self._queue]
+            session = next((each.batch.session for each in behind if not each.is_read), 0)
+            if not self.locked_keys.is_idle:  # a workspace waits for the script
+                waits.append(0)
+        elif self.replica.is_busy:
+            behind = self.pending_requests()
+            behind += [each for round_ in self._read_rounds.values() for each in round_.requests]
+        for request in behind:
+            if request.batch.session == session:
+                continue
+            if request.is_read:
+                waits.append(now_ms - request.admitted_ms)
+            else:
+                left_ms = self.start_by_ms(request) - elapsed_ms
+                waits.append((request.left_ms or self.timeout_ms) - left_ms)
+        return waits
 
     def is_late(self, request: Request) -> bool:
         """Return whether a write has missed its deadline. Steps that hold locks have none."""
@@ -112,7 +170,7 @@ class KvQueue(GroupService):
         Their routers then know before the deadline that nothing was executed.
         """
         has_level = self.machine.feature_level() >= PROGRESS_LEVEL
-        late_ms = self._clock.elapsed_ms() + self._timeout_ms // LATE_SHARE
+        late_ms = self._clock.elapsed_ms() + self.timeout_ms // LATE_SHARE
         # A router fails the earlier batches of a session together with a late one.
         sessions = {request.batch.session for entry in self.in_flight for request in entry.writes}
         for request in [*self._reads.barrier.waiting, *self._queue]:
@@ -121,7 +179,7 @@ class KvQueue(GroupService):
             if request is running or has_chunks:
                 self.keep_alive(request)
             elif has_level and is_free and self._is_late_at(request, late_ms):
-                self._withdraw(request)
+                self.withdraw(request)
                 self.report_waiting(request)
                 self.answer(request, ReplyStatus.LATE)
                 self._writes_ended([request])
@@ -130,7 +188,8 @@ class KvQueue(GroupService):
             if not request.is_read:
                 sessions.add(request.batch.session)
 
-    def _poll_queue(self) -> None:
+    def poll_queue(self) -> None:
+        """Try the waiting requests again, and tell their routers about long work."""
         if self._queue or self._reads.barrier.waiting:
             self._scheduler.mark(self.replica)  # one may wait for a change of members
             is_evaluating = self.scripts is not None and self.scripts.is_evaluating
@@ -159,7 +218,7 @@ class KvQueue(GroupService):
         super().advance()
 
     def _may_propose(self) -> bool:
-        return self._is_settled and (self.scripts is None or not self.scripts.is_evaluating)
+        return self.is_term_applied and (self.scripts is None or not self.scripts.is_evaluating)
 
     def _begin_entry(self, first: Request) -> bool:
         self.entries.entry_keys = None
@@ -272,3 +331,42 @@ class KvQueue(GroupService):
         self._reads.barrier.committed_ms = timestamp_ms
         if self._reads.barrier.waiting:
             self.read(self._reads.barrier.take())
+
+    # Replies ------------------------------------------------------------------------------------
+
+    def report_waiting(self, request: Request) -> None:
+        """See `GroupService`. Newer routers can tell this from progress."""
+        has_level = self.machine.feature_level() >= PROGRESS_LEVEL
+        start = len(request.batch.commands) if has_level else 0
+        self.answer(request, ReplyStatus.DONE, [], start, is_last=False)
+
+    def _report_progress(self, requests: list[Request], start: int) -> None:
+        machine = self.machine
+        if not machine.is_mid_entry:
+            super()._report_progress(requests, start)
+            return
+        for at, request in enumerate(requests):
+            if at == machine.running_batch:
+                request.running = machine.running_command
+                self.keep_alive(request)
+            else:
+                self.report_waiting(request)
+
+    def _in_wall_time(self, request: Request, results: list[Any], start: int, /) -> list[Any]:
+        if not self.time.ahead_ms:
+            return results
+        commands = request.batch.commands[start : start + len(results)]
+        return with_wall_times(commands, results, self.time.ahead_ms)
+
+    def _newer_table(self, request: Request) -> bytes:
+        return self.machine.packed_table() if request.epoch < self.machine.epoch else b""
+
+    def count_keys(self) -> None:
+        """Add the hits and misses of reads, and expired keys, to the shard's counters."""
+        hits, misses, expired = self.machine.take_counts()
+        if hits:
+            self._counters[Counter.KEYSPACE_HITS_TOTAL] += hits
+        if misses:
+            self._counters[Counter.KEYSPACE_MISSES_TOTAL] += misses
+        if expired:
+            self._counters[Counter.EXPIRED_KEYS_TOTAL] += expired

@@ -116,12 +116,12 @@ class ScriptService(ScriptHooks):
             owns_slot=self._owns_slot if table is None else table.owner_test(self._replica.group),
             claim=claim,
             ahead_ms=self._service.time.ahead_ms,
-            is_full=self._service.is_full(),
+            is_full=self._service.admission.is_full(),
             free_bytes=partial(self._free_bytes, overlay),
         )
 
     def _free_bytes(self, overlay: Overlay) -> int:
-        return self._service.claims.free_bytes(self._service.pending_writes(), overlay)
+        return self._service.admission.claims.free_bytes(self._service.pending_writes(), overlay)
 
     # Scripts of this group --------------------------------------------------------------------
 
@@ -161,7 +161,7 @@ class ScriptService(ScriptHooks):
     def _dry_run(self, request: Request, now_ms: int, fiber: Fiber) -> None:
         """Refuse what does not fit of a batch that cannot be evaluated at a fixed time."""
         evaluator = self._evaluator(now_ms, fiber, self._service.locked_keys.are_free)
-        claims, batch = self._service.claims, request.batch
+        claims, batch = self._service.admission.claims, request.batch
         try:
             claims.reserve(request, 0)
             self._evaluating = request, evaluator
@@ -202,11 +202,13 @@ class ScriptService(ScriptHooks):
                 if batch.sequence == last + 1 or not is_certain:
                     last_sequences[batch.session] = batch.sequence
                     self._evaluating = request, evaluator
-                    self._service.claims.reserve(request, 0)
+                    self._service.admission.claims.reserve(request, 0)
                     request.replace(_evaluated(evaluator, batch, is_late))
                 else:  # a duplicate, or there is a gap before it
                     request.replace(_without_writes(batch))
-            self._service.claims.reserve(requests[0], overlay.grown_bytes + evaluator.reply_bytes)
+            self._service.admission.claims.reserve(
+                requests[0], overlay.grown_bytes + evaluator.reply_bytes
+            )
         finally:
             self._end(fiber, overlay)
         self._scheduler.mark(self._replica)
@@ -272,7 +274,7 @@ class ScriptService(ScriptHooks):
         self._workspaces.lock_wait_ended(request)
 
     def prepare(self, request: Request) -> None:
-        claims = self._service.claims
+        claims = self._service.admission.claims
         open_bytes = claims.overlay_bytes
         self._workspaces.prepare(request)
         claims.reserve(request, open_bytes - claims.overlay_bytes)

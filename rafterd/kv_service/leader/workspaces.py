@@ -196,7 +196,9 @@ class Workspaces(LocalWorkspaces):
     def _answer_open(self, request: Request, workspace: _Workspace) -> None:
         service = self._service
         wall_ms = workspace.now_ms - service.time.ahead_ms
-        self._answer(request, [*OpenReport(workspace.token, wall_ms, int(service.is_full()))])
+        self._answer(
+            request, [*OpenReport(workspace.token, wall_ms, int(service.admission.is_full()))]
+        )
 
     def _claim(self, workspace: _Workspace, keys: Iterable[bytes] | None) -> bool:
         """Lock further keys unless that means waiting; then wait until they are up to date."""

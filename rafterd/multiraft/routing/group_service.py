@@ -228,7 +228,7 @@ class GroupService(ReplicaListener):
         self._counters = counters
         self._replies = replies
         self._buggify = buggify
-        self._is_settled = False
+        self.is_term_applied = False
         self._scheduler = scheduler
         self._queue: deque[Request] = deque()
         self._queued_writes = 0
@@ -243,7 +243,7 @@ class GroupService(ReplicaListener):
     @property
     def is_settled(self) -> bool:
         """Whether this node leads, and has applied the entries of the leaders before."""
-        return self._is_settled and self.replica.is_leader
+        return self.is_term_applied and self.replica.is_leader
 
     # Input ------------------------------------------------------------------------------------
 
@@ -256,32 +256,35 @@ class GroupService(ReplicaListener):
         if not self.replica.is_leader:
             self.answer(request, ReplyStatus.NOT_LEADER)
             return
-        self._count(request.batch)
-        earlier = self._queued_attempt(request) if request.attempt > 1 else None
+        self.count_commands(request.batch)
+        earlier = self.queued_attempt(request) if request.attempt > 1 else None
         if earlier is not None:
             if request.attempt < earlier.attempt:  # delayed on a link that has broken since
                 return
-            self._withdraw(earlier)
-        if request.is_read or self._accept_write(request):
-            self._push(request)
+            self.withdraw(earlier)
+        if request.is_read or self.accept_write(request):
+            self.push(request)
 
-    def _push(self, request: Request) -> None:
+    def push(self, request: Request) -> None:
+        """Append an accepted request to the queue."""
         self._queue.append(request)
         self._queued_writes += not request.is_read
         self._scheduler.mark(self.replica)
 
-    def _queued_attempt(self, request: Request) -> Request | None:
+    def queued_attempt(self, request: Request) -> Request | None:
+        """Return another attempt of a request that is queued and may still be replaced."""
         for waiting in self._queue:
             is_same = waiting.ticket == request.ticket and waiting.origin == request.origin
             if is_same and not waiting.timestamp_ms:
                 return waiting
         return None
 
-    def _withdraw(self, request: Request) -> None:
+    def withdraw(self, request: Request) -> None:
+        """Remove a request from the queue, without answering it."""
         self._queue.remove(request)
         self._queued_writes -= not request.is_read
 
-    def _accept_write(self, request: Request) -> bool:
+    def accept_write(self, request: Request) -> bool:
         """Get a batch with writes ready for the queue, or answer it and return False."""
         batch = request.batch
         if self._scheduler.is_disk_full:
@@ -293,7 +296,7 @@ class GroupService(ReplicaListener):
             return False
         return True
 
-    def _count(self, batch: Batch) -> None:
+    def count_commands(self, batch: Batch) -> None:
         """Count the commands of the group, by which its load is known."""
         words, count = self.replica.words, len(batch.commands)
         words[GroupCounter.COMMANDS_TOTAL] += count
@@ -320,7 +323,7 @@ class GroupService(ReplicaListener):
 
     def term_applied(self) -> None:
         """Begin to serve: the entries of earlier leaders are applied."""
-        self._is_settled = True
+        self.is_term_applied = True
         if self._queue:
             self._scheduler.mark(self.replica)
 
@@ -332,7 +335,7 @@ class GroupService(ReplicaListener):
         """Refuse all waiting requests; none of them was proposed."""
         waiting = [request for round_ in self._read_rounds.values() for request in round_.requests]
         waiting.extend(self._queue)
-        self._is_settled = False
+        self.is_term_applied = False
         self._read_rounds.clear()
         self._queue.clear()
         self._queued_writes = 0
@@ -629,7 +632,7 @@ class GroupService(ReplicaListener):
         """Publish the statistics of the commands that were just executed."""
 
     def _may_propose(self) -> bool:
-        return self._is_settled
+        return self.is_term_applied
 
     def _begin_entry(self, first: Request) -> bool:  # noqa: ARG002
         """Return whether an entry may be formed now that begins with this write."""

@@ -36,7 +36,7 @@ class Leader(ScriptBench):
             now_seconds=lambda: self.seconds,
             measure=lambda: Spare(self.spare_bytes, self.spare_bytes),
         )  # fmt: skip
-        self.service.claims.fits = partial(self.space.may_propose, 1)
+        self.service.admission.claims.fits = partial(self.space.may_propose, 1)
 
     def hear(self, node: int, size_bytes: int) -> None:
         receive(self.space, node, 0, [["spare-space", size_bytes]])

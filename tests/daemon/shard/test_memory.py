@@ -27,7 +27,10 @@ class Bench:
     def __init__(self, bytes_max: int) -> None:
         self.shared = SharedState(2, 2)
         self.services = {
-            group: SimpleNamespace(may_grow=True, claims=SimpleNamespace()) for group in MEMBERS
+            group: SimpleNamespace(
+                admission=SimpleNamespace(may_grow=True, claims=SimpleNamespace())
+            )
+            for group in MEMBERS
         }
         self.now_seconds = 0.0
         self.tail_bytes = 0
@@ -74,7 +77,7 @@ class Bench:
 
     def growing(self) -> list[int]:
         self.memory.publish()
-        return [group for group, service in self.services.items() if service.may_grow]
+        return [group for group, service in self.services.items() if service.admission.may_grow]
 
 
 def test_data_and_log_tails_count_whatever_the_size_of_the_process() -> None:
@@ -236,9 +239,9 @@ def test_groups_share_the_memory_that_is_left() -> None:
     for group in MEMBERS:
         bench.memory.count(group, 100 * MIB)
     bench.growing()
-    assert bench.services[1].claims.claim(400 * MIB) == 400 * MIB
-    assert bench.services[2].claims.claim(100 * MIB) == 400 * MIB
-    assert bench.services[1].claims.claim(100 * MIB) == 700 * MIB
+    assert bench.services[1].admission.claims.claim(400 * MIB) == 400 * MIB
+    assert bench.services[2].admission.claims.claim(100 * MIB) == 400 * MIB
+    assert bench.services[1].admission.claims.claim(100 * MIB) == 700 * MIB
 
 
 def test_caches_shrink_at_the_limit_of_the_machine() -> None:
@@ -267,6 +270,9 @@ def test_a_leader_admits_only_what_its_smallest_replica_can_hold() -> None:
     for group in MEMBERS:
         leader.memory.count(group, 10 * MIB)
     leader.memory.publish()
-    assert [each.claims.claim(0) for each in leader.services.values()] == [160 * MIB, 880 * MIB]
+    assert [each.admission.claims.claim(0) for each in leader.services.values()] == [
+        160 * MIB,
+        880 * MIB,
+    ]
     leader.now_seconds = FULL_SECONDS
-    assert leader.services[1].claims.claim(0) == 880 * MIB
+    assert leader.services[1].admission.claims.claim(0) == 880 * MIB

@@ -10,7 +10,7 @@ def test_a_target_at_maxmemory_aborts_the_migration_and_keeps_nothing(tmp_path: 
         await shard.ask(*[f"SET {{b}}{number} {'v' * 30_000}" for number in range(60)])
         migration = shard.plan(LOWER, 2)
         await shard.until(migration, lambda: shard.stored()[1])
-        shard.host.services[2].may_grow = False
+        shard.host.services[2].admission.may_grow = False
         report = await shard.finish(migration)
         assert (report.is_committed, shard.stored()) == (False, [60, 0])
         assert "maxmemory" in report.error

@@ -63,7 +63,7 @@ def test_keys_that_expire_together_do_not_delay_a_light_load():
 
 def test_a_full_group_removes_its_expired_data_before_it_refuses_writes():
     bench = with_backlog(8 * REMOVALS_MIN)
-    bench.service.may_grow = False
+    bench.service.admission.may_grow = False
     for expected in (OK, OUT_OF_MEMORY):
         bench.submit("write", "SET second v")
         bench.turn()

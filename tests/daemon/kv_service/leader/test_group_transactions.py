@@ -127,7 +127,7 @@ def test_reads_alone_are_not_logged() -> None:
 
 def test_without_memory_a_transaction_is_refused_as_a_whole() -> None:
     bench = Bench().lead()
-    bench.service.may_grow = False
+    bench.service.admission.may_grow = False
     execute(bench, "growing", 1, [], "DEL k", "SET k 1", "GET k")
     execute(bench, "shrinking", 2, [], "DEL k", "GET k")
     assert settle(bench) == [

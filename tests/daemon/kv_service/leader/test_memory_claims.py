@@ -38,7 +38,7 @@ class Limited(ScriptBench):
         # As in a shard, the cache of unpacked collections gets a third of the free memory.
         self.machine.databases.first.live_bytes_max = FREE_BYTES // 3
         self.limit_bytes = self.machine.used_bytes + FREE_BYTES
-        self.service.claims.claim = lambda size_bytes: self.limit_bytes - size_bytes
+        self.service.admission.claims.claim = lambda size_bytes: self.limit_bytes - size_bytes
 
     def results(self, *commands: Command) -> list[Any]:
         self.send("batch", *commands, origin=COORDINATOR)

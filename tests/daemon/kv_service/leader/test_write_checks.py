@@ -63,7 +63,7 @@ def test_a_script_at_the_end_is_evaluated() -> None:
 
 def test_a_command_at_the_end_refuses_all() -> None:
     bench = ScriptBench()
-    bench.service.claims.claim = lambda _: 1 << 20
+    bench.service.admission.claims.claim = lambda _: 1 << 20
     bench.send("long", [TOGETHER], *["INCR n"] * 3 * COUNT, "SETRANGE big 9000000 x")
     assert bench.replica.is_busy
     assert "OOM" in bench.settle()["long"]

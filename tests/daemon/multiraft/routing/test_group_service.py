@@ -227,11 +227,11 @@ def test_a_group_that_may_not_grow_refuses_what_needs_memory_and_runs_the_rest()
     bench.submit("before", "SET k 1")
     bench.turn()
     bench.acknowledge()
-    bench.service.may_grow = False
+    bench.service.admission.may_grow = False
     bench.submit("mixed", "SET new 1", "GET k", "DEL k", "GET new")
     bench.turn()
     bench.acknowledge()
-    bench.service.may_grow = True
+    bench.service.admission.may_grow = True
     bench.submit("later", "SET new 1")
     bench.turn()
     bench.acknowledge()
