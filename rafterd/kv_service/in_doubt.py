@@ -13,12 +13,12 @@ from functools import partial
 from typing import Final
 
 from rafter_kv.data.machine.steps import (
-    RESOLVE,
     TOGETHER,
     UNKNOWN,
     Ending,
+    FinishStep,
+    ResolveStep,
     decode_resolution,
-    finish_command,
     timing,
 )
 from rafter_kv.data.state.transactions import CommittedTransaction
@@ -116,7 +116,7 @@ class _Recovery:
         If the transaction was executed, only call `found_executed`, unless that is None.
         """
         self._found_executed = found_executed
-        words = [RESOLVE, b"%d" % self._number, b"%d" % self._group]
+        words = ResolveStep.encode(self._number, self._group)
         self._submit(coordinator, words, self._resolved)
 
     def _resolved(self, _coordinator: int, results: list[Result]) -> None:
@@ -128,7 +128,7 @@ class _Recovery:
             self._leave()
         else:
             self._timestamp_ms = resolution.timestamp_ms
-            words = finish_command(self._number, resolution.ending)
+            words = FinishStep.encode(self._number, resolution.ending)
             self._submit(self._group, words, self._freed, resolution.commands)
 
     def _freed(self, _group: int, _results: list[Result]) -> None:
@@ -145,7 +145,7 @@ class _Recovery:
         if self._others:
             group = self._others[-1]
             commands = [[*command] for command in self._commands.get(group, ())]
-            words = finish_command(self._number, Ending.AWAITED)
+            words = FinishStep.encode(self._number, Ending.AWAITED)
             self._submit(group, words, self._finished, commands)
         else:
             self._lanes.forget(self._group, self._number)

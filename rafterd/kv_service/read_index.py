@@ -6,8 +6,8 @@ It lists the keys that the reads use, or a sample of them, because the leader ch
 from typing import Final
 
 from rafter_core.sessions.batch import Batch
+from rafter_kv.data.machine.direct_requests import ReadIndex
 from rafter_kv.data.machine.plain_reads import touched_keys
-from rafter_kv.data.script_requests import READ_INDEX
 from rafter_kv.data.state.databases import DATABASE_NUMBERS, Databases, split_database
 from rafter_kv.results import Arguments
 from rafterd.multiraft.routing.batch_forming import NO_WRITES
@@ -33,17 +33,17 @@ class IndexRequests:
         rate = EVICTION_KEYS_PER_SECOND if has_eviction else KEYS_PER_SECOND
         earned = (now_seconds - self._last_seconds) * rate
         allowed = min(float(BURST_KEYS), self._allowed_keys + earned)
-        words = [READ_INDEX, b"%d" % len(commands)]
+        used: list[bytes] = []
         for _ in range(len(commands)):
             if allowed <= 0:
                 break
             self._position += 1  # rotates, so that no position in a batch is preferred
             database, command = split_database(commands[self._position % len(commands)])
             for key in touched_keys(command):
-                words += (_DATABASE_NAMES[database], key)
+                used += (_DATABASE_NAMES[database], key)
                 allowed -= 1
         self._allowed_keys, self._last_seconds = allowed, now_seconds
-        return Batch(batch.group, 0, 0, 0, [words], [], NO_WRITES)
+        return Batch(batch.group, 0, 0, 0, [ReadIndex.encode(len(commands), used)], [], NO_WRITES)
 
 
 def touch_reported(databases: Databases, used: Arguments) -> None:

@@ -35,7 +35,6 @@ from rafter_kv.data.machine.steps import (
     ForgetStep,
     ResolveStep,
     decode_unit,
-    finish_command,
     step_of,
 )
 from rafter_kv.data.slot_transfer.commands import ADOPT, HANDOVER
@@ -221,7 +220,7 @@ def _refuse(commands: Sequence[Arguments], dropped: list[str]) -> list[Arguments
     kept: list[Arguments] = []
     if isinstance(step, FinishStep):
         # Abort instead: a refused commit would leave the keys locked, and be proposed again.
-        kept = [commands[0], finish_command(step.number, Ending.ABORTED)]
+        kept = [commands[0], FinishStep.encode(step.number, Ending.ABORTED)]
         dropped.append(f"this group's part of transaction {step.number}; other groups keep theirs")
     rest = commands[len(kept) :]
     dropped += [_describe(command) for command in rest if command[0] != REFUSED]

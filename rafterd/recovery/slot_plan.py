@@ -13,7 +13,7 @@ from typing import Final
 
 from rafter_core.entries import EntryKind
 from rafter_core.sessions.batch import Batch, pack_payload
-from rafter_kv.data.machine.steps import FINISH, MIGRATE, TOGETHER
+from rafter_kv.data.machine.steps import TOGETHER, Ending, FinishStep, MigrateStep
 from rafter_kv.data.slot_transfer.commands import (
     ADOPT,
     COPY,
@@ -77,7 +77,7 @@ class SlotPlan:
                 steps.append([COPY, *attempt, b"%d" % at, b"0", record])
             steps.append(adopt)
         batches = [] if holding is None else [*self._resolutions(group, holding)]
-        batches += [[[TOGETHER], [MIGRATE, b"1"], step] for step in steps]
+        batches += [[[TOGETHER], MigrateStep.encode(1), step] for step in steps]
         session = secrets.randbits(63)
         return [
             (
@@ -151,7 +151,7 @@ class SlotPlan:
                 if coordinator is None or number == handover
                 else coordinator.outcomes.get(number)
             )
-            step = [FINISH, b"%d" % number, b"0" if outcome is None else b"1"]
+            step = FinishStep.encode(number, Ending.ABORTED if outcome is None else Ending.AWAITED)
             yield [[TOGETHER], step, *(() if outcome is None else outcome.commands.get(group, ()))]
 
     def _newest_state(self) -> list[bytes]:

@@ -16,11 +16,12 @@ from rafter_kv.data.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import (
     BEHIND_SCRIPT,
-    FINISH,
-    MIGRATE,
-    RESOLVE,
     TOGETHER,
     TOO_LATE,
+    Ending,
+    FinishStep,
+    MigrateStep,
+    ResolveStep,
 )
 from rafter_kv.data.slot_transfer.commands import (
     COPY,
@@ -174,7 +175,7 @@ class Driver:
     def _submit(self, group: int, name: bytes, *arguments: int | bytes) -> Answer:
         number = self._migration.number
         command = words(name, number, self._attempt, *arguments)
-        return self._steps.send(group, words(MIGRATE, number), command)
+        return self._steps.send(group, MigrateStep.encode(number), command)
 
     def _execute(self, group: int, name: bytes, *arguments: int | bytes) -> list[Any]:
         result: list[Any] = self._steps.wait(self._submit(group, name, *arguments))
@@ -334,10 +335,11 @@ class Driver:
         """End a handover that the source has prepared, as the target has decided or decides now."""
         number = prepared_handover(self._machine.holds)
         if number:
-            is_committed = self._steps.call(self._target, words(RESOLVE, number, self._source))[0]
-            if not is_committed:
-                self._steps.send(self._target, words(FINISH, number, 0))
-            self._steps.call(self._source, words(FINISH, number, is_committed))
+            report = self._steps.call(self._target, ResolveStep.encode(number, self._source))
+            ending = Ending.AWAITED if report[0] else Ending.ABORTED
+            if ending is Ending.ABORTED:
+                self._steps.send(self._target, FinishStep.encode(number, ending))
+            self._steps.call(self._source, FinishStep.encode(number, ending))
 
 
 class StepError(Exception):

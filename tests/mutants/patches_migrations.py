@@ -55,8 +55,8 @@ MUTANTS = (
         (
             Change(
                 DRIVER + "_resolve_handover",
-                "self._steps.call(self._target, words(RESOLVE, number, self._source))[0]",
-                "0",
+                "self._steps.call(self._target, ResolveStep.encode(number, self._source))",
+                "[0]",
             ),
         ),
         Sim(("leader transfer",), change=small_with_migrations),

@@ -1,4 +1,4 @@
-"""The commands of two-phase commit, and the types into which they are decoded.
+"""The commands of two-phase commit, and the types that encode and decode them.
 
 See docs/internals/transactions.md. Each step is a batch of its own that begins with TOGETHER and
 its command. Clients cannot send these commands, and their results depend only on the log.
@@ -143,7 +143,7 @@ class Unit:
 
 
 class CommitStep(Unit):
-    """A step of the transaction `number`. A MIGRATE has no further fields, and no subclass."""
+    """A step of the transaction `number`. Senders use the `encode` of a subclass."""
 
     def __init__(self, commands: Sequence[Arguments]) -> None:
         super().__init__(commands)
@@ -166,6 +166,17 @@ class HoldStep(CommitStep):
         self.may_wait = words[3] != b"1"
         self.read_count = int(words[4])
 
+    @staticmethod
+    def encode(number: int, coordinator: int, *, may_wait: bool, read_count: int) -> list[bytes]:
+        """Return the command of such a step."""
+        return [
+            HOLD,
+            b"%d" % number,
+            b"%d" % coordinator,
+            b"0" if may_wait else b"1",
+            b"%d" % read_count,
+        ]
+
 
 class DecideStep(CommitStep):
     """Commits at the coordinator group."""
@@ -173,6 +184,11 @@ class DecideStep(CommitStep):
     def __init__(self, commands: Sequence[Arguments]) -> None:
         super().__init__(commands)
         self.participants = [int(word) for word in commands[1][2:]]
+
+    @staticmethod
+    def encode(number: int, participants: list[int]) -> list[bytes]:
+        """Return the command of such a step."""
+        return [DECIDE, b"%d" % number, *[b"%d" % each for each in participants]]
 
 
 class FinishStep(CommitStep):
@@ -182,6 +198,11 @@ class FinishStep(CommitStep):
         super().__init__(commands)
         self.ending = _ENDINGS.get(int(commands[1][2]), Ending.AWAITED)
 
+    @staticmethod
+    def encode(number: int, ending: Ending) -> list[bytes]:
+        """Return the command of such a step."""
+        return [FINISH, b"%d" % number, b"%d" % ending.value]
+
 
 class ResolveStep(CommitStep):
     """Asks the coordinator group how a participant has to finish."""
@@ -189,6 +210,11 @@ class ResolveStep(CommitStep):
     def __init__(self, commands: Sequence[Arguments]) -> None:
         super().__init__(commands)
         self.participant = int(commands[1][2])
+
+    @staticmethod
+    def encode(number: int, participant: int) -> list[bytes]:
+        """Return the command of such a step."""
+        return [RESOLVE, b"%d" % number, b"%d" % participant]
 
 
 class ForgetStep(CommitStep):
@@ -198,6 +224,20 @@ class ForgetStep(CommitStep):
         super().__init__(commands)
         self.numbers = [int(word) for word in commands[1][1:]]
 
+    @staticmethod
+    def encode(numbers: list[int]) -> list[bytes]:
+        """Return the command of such a step."""
+        return [FORGET, *[b"%d" % each for each in numbers]]
+
+
+class MigrateStep(CommitStep):
+    """Executes commands of the slot migration `number`."""
+
+    @staticmethod
+    def encode(number: int) -> list[bytes]:
+        """Return the command of such a step."""
+        return [MIGRATE, b"%d" % number]
+
 
 _ENDINGS: Final = {ending.value: ending for ending in Ending}
 _STEP_TYPES: Final[dict[bytes, Callable[[Sequence[Arguments]], Unit]]] = {
@@ -206,7 +246,7 @@ _STEP_TYPES: Final[dict[bytes, Callable[[Sequence[Arguments]], Unit]]] = {
     FINISH: FinishStep,
     RESOLVE: ResolveStep,
     FORGET: ForgetStep,
-    MIGRATE: CommitStep,
+    MIGRATE: MigrateStep,
 }
 
 
@@ -235,9 +275,9 @@ def decode_resolution(results: list[Any]) -> Resolution | None:
     return Resolution(Ending.ABORTED, timestamp_ms, [])
 
 
-def finish_command(number: int, ending: Ending) -> list[bytes]:
-    """Return a FINISH command."""
-    return [FINISH, b"%d" % number, b"%d" % ending.value]
+def prepared_in(token: int) -> list[bytes]:
+    """Return a PREPARED command, which stands for the effects in a workspace."""
+    return [PREPARED, b"%d" % token]
 
 
 def timing(time_ms: int = 0, wait_ms: int = 0) -> list[bytes]:

@@ -12,7 +12,8 @@ from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.combining import combined
 from rafter_kv.data.commands.declare import EVERY_SHARD
 from rafter_kv.data.commands.table import DATA_COMMANDS
-from rafter_kv.data.script_requests import FUNCTION_KIND, KILL, RUN, SCRIPT_KIND
+from rafter_kv.data.machine.direct_requests import Kill
+from rafter_kv.data.script_requests import FUNCTION_KIND, RUN, SCRIPT_KIND
 from rafter_kv.results import OK, Result
 from rafter_kv.server.commands.local_command import bind_handler, server_commands
 from rafter_kv.server.front_end.in_flight.reply_slot import (
@@ -136,7 +137,7 @@ def _kill(connection: ClientConnection, command: list[bytes]) -> Result:
             reply = OK if combine_sum(counts) else joined_error(counts, False) or _NOT_BUSY
             deliver((slot,), (position,), (reply,))
 
-    kill = [KILL, b"%d" % (SCRIPT_KIND if command[0] == b"SCRIPT" else FUNCTION_KIND)]
+    kill = Kill.encode(SCRIPT_KIND if command[0] == b"SCRIPT" else FUNCTION_KIND)
     for group in groups:
         lanes.call(lane, group, [kill], StepResults(connection, group, 1, take))
     return PENDING

@@ -10,7 +10,14 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from rafter_core.sessions.outcome import RequestOutcome, Status
-from rafter_kv.data.machine.steps import DECIDE, FINISH, HOLD, TOGETHER, Ending, timing
+from rafter_kv.data.machine.steps import (
+    TOGETHER,
+    DecideStep,
+    Ending,
+    FinishStep,
+    HoldStep,
+    timing,
+)
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.server.transactions.outcomes import DONE, NO_ANSWER, outcome_of
@@ -138,8 +145,8 @@ class Commit:
         is_first = group not in self.locking
         if is_first:
             self.locking.append(group)
-        numbers = [self.coordinator, int(not may_wait), reads]
-        head = self._head(HOLD, numbers, watched, 0)
+        step = HoldStep.encode(self.number, self.coordinator, may_wait=may_wait, read_count=reads)
+        head = self._head(step, watched, 0)
         return self._lane.log(group, head + commands, partial(self._prepared, is_first))
 
     def _prepared(self, is_first: bool, answer: Answer) -> None:
@@ -160,7 +167,8 @@ class Commit:
         """
         locking, self.locking = self.locking, []
         self._participants = sorted([group for group in locking if group != self.coordinator])
-        head = self._head(DECIDE, self._participants, watched, self._expiry_ms)
+        step = DecideStep.encode(self.number, self._participants)
+        head = self._head(step, watched, self._expiry_ms)
         return self._lane.log(self.coordinator, head + commands, partial(self._decided, locking))
 
     def _decided(self, locking: list[int], answer: Answer) -> None:
@@ -176,7 +184,7 @@ class Commit:
         self._unfinished = len(self._participants)
         self._forget_if_finished()
         ending = Ending.AWAITED if is_awaited else Ending.UNAWAITED
-        head = self._head(FINISH, [ending.value], (), self._timestamp_ms)
+        head = self._head(FinishStep.encode(self.number, ending), (), self._timestamp_ms)
         return [
             self._lane.log(group, [*head, *commands.get(group, ())], self._finished)
             for group in self._participants
@@ -195,12 +203,10 @@ class Commit:
         """Release the locks in all groups above a number, except those in `but`."""
         for group in [group for group in self.locking if group > above and group not in but]:
             self.locking.remove(group)
-            self._lane.log(group, self._head(FINISH, [Ending.ABORTED.value], (), 0))
+            self._lane.log(group, self._head(FinishStep.encode(self.number, Ending.ABORTED), (), 0))
 
-    def _head(
-        self, name: bytes, numbers: list[int], watched: Sequence[bytes], time_ms: int
-    ) -> Commands:
-        head = [[TOGETHER, *watched], [name, *[b"%d" % each for each in [self.number, *numbers]]]]
+    def _head(self, step: list[bytes], watched: Sequence[bytes], time_ms: int) -> Commands:
+        head = [[TOGETHER, *watched], step]
         return [*head, timing(time_ms, self.wait_ms)] if self._is_timed else head
 
     def _time_in(self, answer: Answer) -> int:

@@ -14,7 +14,7 @@ from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.direct_requests import Execute
 from rafter_kv.data.machine.steps import ABORTED, HELD, TOO_LATE
-from rafter_kv.data.script_requests import CROSS_GROUP, EXECUTE, LOST
+from rafter_kv.data.script_requests import CROSS_GROUP, LOST
 from rafter_kv.data.state.transactions import HOLD_SECONDS_MAX
 from rafter_kv.results import PagedArray, Result, in_parts
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers, CommandSource
@@ -360,9 +360,13 @@ class _InteractiveCommit:
         round_.is_open = False
         report: Report = Declined.NOT_NOW
         if relocation.may_relocate(members):
-            numbers = [self._table.epoch, self.lease_seconds, int(round_.expects_conflict)]
             packed = relocation.pack_round(members, self._deadlines)
-            request = [EXECUTE, *[b"%d" % n for n in numbers], packed]
+            request = Execute.encode(
+                self._table.epoch,
+                self.lease_seconds,
+                packed,
+                expects_conflict=round_.expects_conflict,
+            )
             report = decode_report(participants.ask(home, request))
         if isinstance(report, RequestOutcome):
             raise Failure(report)

@@ -9,20 +9,16 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
-from rafter_kv.data.machine.direct_requests import CallReport, OpenReport
+from rafter_kv.data.machine.direct_requests import Call, CallReport, Close, Open, OpenReport, Renew
 from rafter_kv.data.machine.steps import (
     HELD,
     TOGETHER,
     keys_of,
+    prepared_in,
 )
 from rafter_kv.data.script_requests import (
-    CALL,
-    CLOSE,
     KILLED,
     LOCKED_KEYS_MAX,
-    OPEN,
-    PREPARED,
-    RENEW,
 )
 from rafter_kv.data.state.transactions import with_hold_seconds
 from rafter_kv.results import CHANGED, Result
@@ -118,7 +114,6 @@ class Participants:
             raise Failure(TOO_MANY)
         self.locks = locks
         self._number = with_hold_seconds(self._lanes.new_number(), seconds)
-        self._name = b"%d" % self._number
         self._commit = Commit(self.lane, self._number, coordinator)
         self._open: dict[int, _Participant] = {}
         self.trips: dict[int, int] = {}
@@ -160,8 +155,8 @@ class Participants:
         answers: list[Answer] = []
         for group in groups:
             keys = self.locks.by_group.setdefault(group, {})
-            flags = [b"1" if flag else b"0" for flag in (may_wait, keys is None)]
-            answers.append(self.lane.call(group, [[OPEN, self._name, *flags, *(keys or ())]]))
+            request = Open.encode(self._number, keys, may_wait=may_wait)
+            answers.append(self.lane.call(group, [request]))
         self._wait(answers)
         latest_ms = 0
         for group, answer in zip(groups, answers, strict=True):
@@ -172,7 +167,7 @@ class Participants:
                 latest_ms = max(latest_ms, report.wall_ms)
             elif answer.outcome not in (HELD, MOVED):
                 # The router resends slow requests, so another copy may hold or await the locks.
-                self.lane.call(group, [[CLOSE, self._name, b"0"]])
+                self.lane.call(group, [Close.encode(self._number)])
         self._check(answers)
         return latest_ms
 
@@ -200,13 +195,14 @@ class Participants:
         if new:
             self._lock(new, may_wait=False)
         age_ms = max(0, self._lanes.now_ms() - self._locked_ms)
-        numbers = [b"%d" % self.long_kind, b"%d" % self.now_ms, b"%d" % age_ms]
         answers: list[Answer] = []
         for group, of_group in commands.items():
             participant = self._open[group]
             for command in of_group:
                 self.moved_bytes += size_of(command)
-            header = [CALL, self._name, b"%d" % participant.token, *numbers]
+            header = Call.encode(
+                self._number, participant.token, self.long_kind, self.now_ms, age_ms
+            )
             answers.append(self.lane.call(group, [header, *of_group]))
             participant.last = answers[-1]
         self._wait(answers)
@@ -246,7 +242,7 @@ class Participants:
         """Extend the leases of the workspaces. Called outside the fiber."""
         for group, participant in self._open.items():
             if participant.last is None or not participant.last.waiting:
-                request = [RENEW, self._name, b"%d" % self.long_kind]
+                request = Renew.encode(self._number, self.long_kind)
                 participant.last = self.lane.call(group, [request])
 
     def ask(self, group: int, request: list[bytes]) -> list[Any]:
@@ -266,7 +262,7 @@ class Participants:
     def adopt(self, handed: list[Any]) -> None:
         """Take over the workspaces of an attempt in another shard, to commit them."""
         self._number, self.coordinator, rows, trips = handed
-        self._commit.number, self._name = self._number, b"%d" % self._number
+        self._commit.number = self._number
         self.trips = dict(trips)
         for group, token, has_writes in rows:
             self._open[group] = _Participant(token, False, None)
@@ -283,17 +279,17 @@ class Participants:
         commit.coordinator = coordinator
         answers: list[Answer] = []
         for group in [group for group in self._open if group != coordinator]:
-            token = b"%d" % self._open.pop(group).token
+            token = self._open.pop(group).token
             if group in writers:
                 commit.locking.append(group)
-                answers.append(commit.prepare(group, [[PREPARED, token]], may_wait=False))
+                answers.append(commit.prepare(group, [prepared_in(token)], may_wait=False))
             else:
-                answers.append(self.lane.call(group, [[CLOSE, self._name, token]]))
+                answers.append(self.lane.call(group, [Close.encode(self._number, token)]))
         self._wait(answers)
         self._check(answers)
         if coordinator:
             commit.locking.append(coordinator)
-            self._decide([[PREPARED, b"%d" % self._open.pop(coordinator).token]], {})
+            self._decide([prepared_in(self._open.pop(coordinator).token)], {})
 
     def _decide(self, commands: Commands, at_finish: Mapping[int, Commands]) -> None:
         """Have the coordinator group commit, and then the others, without waiting for these."""
@@ -310,7 +306,7 @@ class Participants:
         still_open, self._open = self._open, {}
         self.lane.deadline_seconds = 0.0
         for group in still_open:
-            self.lane.call(group, [[CLOSE, self._name, b"0"]])
+            self.lane.call(group, [Close.encode(self._number)])
         self._commit.abort()
         self.lane.close()
 

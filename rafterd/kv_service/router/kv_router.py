@@ -27,6 +27,7 @@ from rafter_core.features import (
 )
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver, deliver_all
+from rafter_kv.data.machine.direct_requests import Awaited, Recall
 from rafter_kv.data.machine.steps import (
     NOT_STARTED,
     TOO_LATE,
@@ -34,7 +35,7 @@ from rafter_kv.data.machine.steps import (
     is_finish,
     transaction_length,
 )
-from rafter_kv.data.script_requests import AWAITED, RECALL, has_scripts
+from rafter_kv.data.script_requests import has_scripts
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
@@ -142,7 +143,7 @@ class KvRouter(Router):
         if scripted and self.feature_level >= SEARCH_PORTIONS_LEVEL:
             count = len(connections_on(route)) - 1
             if count > 0:
-                self._tell_leader(scripted[0], [AWAITED, b"%d" % count])
+                self._tell_leader(scripted[0], Awaited.encode(count))
 
     def learn(self, table: SlotTable) -> None:
         """Keep a slot table for the next round, if it is the newest."""
@@ -254,7 +255,7 @@ class KvRouter(Router):
     def _recall(self, last: OutboundBatch) -> None:
         if last.has_target():
             last.wanted_attempt = last.attempt
-            self._tell_leader(last, [RECALL, b"%d" % last.attempt])
+            self._tell_leader(last, Recall.encode(last.attempt))
 
     def _tell_leader(self, about: OutboundBatch, command: list[bytes]) -> None:
         """Send a request without a reply, under the ticket of a batch."""

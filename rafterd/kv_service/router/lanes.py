@@ -10,16 +10,16 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
+from rafter_kv.data.machine.direct_requests import Lease
 from rafter_kv.data.machine.steps import (
-    FORGET,
     TOGETHER,
     DecideStep,
     FinishStep,
+    ForgetStep,
     HoldStep,
     decode_unit,
     is_commit_step,
 )
-from rafter_kv.data.script_requests import LEASE
 from rafter_kv.data.state.transactions import HOLD_SECONDS_MAX
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.server.front_end.in_flight.transaction_lanes import (
@@ -137,23 +137,22 @@ class RouterLanes(TransactionLanes):
                 self._finished[coordinator] = rest
             else:
                 del self._finished[coordinator]
-            words = [b"%d" % number for number in told]
             slot = StepResults(NO_CLIENT, coordinator, 2, self._told(lane))
-            self.submit(lane, coordinator, [[TOGETHER], [FORGET, *words]], slot)
+            self.submit(lane, coordinator, [[TOGETHER], ForgetStep.encode(told)], slot)
 
     def _renew(self, now_ms: int) -> None:
         if now_ms < self._renewed_ms + RENEWAL_MILLISECONDS:
             return
         self._renewed_ms = now_ms
-        requests: dict[int, list[bytes]] = {}
+        due: dict[int, list[int]] = {}
         for lane, lease in self._leases.items():
             is_due = RENEWAL_MILLISECONDS <= now_ms - lease.began_ms < 1000 * HOLD_SECONDS_MAX
             if is_due and self._is_in_progress(lane, lease):
                 for group in lease.steps:
-                    requests.setdefault(group, [LEASE]).append(b"%d" % lease.number)
-        for group, request in requests.items():
+                    due.setdefault(group, []).append(lease.number)
+        for group, numbers in due.items():
             slot = StepResults(NO_CLIENT, group, 1, lambda _group, _results: None)
-            self.call(_LEASE_LANE, group, [request], slot)
+            self.call(_LEASE_LANE, group, [Lease.encode(numbers)], slot)
 
     def _is_in_progress(self, lane: int, lease: _Lease) -> bool:
         """Return whether a transaction may keep its locks: not while a group has failed."""
