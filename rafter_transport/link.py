@@ -30,7 +30,7 @@ def ignore(_argument: object) -> None:
 
 
 def drop_traceback(error: Exception | None) -> None:
-    """Clear the traceback of a lost link's error, which would keep the link alive."""
+    """Clear the traceback of a handled error, whose frames may hold it in a reference cycle."""
     if error is not None:
         error.__traceback__ = error.__cause__ = error.__context__ = None
 

@@ -21,6 +21,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
     Answers,
     CommandSource,
     RepeatedGather,
+    ReplySlot,
 )
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults
@@ -28,7 +29,7 @@ from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.acl.user_list import Finish
-    from rafter_kv.server.front_end.front_end import ClientConnection, FrontEnd
+    from rafter_kv.server.front_end.front_end import ClientConnection, FrontEnd, Groups
 
 PATTERN_BYTES_MAX: Final = 1024
 _NUMBER_MAX: Final = 1 << 60
@@ -119,16 +120,16 @@ def _renew(connection: ClientConnection, command: list[bytes]) -> Result:
 @local(b"RAFTER.FEED|LIST", 2, _FLAGS, "7.4.0", "Returns the change feeds of the database.")
 def _list(connection: ClientConnection, _command: list[bytes]) -> Result:
     slot, position = connection.own_slot(), connection.current_position
-    front_end, combine = connection.front_end, partial(_describe, connection.database)
-
-    def ask() -> None:
-        gather = RepeatedGather(slot, position, len(front_end.groups), combine, False)
-        gather.ask = ask
-        for at, group in enumerate(front_end.groups):
-            front_end.submit(group, [LIST], False, gather, at)
-
-    ask()
+    _ask_for_lists(connection.front_end, connection.database, slot, position)
     return PENDING
+
+
+def _ask_for_lists(front_end: Groups, database: int, slot: ReplySlot, position: int) -> None:
+    combine = partial(_describe, database)
+    gather = RepeatedGather(slot, position, len(front_end.groups), combine, False)
+    gather.ask = partial(_ask_for_lists, front_end, database, slot, position)
+    for at, group in enumerate(front_end.groups):
+        front_end.submit(group, [LIST], False, gather, at)
 
 
 def _ask(connection: ClientConnection, command: list[bytes], finish: Finish) -> None:

@@ -141,6 +141,10 @@ class Dispatcher:
                 for take, result in zip(self._takers.pop(group), results, strict=True):
                     take(result)
 
+    def close(self) -> None:
+        """Forget the unanswered commands, whose takers may refer to this dispatcher."""
+        self._takers.clear()
+
     def ask(self, database: int, commands: Sequence[tuple[int, list[bytes]]]) -> list[Any]:
         """Have each command executed by its group; return the results in the same order."""
         results: list[Any] = [None] * len(commands)

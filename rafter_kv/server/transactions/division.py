@@ -195,17 +195,20 @@ class Division:
         source.is_transaction = True
         source.listed_slots, source.expected_slots = client.listed_slots, client.expected_slots
         self.is_administrative = self.is_administrative or "admin" in spec.flags
-        recorder = _Recorder(self._groups, step.database, self)
+        recorder = _Recorder(self._groups, step.database)
         answered = ask_groups(recorder, spec, step.command, results, at)
         results.waiting -= answered
+        for group, command, slot, position in recorder.submitted:
+            self.part(group).add(command, slot, position)
+        recorder.submitted.clear()  # the slots may refer to the recorder
 
 
 class _Recorder(RelayedGroups):
-    """Implements `Groups` by adding to a division."""
+    """Implements `Groups` by listing the commands."""
 
-    def __init__(self, groups: Groups, database: int, division: Division) -> None:
+    def __init__(self, groups: Groups, database: int) -> None:
         super().__init__(groups, database)
-        self._division = division
+        self.submitted: list[tuple[int, list[bytes], Replies, int]] = []
 
     def submit(
         self,
@@ -215,7 +218,7 @@ class _Recorder(RelayedGroups):
         slot: Replies,
         position: int,
     ) -> None:
-        self._division.part(group).add(with_database(self.database, command), slot, position)
+        self.submitted.append((group, with_database(self.database, command), slot, position))
 
     def submit_together(
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int

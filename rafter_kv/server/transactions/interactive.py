@@ -270,7 +270,7 @@ class _InteractiveCommit:
                 homes.record(key, participants.trips, self._runner.steps)
 
     def _execute(self, participants: Participants) -> None:
-        members, deadlines = self._round.members, self._deadlines
+        members = self._round.members
         declared = len(members)
         participants.lock(in_order=self._round.expects_conflict)
         self._round.is_open = False
@@ -282,6 +282,13 @@ class _InteractiveCommit:
         ):
             prediction = Prediction.COPIES
         data = ClusterData(participants, self._found, self._seed, prediction)
+        try:
+            self._run_members(data)
+        finally:
+            data.dispatcher.close()
+
+    def _run_members(self, data: ClusterData) -> None:
+        members, deadlines = self._round.members, self._deadlines
         end_seconds = deadlines.now_seconds() + deadlines.timeout_seconds / _SHARE_OF_TIMEOUT
         for at, member in enumerate(members):
             began_seconds = deadlines.now_seconds()
@@ -297,7 +304,7 @@ class _InteractiveCommit:
                     self._renew_deadline(member)
             if self._has_dropped_member:  # the workspaces hold its writes
                 raise Restart(TOO_LATE)
-        participants.may_relocate = False
+        data.participants.may_relocate = False
         try:
             data.dispatcher.flush(is_last=True)
         except ScriptStopped:  # without deferred commands, the limit stops the script to blame

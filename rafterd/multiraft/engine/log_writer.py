@@ -16,6 +16,7 @@ from rafter_storage.errors import DiskFull
 from rafter_storage.group_state import GroupChange, GroupWrite
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.write_job import WriteJob
+from rafter_transport.link import drop_traceback
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.flusher import Flusher, Job, MakeFlusher, OnDone
 from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler
@@ -192,10 +193,12 @@ class LogWriter:
         self._job_checks = 0
         if not isinstance(job, WriteJob):
             self._store.complete_chore(job, error)
+            drop_traceback(error)
             return []
         if isinstance(error, DiskFull):
             self._store.disk_is_full(job)
             self._stalled = job
+            drop_traceback(error)
             return []
         if error is not None:
             raise error

@@ -69,6 +69,7 @@ def test_transactions_leave_no_reference_cycles(groups: int, level: int) -> None
             client.lanes.refusals = {CALL: [HELD], DECIDE: [ABORTED, "-CLUSTERDOWN no leader"]}
             client.pipeline(*lines)
             client.multi(*lines)
+            client.multi("SET a 1", "DBSIZE", "SCAN 0", "KEYS *", "RANDOMKEY", "FLUSHDB")
             client.front.coordinator.environment.cpu_seconds_max = 0.001
             client.run(script("while true do end", "a b"))
             assert client.server.call(gc.collect) == 0
