@@ -19,7 +19,14 @@ from rafterd.cluster_map.layout import (
     Placement,
     ReplicaRemoved,
 )
-from rafterd.multiraft.engine.member_changes import Replicas, confirm, take_step, view_of
+from rafterd.multiraft.engine.member_changes import (
+    ChooseSuccessor,
+    Replicas,
+    confirm,
+    take_step,
+    transfer,
+    view_of,
+)
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
 from rafterd.multiraft.reconciler import NOTHING, VOTER, View, next_step
@@ -34,8 +41,11 @@ class GroupPlacer:
     leader of the system group; the message may be lost.
     """
 
-    def __init__(self, *, replicas: Replicas, report: Callable[[GroupReport], None]) -> None:
+    def __init__(
+        self, *, replicas: Replicas, choose: ChooseSuccessor, report: Callable[[GroupReport], None]
+    ) -> None:
         self._replicas = replicas
+        self._choose = choose
         self._report = report
         self.may_take_over: Callable[[Replica, int, frozenset[int]], bool] = lambda *_: True
         """Asked with the leader, a node that has caught up, and the nodes that it is to replace."""
@@ -61,6 +71,8 @@ class GroupPlacer:
         if step is None:
             if confirm(replica, view.leader, b"placed %d" % placement.version):
                 self._report(GroupSettled(placement.group, placement.version))
+        elif step.successors:
+            transfer(replica, self._choose(replica, step.successors))
         elif placement.group != SYSTEM_GROUP or all(  # see `system_members` for additions
             kind is ChangeKind.REMOVE_NODE for kind, _ in step.changes
         ):

@@ -13,7 +13,7 @@ from rafter_kv.replica_placement.zones import choose_voters, survives_zone_loss
 from rafterd.cluster_map.layout import ForgetNode, Stage
 from rafterd.cluster_map.layout_changes import groups_on, placement_of, zones_of
 from rafterd.cluster_map.records import MapState
-from rafterd.multiraft.engine.member_changes import take_step, view_of
+from rafterd.multiraft.engine.member_changes import ChooseSuccessor, take_step, transfer, view_of
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import SYSTEM_GROUP, node_of
 from rafterd.multiraft.reconciler import LEARNER, NOTHING, VOTER, View, next_step
@@ -22,7 +22,12 @@ SYSTEM_VOTERS_MAX = 7
 
 
 def advance_system_members(
-    replica: Replica, state: MapState, lost: Collection[int] = (), *, keeps_voters: bool = False
+    replica: Replica,
+    state: MapState,
+    lost: Collection[int] = (),
+    *,
+    choose: ChooseSuccessor,
+    keeps_voters: bool = False,
 ) -> ForgetNode | None:
     """As the leader, take the next step; return a node that has left, for the map to forget.
 
@@ -63,15 +68,19 @@ def advance_system_members(
         elif not keeps_voters and {*best} != {*members.voters}:
             roles = _roles(view, chosen, staying)
     elif gone[0] == view.leader:
-        if available:
-            successor = min(available, key=lambda item: item in members.learners)
-            roles = dict.fromkeys(gone, NOTHING) | {successor: VOTER}
+        # The learner gets its vote only if no voter that stays is ready to lead.
+        spare = [item for item in available if item in members.learners]
+        roles = dict.fromkeys(gone, NOTHING) | dict.fromkeys(spare[:1], VOTER)
     elif gone[0] in members.learners:
         roles = {gone[0]: NOTHING}
     elif _strength(chosen, zones) >= min(_strength(best, zones), _strength(members.voters, zones)):
         # A learner takes over the vote in the same change, or the next failure could be fatal.
         roles = {gone[0]: NOTHING} | _roles(view, chosen, staying)
-    take_step(replica, next_step(view, roles))
+    step = next_step(view, roles)
+    if step is not None and step.successors:
+        transfer(replica, choose(replica, step.successors))
+    else:
+        take_step(replica, step)
     return None
 
 

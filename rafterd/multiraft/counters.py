@@ -89,6 +89,7 @@ class Counter(CounterTable):
 
     # Health
     CONDITION = counter(library="condition")
+    LAG_SECONDS = counter(library="apply_lag_seconds")
     IS_UNRESPONSIVE = counter()
     """Written by the supervisor: 1 from when the event loop blocks until the shard serves again."""
 
@@ -199,6 +200,10 @@ class GroupCounter(CounterTable):
     TERM = counter("Term of the replica.", "raft_term")
     COMMIT = counter("Commit index of the replica.", "raft_commit_index")
     APPLIED = counter("Applied index of the replica.", "raft_applied_index")
+    LAG_SECONDS = counter(
+        "How long the oldest committed entry has waited to be applied, in whole seconds.",
+        "raft_apply_lag_seconds",
+    )
     LAST_INDEX = counter()
     VOTERS = counter()
     MORE_VOTERS = counter()

@@ -34,10 +34,11 @@ class View(NamedTuple):
 
 
 class Step(NamedTuple):
-    """One membership change, or a transfer of leadership to `successor`. With neither, wait."""
+    """One membership change, or a transfer to one of `successors`. With neither, wait."""
 
     changes: tuple[Change, ...] = ()
-    successor: int = 0
+    successors: tuple[int, ...] = ()
+    """The voters that may lead next, the preferred first."""
 
 
 WAIT: Final = Step()
@@ -49,7 +50,7 @@ def next_step(view: View, wanted: Mapping[int, str]) -> Step | None:
     Members that `wanted` does not name stay as they are. New replicas join as learners. When all
     new voters are ready, a single change assigns all roles, so there are never fewer voters than
     before and after. Raft enters and leaves a joint configuration for that by itself. A leader that
-    loses its vote first transfers leadership to the first voter that stays.
+    loses its vote first transfers leadership to a voter that stays, if possible a ready one.
 
     If a majority of the old voters runs, and one of the wanted voters, no step loses the quorum.
     """
@@ -68,10 +69,14 @@ def next_step(view: View, wanted: Mapping[int, str]) -> Step | None:
     if not promoted.keys() <= view.ready:
         return WAIT
     if view.leader in pending:
-        for member in (*wanted, *members.voters):
-            if member in members.voters and member not in pending:
-                return Step(successor=member)
-        return assign(promoted)
+        ranked = dict.fromkeys((*wanted, *members.voters))
+        staying = [item for item in ranked if item in members.voters and item not in pending]
+        ready = [item for item in staying if item in view.ready]
+        # Right after a quorum check, no follower is ready.
+        has_heard = 2 * len(view.ready.intersection(members.voters)) > len(members.voters)
+        if not staying or (promoted and has_heard and not ready):
+            return assign(promoted)
+        return Step(successors=tuple(ready or staying))
     return assign(pending) if pending else None
 
 
@@ -91,7 +96,7 @@ def _rebuild_step(view: View, wanted: Mapping[int, str], superseded: list[int]) 
         if old in live and is_needed:
             continue
         if old == view.leader:
-            return Step(successor=others[0])
+            return Step(successors=tuple(others))
         if 2 * len(others) > len({*voters} - {old}):
             return assign({old: NOTHING})
     for member in joining:

@@ -8,12 +8,12 @@ into one counter (ROUTE).
 
 | counters | writer |
 |---|---|
-| of shard s, also about each node | shard s |
+| of shard s, also about each node | shard s; shard 0 clears those about a node that comes or goes |
 | the subscribers and tracked keys of shard s (`summary`) | shard s |
 | of group g | the shard that owns g on this node; 0 for groups without a replica here |
 | the routes that other nodes report (`heard_route`), the loads of groups (`load`) | shard 0 |
 | the counters at the last CONFIG RESETSTAT (`origin_words`) | the shard that executes the command |
-| the feature level of the cluster (`feature_level`), the nodes (`add_node`) | shard 0 |
+| the feature level of the cluster (`feature_level`), the nodes (`set_nodes`) | shard 0 |
 | the voters of the system group (`system_voters`) | shard 0 |
 | when the TLS certificates expire (`certificate_words`) | the supervisor |
 | whether this node was removed from the cluster (`is_removed`) | shard 0 |
@@ -29,7 +29,7 @@ import mmap
 import os
 import secrets
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from rafter_core.membership import MEMBERS_MAX
@@ -38,8 +38,8 @@ from rafterd.multiraft.placement import GROWN_GROUPS_MAX, shard_of_group
 from rafterd.multiraft.shared_status import SharedStatus
 from rafterd.multiraft.shared_text import SharedText
 
-COUNTER_WORDS: Final = 144
-GROUP_WORDS: Final = 53
+COUNTER_WORDS: Final = 152
+GROUP_WORDS: Final = 54
 PEER_WORDS: Final = 8
 SHARDING_WORDS: Final = 8
 LOAD_WORDS: Final = 3
@@ -126,8 +126,7 @@ class SharedState:
         self._summaries = mmap.mmap(-1, shards * SUMMARY_BYTES)
         self.add_groups(groups)
         self._words = memoryview(self._map).cast("Q")
-        for node in nodes:
-            self.add_node(node)
+        self.set_nodes([*nodes])
 
     @property
     def groups(self) -> int:
@@ -142,15 +141,25 @@ class SharedState:
 
     @property
     def nodes(self) -> list[int]:
-        """The nodes that each shard has counters for, in order of addition."""
-        words = self._words[self._nodes_base : self._nodes_base + NODES_MAX].tolist()
-        return words[: words.index(0)] if 0 in words else words
+        """The nodes that each shard has counters for."""
+        return [node for node in self._node_words() if node]
 
-    def add_node(self, node: int) -> None:
-        """Allocate per-shard counters for a node, if there is space. Only for shard 0."""
-        known = self.nodes
-        if node not in known and len(known) < NODES_MAX:
-            self._words[self._nodes_base + len(known)] = node
+    def set_nodes(self, nodes: Collection[int]) -> None:
+        """Keep per-shard counters for just these nodes, if there is space. Only for shard 0."""
+        known = self._node_words()
+        added = [node for node in nodes if node not in known]
+        for position, node in enumerate(known):
+            if node in nodes or not (node or added):
+                continue
+            for shard in range(self.shards):
+                base = self._peers_at(shard) + position * PEER_WORDS
+                for at in range(base, base + PEER_WORDS):
+                    self._words[at] = 0
+            self._words[self._nodes_base + position] = added.pop(0) if added else 0
+
+    def _node_words(self) -> list[int]:
+        """Return the node at each position of the per-shard counters; 0 where that is free."""
+        return self._words[self._nodes_base : self._nodes_base + NODES_MAX].tolist()
 
     @property
     def system_voters(self) -> list[int]:
@@ -268,7 +277,7 @@ class SharedState:
 
     def peer_words(self, shard: int, node: int) -> memoryview | None:
         """Return the counters of a shard about a node; None if `nodes` does not have the node."""
-        known = self.nodes
+        known = self._node_words()
         if node not in known:
             return None
         base = self._peers_at(shard) + known.index(node) * PEER_WORDS
@@ -335,7 +344,7 @@ class SharedState:
                 for at in range(base, base + GROUP_WORDS):
                     self._words[at] = 0
         base = self._peers_at(shard)
-        for at in range(base, base + len(self.nodes) * PEER_WORDS):
+        for at in range(base, base + NODES_MAX * PEER_WORDS):
             self._words[at] = 0
         if shard == 0:
             for at in range(self._heard_base, self._statistics_base):

@@ -58,9 +58,9 @@ _ACTIVITY_FIELDS = ("commands", "snapshot_percent", "migration_percent")
 """Fields of a replica that nodes of earlier versions do not report."""
 _ROW_FIELDS = (
     *_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS, "applied_earlier", "voters", "more_voters",
-    "unheard", "index_percent", "indexes_built", "indexes_failed",
+    "unheard", "index_percent", "indexes_built", "indexes_failed", "lag_seconds",
 )  # fmt: skip
-_SHOWN_FIELDS = (*_ACTIVITY_FIELDS, "index_percent", "indexes_failed")
+_SHOWN_FIELDS = (*_ACTIVITY_FIELDS, "index_percent", "indexes_failed", "lag_seconds")
 _FULL_AT = len(_SHARD_FIELDS) + _NEWER_SHARD_FIELDS.index("disk_full")
 _SPACE_AT = 14
 """Where the row of a shard has the fields of `Space`. Earlier versions do not report them."""
@@ -135,7 +135,7 @@ def local_report(shared: SharedState) -> list[Any]:
         GroupCounter.SNAPSHOT_PERCENT, GroupCounter.MIGRATION_PERCENT,
         GroupCounter.APPLIED_EARLIER, GroupCounter.VOTERS, GroupCounter.MORE_VOTERS,
         GroupCounter.UNHEARD, GroupCounter.INDEX_PERCENT, GroupCounter.INDEXES_BUILT,
-        GroupCounter.INDEXES_FAILED,
+        GroupCounter.INDEXES_FAILED, GroupCounter.LAG_SECONDS,
     )  # fmt: skip
     groups = [
         [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last, keys, state, *more]

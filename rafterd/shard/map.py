@@ -32,6 +32,7 @@ from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.cluster_map.system_members import advance_system_members
 from rafterd.counters import Counter, ShardingCounter
 from rafterd.multiraft.engine.engine import Engine
+from rafterd.multiraft.engine.member_changes import ChooseSuccessor
 from rafterd.multiraft.host.replica_making import RecoveredReplica
 from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of
 from rafterd.shard.growth import GrowthWatch
@@ -64,6 +65,7 @@ class ShardMap:
         registry: Registry,
         exchanger: Exchanger,
         engine: Engine,
+        choose_successor: ChooseSuccessor,
         now_seconds: Callable[[], float],
         call_later: Callable[..., Any],
         random_bits: Callable[[int], int],
@@ -81,6 +83,7 @@ class ShardMap:
         self._registry = registry
         self._exchanger = exchanger
         self._engine = engine
+        self._choose_successor = choose_successor
         self._reader = MessageReader()
         self._system: SystemGroup | None = None
         self._growth: GrowthWatch | None = None
@@ -111,7 +114,9 @@ class ShardMap:
             is_to_vote=self._is_to_vote,
             report=self.requests.send_to_leader,
         )
-        self.placer = GroupPlacer(replicas=engine, report=self.requests.send_to_leader)
+        self.placer = GroupPlacer(
+            replicas=engine, choose=choose_successor, report=self.requests.send_to_leader
+        )
         self._member_check = MemberCheck(
             replicas=engine.replicas,
             placement=places.placement,
@@ -139,7 +144,13 @@ class ShardMap:
             lost = planner.presence.lost_nodes(state, present)
             awaits_zone = planner.presence.awaits_zone(state)
             return (
-                advance_system_members(made.replica, state, lost, keeps_voters=awaits_zone)
+                advance_system_members(
+                    made.replica,
+                    state,
+                    lost,
+                    keeps_voters=awaits_zone,
+                    choose=self._choose_successor,
+                )
                 or resharder.next_change(state)
                 or planner.next_change(state, present)
             )
@@ -188,8 +199,8 @@ class ShardMap:
         """Apply new groups and changed replica placements."""
         layout = self._distribution.publication.layout
         if layout is not self._layout:
-            for record in self._distribution.publication.nodes if self._boot.shard == 0 else ():
-                self._boot.shared.add_node(record.node)
+            if self._boot.shard == 0 and (records := self._distribution.publication.nodes):
+                self._boot.shared.set_nodes([record.node for record in records])
             self._layout = layout
             changed = self._places.take(layout, self._distribution.publication.version)
             if changed:

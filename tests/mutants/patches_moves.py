@@ -148,7 +148,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.multiraft.reconciler:next_step",
-                "return Step(successor=member)",
+                "return Step(successors=tuple(ready or staying))",
                 "return WAIT",
             ),
         ),

@@ -87,7 +87,7 @@ class Settler:
             if role == VOTER and member in view.ready and not self._may_vote(machine, member):
                 continue
             step = next_step(view, {member: role}) or WAIT
-            if step.successor:
+            if step.successors:
                 self._host.leadership.hand_over_one(replica)  # which knows who is willing to lead
             elif step.changes:
                 if member not in view.members.nodes:

@@ -285,7 +285,7 @@ class Engine(RoundScheduler):
             replica
             for replica in active
             if (replica.node.is_quiesced or replica.is_dormant)
-            and not replica.is_dirty
+            and not (replica.is_dirty or replica.is_busy)
             and replica.group not in late
         ]
         if resting:

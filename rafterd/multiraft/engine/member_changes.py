@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
-from rafter_core import ProposalDropped, TransferRefused
+from rafter_core import NotLeader, ProposalDropped, TransferRefused
 from rafter_core.conf_change import Change, ChangeKind, ConfChange
 from rafter_core.log_event import LogEvent
 from rafter_core.progress import ProgressMode
@@ -19,6 +19,9 @@ logger = logging.getLogger(f"rafter.{__name__}")
 
 LAG_ENTRIES_MAX = 64
 """A learner is promoted once it lags by at most this many entries."""
+
+ChooseSuccessor = Callable[[Replica, Sequence[int]], int]
+"""Takes a leader and the Raft IDs of its possible successors. Returns one, or 0 to wait."""
 
 
 class Replicas(Protocol):
@@ -45,15 +48,19 @@ def view_of(replica: Replica) -> View | None:
     return View(status.membership, status.node_id, ready | {status.node_id})
 
 
+def transfer(replica: Replica, successor: int) -> None:
+    """Start a transfer of leadership to a Raft ID, unless that is 0 or the group refuses."""
+    if successor:
+        with contextlib.suppress(TransferRefused, NotLeader):
+            replica.node.transfer_leadership(successor)
+
+
 def take_step(replica: Replica, step: Step | None, mark: bytes = b"") -> None:
-    """Start a step, if the group currently accepts it.
+    """Propose the change of a step, if the group currently accepts it.
 
     Once the change is applied, `mark` is in `Replica.changes`.
     """
-    if step is not None and step.successor:
-        with contextlib.suppress(TransferRefused):
-            replica.node.transfer_leadership(step.successor)
-    elif step is not None and step.changes:
+    if step is not None and step.changes:
         text = ", ".join(f"{kind.name} {node_of(member)}" for kind, member in step.changes)
         fields = {"group": replica.group, "change": text}
         try:

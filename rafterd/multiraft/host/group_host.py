@@ -114,7 +114,7 @@ class GroupHost:
         self._reply_sender = ReplySender(self.exchanger, self.router, self.engine)
         self.watch = self._make_watch(neighbours)
         self._progress = ProgressWatch(
-            self.engine, self.registry, self._counters, self._tell_delays
+            self.engine, self.registry, self._counters, self._tell_delays, self.leadership.handicaps
         )
         self.first_election = self._make_first_election()
         self.groups = self._make_groups()
@@ -327,7 +327,7 @@ class GroupHost:
         self.engine.housekeep()
         self._times.send_time()
         self._runs.housekeep()
-        self._progress.check(self.groups.is_replayed())
+        self._progress.check(self._loop.time(), self.groups.is_replayed())
         self.leadership.housekeep()
         self.engine.schedule()
 

@@ -337,7 +337,7 @@ class Groups:
         group = replica.group
         try:
             if replica.is_leader and len(replica.voters) > 1:
-                self.leadership.hand_over_one(replica)
+                self.leadership.hand_over_one(replica, patience_seconds=0.0)
                 await self.next_look()
             if replica.is_condemned:
                 return

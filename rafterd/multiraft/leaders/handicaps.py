@@ -2,14 +2,21 @@
 
 The host gives such a replica a *handicap* above 0, as the server does while search indexes are
 missing. Unlike unwillingness, it only counts against replicas with a lower one.
+
+A replica's lag (see `apply_lag`) travels in the high bits of its handicap. So version 0.6, which
+only compares the numbers, does not transfer leadership to a replica that lags either.
 """
 
 from collections.abc import Callable, Mapping
 from typing import Final
 
 from rafterd.multiraft.admin import AdminMessage
+from rafterd.multiraft.engine.raft_sender import ShardCounts
+from rafterd.multiraft.placement import shard_of_group
 
 VALID_SECONDS: Final = 3.0
+LAG_UNIT: Final = 1 << 32
+"""The handicap for each second of lag. Those of the host are lower."""
 
 
 class Handicapped(AdminMessage, tag="handicapped"):
@@ -22,28 +29,68 @@ class Handicapped(AdminMessage, tag="handicapped"):
 class Handicaps:
     """Those of one shard, and those that its peers have reported."""
 
-    def __init__(self, now_seconds: Callable[[], float]) -> None:
+    def __init__(self, shard_counts: ShardCounts, now_seconds: Callable[[], float]) -> None:
         self.own: Mapping[int, int] = {}
         """By group, without zeros. The host sets it."""
+        self.own_lags: Mapping[int, int] = {}
+        """In seconds, likewise."""
+        self._shard_counts = shard_counts
         self._now_seconds = now_seconds
         self._reported: dict[tuple[int, int], tuple[float, dict[int, int]]] = {}
+        self._shard_lags: dict[tuple[int, int], tuple[float, int]] = {}
         self._had_any = False
 
     def message(self) -> Handicapped | None:
         """Return what the peers have to be told now."""
-        had_any, self._had_any = self._had_any, bool(self.own)
-        return Handicapped(1, sorted(self.own.items())) if self.own or had_any else None
+        groups = [
+            (group, self.own.get(group, 0) + LAG_UNIT * self.own_lags.get(group, 0))
+            for group in sorted({*self.own, *self.own_lags})
+        ]
+        had_any, self._had_any = self._had_any, bool(groups)
+        return Handicapped(1, groups) if groups or had_any else None
 
     def receive(self, node: int, shard: int, message: Handicapped) -> None:
         """Replace the report of a peer."""
-        self._reported[node, shard] = self._now_seconds() + VALID_SECONDS, dict(message.groups)
+        groups = dict(message.groups)
+        self._reported[node, shard] = self._now_seconds() + VALID_SECONDS, groups
+        if max(groups.values(), default=0) >= LAG_UNIT:
+            self._shard_lags.pop((node, shard), None)
+
+    def receive_shard_lag(self, node: int, shard: int, seconds: int) -> None:
+        """Assume a lag for all groups of a peer, unless it goes on to name those that lag.
+
+        Versions up to 0.6 never do.
+        """
+        if seconds > 0:
+            self._shard_lags[node, shard] = self._now_seconds() + VALID_SECONDS, seconds
+        else:
+            self._shard_lags.pop((node, shard), None)
 
     def excess(self, node: int, group: int) -> int:
-        """Return by how much the handicap of another node exceeds that of this one."""
-        now_seconds = self._now_seconds()
-        reported = [
-            groups.get(group, 0)
-            for (sender, _), (until_seconds, groups) in self._reported.items()
-            if sender == node and until_seconds > now_seconds
-        ]
-        return max(reported, default=0) - self.own.get(group, 0)
+        """Return by how much the handicap of another node exceeds that of this one, lag aside."""
+        return self._handicap(node, group) % LAG_UNIT - self.own.get(group, 0)
+
+    def lag(self, node: int, group: int) -> int:
+        """Return the lag of another node's replica, in seconds."""
+        until_seconds, seconds = self._shard_lags.get(self._peer(node, group), (0.0, 0))
+        if until_seconds > self._now_seconds():
+            return seconds
+        return self._handicap(node, group) // LAG_UNIT
+
+    def is_behind(self, node: int, group: int) -> bool:
+        """Return whether another node lags over twice as much as this one.
+
+        Long commands make all replicas lag alike, which is no reason to prefer any.
+        """
+        return self.lag(node, group) > 2 * self.own_lags.get(group, 0)
+
+    def is_ahead(self, node: int, group: int) -> bool:
+        """Return whether this node lags over twice as much as another."""
+        return self.own_lags.get(group, 0) > 2 * self.lag(node, group)
+
+    def _handicap(self, node: int, group: int) -> int:
+        until_seconds, groups = self._reported.get(self._peer(node, group), (0.0, {}))
+        return groups.get(group, 0) if until_seconds > self._now_seconds() else 0
+
+    def _peer(self, node: int, group: int) -> tuple[int, int]:
+        return node, shard_of_group(group, self._shard_counts.shard_count(node) or 1)

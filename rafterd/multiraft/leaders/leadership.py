@@ -16,23 +16,27 @@ node of a better rank, so the second-best zone leads while the best is down.
 
 A lower handicap counts before all preferences: see `handicaps`.
 
+A new leader serves nothing until it has applied its log. So no transfer goes to a replica that is
+behind in that, and one that wins an election passes the group on. A leader that has to go waits
+only so long, as followers may never catch up under load: then it takes the one with the least lag.
+
 Older versions ignore the messages of this module.
 """
 
-import contextlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from rafter_core import NO_NODE, NotLeader, ProgressMode, TransferRefused
+from rafter_core import NO_NODE, ProgressMode
 from rafter_transport.exchanger import Exchanger
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.engine import Engine
+from rafterd.multiraft.engine.member_changes import transfer
 from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.leaders.handicaps import VALID_SECONDS, Handicapped, Handicaps
-from rafterd.multiraft.placement import shard_of_group
+from rafterd.multiraft.placement import node_of, shard_of_group
 
 UNWILLING_SECONDS: Final = 3.0
 """How long a shard's refusal to lead remains in effect."""
@@ -52,6 +56,10 @@ MANUAL_SECONDS: Final = 5.0
 """A change of leader counts as manual for this long after the request of an operator."""
 OUTDONE_SECONDS: Final = 10
 """How long a leader bears a handicap that began while it led. Mostly, all replicas got it."""
+PATIENCE_SECONDS: Final = 30.0
+"""How long a leader that has to go waits for a follower that has applied its log."""
+STOP_PATIENCE_SECONDS: Final = 1.0
+"""The same while its node stops."""
 
 
 class Unwilling(AdminMessage, tag="unwilling"):
@@ -102,7 +110,15 @@ class Leadership:
         self._pauses: dict[int, tuple[float, float]] = {}
         # By group: until when a takeover by this node counts as manual.
         self._manual_until: dict[int, float] = {}
-        self.handicaps = Handicaps(self.now_seconds)
+        # By group: the index to apply before this node asks for that takeover.
+        self._takeovers: dict[int, int] = {}
+        # By group that this node has to give up: when it first and last looked for a successor.
+        self._searches: dict[int, tuple[float, float]] = {}
+        # By group that is due to return: its last index a second ago.
+        self._last_indexes: dict[int, int] = {}
+        # By group and node: until when the lag of a follower that lacked entries is unknown.
+        self._fetching: dict[tuple[int, int], float] = {}
+        self.handicaps = Handicaps(self.shard_counts, self.now_seconds)
         # By group that this node leads: for how many seconds another has had a lower handicap.
         self._outdone: dict[int, int] = {}
         # Groups whose present handicap began before this node was elected.
@@ -123,6 +139,7 @@ class Leadership:
         if leader != self.node:
             self._misplaced.discard(group)
             self._pinned.discard(group)
+            self._searches.pop(group, None)
             if leader and self._is_better(leader, group):
                 self._begin_pause(group)
             return
@@ -185,6 +202,7 @@ class Leadership:
     def take_over(self, group: int) -> None:
         """Ask the leader of a group for the leadership, on the request of an operator.
 
+        This node first applies what is committed now, and gives up after `MANUAL_SECONDS`.
         If this node leads already, the group stays here until its next election.
         """
         replica = self.engine.replicas.get(group)
@@ -197,7 +215,16 @@ class Leadership:
         if self.handicaps.excess(replica.leader, group) < 0:
             return
         self._manual_until[group] = self.now_seconds() + MANUAL_SECONDS
-        self.engine.for_each_of((replica,), lambda replica: _transfer(replica, self.node))
+        self._takeovers.setdefault(group, replica.node.commit)
+        self.engine.for_each_of((replica,), self._continue_takeover)
+
+    def _continue_takeover(self, replica: Replica) -> None:
+        group, handicaps = replica.group, self.handicaps
+        is_due = replica.node.applied >= self._takeovers[group] or group in handicaps.own_lags
+        if is_due and not handicaps.is_ahead(replica.leader, group):
+            del self._takeovers[group]
+            self._manual_until[group] = self.now_seconds() + MANUAL_SECONDS
+            _transfer(replica, self.node)
 
     # Transfers away from this node ------------------------------------------------------------
 
@@ -224,19 +251,44 @@ class Leadership:
         else:
             self._give_up_outdone()
             self._return_groups()
+        if self.handicaps.own_lags:
+            self.engine.for_each_in(self.handicaps.own_lags, self._pass_on)
 
     def poll(self) -> None:
         """Retry handovers several times a second: no follower is active after a quorum check."""
         if self._is_handing_over:
             self.hand_over()
+        if self._takeovers:
+            self._takeovers = {
+                group: index
+                for group, index in self._takeovers.items()
+                if self._manual_until.get(group, 0.0) > self.now_seconds()
+                and not self._is_unwilling()
+            }
+            self.engine.for_each_in(self._takeovers, self._continue_takeover)
 
     def hand_over(self) -> None:
         """Transfer each group that this node leads to its best follower, if one can lead."""
-        self.engine.for_each(self._hand_over)
+        seconds = STOP_PATIENCE_SECONDS if self._is_stopping else PATIENCE_SECONDS
+        self.engine.for_each(lambda replica: self._hand_over(replica, seconds))
 
-    def hand_over_one(self, replica: Replica) -> None:
+    def hand_over_one(self, replica: Replica, patience_seconds: float = PATIENCE_SECONDS) -> None:
         """Transfer one group, if this node leads it, to its best follower, if one can lead."""
-        self.engine.for_each_of((replica,), self._hand_over)
+        self.engine.for_each_of((replica,), lambda _: self._hand_over(replica, patience_seconds))
+
+    def choose_successor(self, replica: Replica, members: Sequence[int]) -> int:
+        """Return the first of some Raft IDs that can serve at once, or 0 to wait for one.
+
+        Call it several times a second. After `PATIENCE_SECONDS`, any that is connected will do.
+        """
+        group = replica.group
+        is_overdue = self._searched_seconds(group) >= PATIENCE_SECONDS
+        nodes = [node for node in map(node_of, members) if self._is_connected(node, group)]
+        found = [node for node in nodes if self._can_serve(node, group)]
+        if not found and is_overdue:
+            fit = [node for node in nodes if self._is_fit(node, group)]
+            found = self._least_lagging(fit or nodes, group)
+        return replica.id_on(found[0]) if found and not replica.node.status().transferee else 0
 
     def has_successors(self) -> bool:
         """Whether this node leads a group that another node could lead."""
@@ -257,7 +309,7 @@ class Leadership:
             for group in self.handicaps.own
             if group in replicas and replicas[group].is_leader
             for node in replicas[group].voters
-            if excess(node, group) < 0 and self._is_fit(node, group, VALID_SECONDS)
+            if excess(node, group) < 0 and self._can_serve(node, group, VALID_SECONDS)
         }
         self._outdone = {group: self._outdone.get(group, 0) + 1 for group in sorted(outdone)}
         self._elected_handicapped.intersection_update(self.handicaps.own)
@@ -273,7 +325,18 @@ class Leadership:
         group = replica.group
         for node in sorted(replica.voters, key=self._rank) if replica.is_leader else ():
             is_better = self.handicaps.excess(node, group) < 0
-            if is_better and self._is_fit(node, group) and _has_caught_up(replica, node):
+            if is_better and self._can_serve(node, group) and _has_caught_up(replica, node):
+                _transfer(replica, node)
+                return
+
+    def _pass_on(self, replica: Replica) -> None:
+        """As a new leader that still applies its log, transfer to a follower that is far ahead."""
+        if not replica.is_leader or replica.applied.term == replica.node.term:
+            return
+        group = replica.group
+        for node in sorted(replica.voters, key=lambda node: self.handicaps.lag(node, group)):
+            is_fit = self._is_fit(node, group, VALID_SECONDS) and _has_caught_up(replica, node)
+            if is_fit and self.handicaps.is_ahead(node, group):
                 _transfer(replica, node)
                 return
 
@@ -305,10 +368,37 @@ class Leadership:
             and self._unwilling_until.get(peer, 0.0) <= now_seconds
         )
 
-    def _hand_over(self, replica: Replica) -> None:
+    def _is_connected(self, node: int, group: int) -> bool:
+        count = self.shard_counts.shard_count(node)
+        return self.links.is_up(node, shard_of_group(group, count)) if count else False
+
+    def _can_serve(self, node: int, group: int, connected_seconds: float = 0.0) -> bool:
+        """Whether another node is fit, and has applied about as much as this one."""
+        is_fit = self._is_fit(node, group, connected_seconds)
+        return is_fit and not self.handicaps.is_behind(node, group)
+
+    def _least_lagging(self, nodes: Iterable[int], group: int) -> list[int]:
+        lags = {node: self.handicaps.lag(node, group) for node in nodes}
+        return [node for node, lag in lags.items() if lag == min(lags.values())]
+
+    def _searched_seconds(self, group: int) -> float:
+        """Note that a group needs a successor, and return for how long it has without a break."""
+        now_seconds = self.now_seconds()
+        first, last = self._searches.get(group, (now_seconds, now_seconds))
+        if now_seconds - last > PAUSE_SECONDS:
+            first = now_seconds
+        self._searches[group] = first, now_seconds
+        return now_seconds - first
+
+    def _hand_over(self, replica: Replica, patience_seconds: float) -> None:
         if not replica.is_leader:
             return
-        fit = [node for node in replica.voters if self._is_fit(node, replica.group)]
+        group = replica.group
+        if self._searched_seconds(group) < patience_seconds:
+            fit = [node for node in replica.voters if self._can_serve(node, group)]
+        else:
+            active = [node for node in replica.voters if _most_advanced(replica, (node,))]
+            fit = self._least_lagging([n for n in active if self._is_fit(n, group)], group)
         ranks = {n: (self.handicaps.excess(n, replica.group), self._rank(n)) for n in fit}
         if len({*ranks.values()}) > 1:
             fit = [node for node in fit if _has_caught_up(replica, node)] or fit
@@ -331,10 +421,16 @@ class Leadership:
         ]
         if due:
             self.engine.for_each_of(due, self._return_group)
+        self._last_indexes = {replica.group: replica.node.last_index for replica in due}
+        self._fetching = {key: end for key, end in self._fetching.items() if end > now_seconds}
 
     def _return_group(self, replica: Replica) -> None:
+        group = replica.group
         for node in self._better_leaders(replica) if replica.is_leader else ():
-            if _has_caught_up(replica, node):
+            if not _has_stored(replica, node, self._last_indexes.get(group, 0)):
+                # It may store a long backlog at once, and needs time to notice and report its lag.
+                self._fetching[group, node] = self.now_seconds() + VALID_SECONDS
+            elif (group, node) not in self._fetching and _has_caught_up(replica, node):
                 self._begin_pause(replica.group)
                 _transfer(replica, node)
                 return
@@ -350,7 +446,7 @@ class Leadership:
         found = [
             node
             for node in replica.voters
-            if self._is_better(node, group) and self._is_fit(node, group, SETTLED_SECONDS)
+            if self._is_better(node, group) and self._can_serve(node, group, SETTLED_SECONDS)
             if self.handicaps.excess(node, group) <= 0
         ]
         return sorted(found, key=lambda node: (self._rank(node), node != preferred))
@@ -368,18 +464,21 @@ class Leadership:
 
 
 def _transfer(replica: Replica, target: int) -> None:
-    with contextlib.suppress(TransferRefused, NotLeader):
-        replica.node.transfer_leadership(replica.id_on(target))
+    transfer(replica, replica.id_on(target))
 
 
 def _has_caught_up(replica: Replica, node: int) -> bool:
+    return _has_stored(replica, node, replica.node.last_index)
+
+
+def _has_stored(replica: Replica, node: int, index: int) -> bool:
     status, peer = replica.node.status(), replica.id_on(node)
     progress = status.progress.get(peer)
     return (
         progress is not None
         and status.membership.is_voter(peer)
         and progress.mode is ProgressMode.REPLICATE
-        and progress.match + ENTRIES_BEHIND_MAX >= status.last_index
+        and progress.match + ENTRIES_BEHIND_MAX >= index
     )
 
 

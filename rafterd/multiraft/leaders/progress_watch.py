@@ -20,6 +20,8 @@ from rafterd.multiraft.condition import STALLED_SECONDS
 from rafterd.multiraft.counters import Condition, Counter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.raft_sender import ShardCounts
+from rafterd.multiraft.leaders.apply_lag import ApplyLag
+from rafterd.multiraft.leaders.handicaps import Handicaps
 from rafterd.multiraft.placement import shard_of_group
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -30,7 +32,6 @@ WINDOW_CHECKS: Final = 5
 IDLE_PROBE_CHECKS: Final = 30
 _REPORT_CHECKS: Final = 3
 """How long the report of a peer is valid."""
-_APPLY_CHECKS_MAX: Final = 120
 
 
 class Delays(NamedTuple):
@@ -54,25 +55,27 @@ SLOW: Final = Delays(100, 10_000)
 
 @dataclass(eq=False, repr=False)
 class ProgressWatch:
-    """Keeps Counter.CONDITION of one shard current. `tell` sends a report to its peers."""
+    """Keeps the condition and the lags of one shard current. `tell` reports to its peers."""
 
     engine: Engine
     shard_counts: ShardCounts
     counters: memoryview
     tell: Callable[[DelayReport], None]
+    handicaps: Handicaps
 
     def __post_init__(self) -> None:
         self._checks = self._idle_checks = self._slow_until = 0
         self._sync_ms = deque([0] * WINDOW_CHECKS, maxlen=WINDOW_CHECKS)
-        # By group: the applied index, and the commit indexes at past checks that are beyond it.
-        self._backlogs: dict[int, tuple[int, list[int]]] = {}
+        self._lag = ApplyLag()
         self._reports: dict[tuple[int, int], tuple[int, Delays]] = {}
         self.handlers: Handlers = {DelayReport: self._on_report}
 
     def _on_report(self, node: int, shard: int, report: DelayReport) -> None:
         self._reports[node, shard] = self._checks, Delays(report.sync_ms, report.apply_ms)
+        # Earlier versions report a second for any backlog, however young.
+        self.handicaps.receive_shard_lag(node, shard, report.apply_ms // 1000 - 1)
 
-    def check(self, is_replayed: bool) -> None:
+    def check(self, now_seconds: float, is_replayed: bool) -> None:
         """Take a measurement and update the condition. Call it once a second."""
         self._checks += 1
         self._idle_checks += 1
@@ -80,7 +83,11 @@ class ProgressWatch:
         if syncs or stuck_seconds:
             self._sync_ms.append(int(1000 * (stuck_seconds or median_low(syncs))))
             self._idle_checks = 0
-        own = Delays(min(self._sync_ms), 1000 * self._apply_seconds() if is_replayed else 0)
+        lag = self._lag
+        lag.measure(self.engine.active, now_seconds)
+        self.handicaps.own_lags = lag.by_group
+        self.counters[Counter.LAG_SECONDS] = max(lag.by_group.values(), default=0)
+        own = Delays(min(self._sync_ms), 1000 * lag.sustained_seconds if is_replayed else 0)
         # The median rises before the minimum, so disks that slow down together accuse none.
         self.tell(DelayReport(median_low(self._sync_ms), own.apply_ms))
         condition = Condition.SLOW if self._is_slow(own) else Condition.HEALTHY
@@ -93,18 +100,6 @@ class ProgressWatch:
             )
         if self._idle_checks >= (0 if condition else IDLE_PROBE_CHECKS):
             self.engine.probe_disk()
-
-    def _apply_seconds(self) -> int:
-        """Return the age of the oldest backlog. Time within one long command does not count."""
-        before, self._backlogs = self._backlogs, {}
-        for replica in self.engine.active:
-            applied, commit = replica.node.applied, replica.node.commit
-            if applied < commit and not replica.is_installing:
-                last_applied, commits = before.get(replica.group, (0, []))
-                if applied != last_applied or not replica.is_busy:
-                    commits = [each for each in (*commits, commit) if each > applied]
-                self._backlogs[replica.group] = applied, commits[-_APPLY_CHECKS_MAX:]
-        return max((len(commits) for _, commits in self._backlogs.values()), default=0)
 
     def _is_slow(self, own: Delays) -> bool:
         was_slow = self._checks <= self._slow_until

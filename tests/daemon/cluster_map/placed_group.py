@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from rafter_core import Config, HardState, Membership, MemoryStorage, RawNode, StepError
 from rafterd.cluster_map.layout import Placement
@@ -14,6 +14,10 @@ from rafterd.multiraft.shared import SharedState
 from tests.daemon.engine_bench import Journal
 
 FOUNDING = Membership((1, 2, 3))
+
+
+def choose_first(_leader: Replica, members: Sequence[int]) -> int:
+    return members[0]
 
 
 class Member:
@@ -26,7 +30,7 @@ class Member:
             1, raw, Journal(), HardState(), SharedState(1, 1).group_words(1), lambda *_: None
         )
         self.reports: list[object] = []
-        self.placer = GroupPlacer(replicas=self, report=self.reports.append)
+        self.placer = GroupPlacer(replicas=self, choose=choose_first, report=self.reports.append)
 
     def for_each_in(self, groups: Iterable[int], action: Callable[[Replica], None]) -> None:
         if self.replica.group in groups:

@@ -12,7 +12,7 @@ from rafterd.cluster_map.layout import ForgetNode, LabelNode, Stage, StageNode
 from rafterd.cluster_map.records import GroupRecord, MapState, NodeRecord
 from rafterd.cluster_map.system_members import advance_system_members
 from tests.daemon.cluster_map.kit import do
-from tests.daemon.cluster_map.placed_group import Cluster
+from tests.daemon.cluster_map.placed_group import Cluster, choose_first
 from tests.kv.replica_placement.kit import can_survive, random_zones, survives, zones_of
 from tests.support.scale import scaled
 
@@ -37,7 +37,9 @@ class System:
     ) -> list[ForgetNode]:
         found = []
         for _ in range(rounds):
-            forgotten = advance_system_members(self.cluster.leader, state, lost)
+            forgotten = advance_system_members(
+                self.cluster.leader, state, lost, choose=choose_first
+            )
             found += [] if forgotten is None else [forgotten]
             for member in self.cluster.members.values():
                 member.replica.node.tick()
@@ -90,6 +92,17 @@ def test_a_node_is_forgotten_when_it_has_left_also_if_it_led() -> None:
     state = do(state, StageNode(1, Stage.REMOVING))
     assert {*system.work(state)} == {ForgetNode(1)}
     assert system.work(do(state, ForgetNode(1))) == []
+    assert system.membership == Membership((2, 3, 4))
+
+
+@pytest.mark.parametrize(
+    "founding", [Membership((1, 2, 3), learners=(4,)), Membership((1, 2, 3, 4))]
+)
+def test_the_leader_leaves_although_the_next_voter_is_down(founding: Membership) -> None:
+    system = System(4, founding)
+    state = map_of(1, 2, 3, 4)._replace(groups={1: GroupRecord(1, 0, 16383, [4])})
+    system.cluster.down.add(2)
+    assert {*system.work(do(state, StageNode(1, Stage.REMOVING)))} == {ForgetNode(1)}
     assert system.membership == Membership((2, 3, 4))
 
 

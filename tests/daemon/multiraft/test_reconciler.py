@@ -34,14 +34,18 @@ CASES: dict[str, tuple[Membership, set[int], dict[int, str], Step | None]] = {
     "a learner that lags delays the removal too": (JOINED, {4}, MOVE, WAIT),
     "one change promotes and removes": (JOINED, set(), MOVE, assign(MOVE)),
     "a voter that is down can be demoted": (THREE, {3}, {3: LEARNER}, assign({3: LEARNER})),
-    "the first wanted voter succeeds": (THREE, set(), {1: NOTHING, 3: VOTER}, Step(successor=3)),
-    "no leaving voter succeeds": (THREE, set(), {1: LEARNER, 2: NOTHING}, Step(successor=3)),
+    "the first wanted voter succeeds": (THREE, set(), {1: NOTHING, 3: VOTER}, Step((), (3, 2))),
+    "no leaving voter succeeds": (THREE, set(), {1: LEARNER, 2: NOTHING}, Step((), (3,))),
+    "no voter that is down succeeds": (THREE, {2}, {1: NOTHING}, Step((), (3,))),
+    "a learner is promoted if all voters that stay are down": (
+        JOINED, {3}, {1: NOTHING, 2: NOTHING, 4: VOTER}, assign({4: VOTER}),
+    ),
     "the last voter stays": (ONE, set(), {1: NOTHING}, WAIT),
     "the last voter promotes a successor": (
         Membership((1,), learners=(2,)), set(), {1: NOTHING, 2: VOTER}, assign({2: VOTER}),
     ),
     "a superseded replica leaves first": (THREE, {3}, {NEW_3: VOTER}, assign({3: NOTHING})),
-    "a superseded leader transfers": (THREE, set(), {NEW_1: VOTER}, Step(successor=2)),
+    "a superseded leader transfers": (THREE, set(), {NEW_1: VOTER}, Step((), (2, 3))),
     "a superseded replica stays for the quorum": (THREE, {2}, {NEW_3: VOTER}, WAIT),
     "of two superseded replicas, the stopped one leaves": (
         THREE, {3}, {NEW_2: VOTER, NEW_3: VOTER}, assign({3: NOTHING}),
@@ -100,8 +104,8 @@ def test_any_change_converges_and_never_loses_the_quorum() -> None:
                 before = members
                 members = change_membership(members, ConfChange(step.changes)).membership
                 assert {*members.voters} - {*before.voters} <= ready, seed
-            elif step.successor and step.successor not in down:
-                leader = step.successor
+            elif step.successors and step.successors[0] not in down:
+                leader = step.successors[0]
             assert leader in members.voters, seed
             assert has_quorum(members, down), seed
             assert len(members.voters) >= fewest, seed

@@ -184,3 +184,18 @@ def test_only_groups_that_exist_are_listed_and_their_number_never_shrinks() -> N
     assert shared.groups == 1024
     with pytest.raises(IndexError):
         shared.add_groups(1025)
+
+
+def test_nodes_that_left_give_their_counters_to_new_ones() -> None:
+    shared = SharedState(1, 1, (2, 1))
+    kept = shared.peer_words(0, 1)
+    assert kept is not None
+    kept[PeerCounter.LINKS_UP] = 7
+    for node in range(3, 300):
+        shared.set_nodes([1])
+        assert (shared.nodes, shared.peer_words(0, 1)) == ([1], kept)
+        shared.set_nodes([1, node])
+        words = shared.peer_words(0, node)
+        assert words is not None
+        assert not any(words)
+        words[PeerCounter.LINKS_UP] = 1
