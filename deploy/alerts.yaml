@@ -42,6 +42,14 @@ groups:
         annotations:
           summary: A replica is missing, unreachable or being rebuilt
           runbook: docs/guides/monitoring.md#rafterreplicamissing
+      - alert: RafterReplicaLagging
+        expr: max without (group) (rafter_raft_apply_lag_seconds) > 5
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A replica applies its log late, so a failover would be slow
+          runbook: docs/guides/monitoring.md#rafterreplicalagging
       - alert: RafterRedundancyLost
         expr: rafter_node_redundancy_lost + rafter_zone_redundancy_lost > 0
         for: 5m
@@ -72,6 +80,18 @@ groups:
         annotations:
           summary: A node is near its memory limit
           runbook: docs/guides/monitoring.md#raftermemoryhigh
+      - alert: RafterResidentMemoryHigh
+        expr: >-
+          sum without (shard) (
+          rafter_memory_growth_bytes - 1.5 * rafter_memory_used_bytes
+          - rafter_client_memory_bytes - 128 * 2^20
+          ) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node takes much more memory than its data explains
+          runbook: docs/guides/monitoring.md#rafterresidentmemoryhigh
       - alert: RafterBackupOld
         expr: time() - rafter_last_backup_timestamp_seconds > 90000
         for: 5m

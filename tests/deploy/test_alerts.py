@@ -11,7 +11,7 @@ RULES = Path(__file__).parents[2] / "deploy/alerts.yaml"
 
 
 def expect_firing(
-    directory: Path, series: dict[str, str], alert: str, instances: list[str]
+    directory: Path, series: dict[str, str], alert: str, instances: list[str], at: str = "15m"
 ) -> None:
     if not shutil.which("promtool"):
         pytest.skip("promtool is not installed")
@@ -20,7 +20,7 @@ def expect_firing(
     test = {
         "interval": "1m",
         "input_series": [{"series": name, "values": values} for name, values in series.items()],
-        "promql_expr_test": [{"expr": query, "eval_time": "15m", "exp_samples": samples}],
+        "promql_expr_test": [{"expr": query, "eval_time": at, "exp_samples": samples}],
     }
     file = directory / "test.yaml"
     file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
@@ -59,3 +59,22 @@ def test_only_clusters_that_record_drills_are_alerted_when_these_stop(tmp_path: 
         for name, seconds in (("never", 0), ("recent", -7 * 86400), ("old", -9 * 86400))
     }
     expect_firing(tmp_path, series, "RafterDrillOld", ["old"])
+
+
+def test_only_lasting_lag_raises_an_alert(tmp_path: Path) -> None:
+    series = {
+        f'rafter_raft_apply_lag_seconds{{instance="{name}", group="1"}}': values
+        for name, values in (("close", "1x20"), ("burst", "0x14 19"), ("slow", "19x20"))
+    }
+    expect_firing(tmp_path, series, "RafterReplicaLagging", ["slow"])
+
+
+def test_memory_that_neither_data_nor_clients_explain_raises_an_alert(tmp_path: Path) -> None:
+    nodes = {"empty": (99, 0, 0), "full": (999, 800, 0), "busy": (385, 4, 300), "leak": (385, 4, 0)}
+    series = {
+        f'rafter_{name}_bytes{{instance="{node}", shard="{shard}"}}': f"{mib << 20}x40"
+        for node, sizes in nodes.items()
+        for name, mib in zip(("memory_growth", "memory_used", "client_memory"), sizes, strict=True)
+        for shard in (0, 1)
+    }
+    expect_firing(tmp_path, series, "RafterResidentMemoryHigh", ["leak"], at="35m")

@@ -170,12 +170,18 @@ def _group_problems(status: ClusterStatus) -> Iterator[Problem]:
             is_moving = any(row.get("moving") for row in rows)
             yield Problem(f"group {names} lacks a {what}", _WAIT if is_moving else "")
     for node, groups in unusable_voters(status, "lagging").items():
-        yield Problem(f"node {node} is catching up in group {listed(groups)}", _WAIT)
+        behind = f", {seconds} s behind" if (seconds := _lag_seconds(status, node)) else ""
+        yield Problem(f"node {node} is catching up in group {listed(groups)}{behind}", _WAIT)
     for node, groups in unusable_voters(status, "cut_off").items():
         text = f"node {node} is cut off from another voter of group {listed(groups)}"
         yield Problem(text, "Check the network.")
     if lost := groups_without_quorum(status):
         yield Problem(f"group {listed(lost)} has no quorum. {RECOVERY_ADVICE}")
+
+
+def _lag_seconds(status: ClusterStatus, node: int) -> int:
+    rows = [row for group in status.groups for row in records_of(group["replicas"])]
+    return max((number_of(r.get("lag_seconds")) for r in rows if r.get("node") == node), default=0)
 
 
 def _index_problems(status: ClusterStatus) -> Iterator[Problem]:

@@ -72,8 +72,8 @@ def test_a_node_reports_its_shared_memory_counters(config: Config, shared: Share
     assert isinstance(version, str)
     assert shards == [[0, ShardState.DRAINING, 3, *[0] * 15]]
     assert groups == [
-        [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, *[0] * 11],
-        [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, *[0] * 11],
+        [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, *[0] * 12],
+        [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, *[0] * 12],
     ]
 
 

@@ -100,6 +100,8 @@ def test_a_replica_that_is_behind_counts_nowhere_until_it_has_caught_up(nodes: N
     status = nodes.status()
     assert not nodes.is_ready()
     assert problems_of(status) == ["group 1 lacks a replica", "node 3 is catching up in group 1"]
+    nodes.shared[3].set_group(1, GroupCounter.LAG_SECONDS, 19)
+    assert problems_of(nodes.status())[1] == "node 3 is catching up in group 1, 19 s behind"
     assert survival_text(status) == "does not survive the loss of node 1, 2"
     assert [groups_that_need(node, status, status) for node in (1, 2, 3)] == [[1], [1], []]
     nodes.second(900, 900, 900)
