@@ -83,6 +83,22 @@ class RetireSegment:
             self.spare = None
 
 
+class RemoveSpare:
+    """Deletes a spare that may have been a segment, and still have its records."""
+
+    is_short: Final = False
+
+    def __init__(self, files: FileSystem, spare: Path) -> None:
+        self._files = files
+        self._spare = spare
+
+    def run(self) -> None:
+        """Unlink, and make that durable. May be run again after an error."""
+        with contextlib.suppress(FileNotFoundError):
+            self._files.unlink(self._spare)
+        self._files.sync_directory(self._spare.parent)
+
+
 class PrewriteSpare:
     """Fills a spare file with zeros, one step per `run`, until `is_done`.
 

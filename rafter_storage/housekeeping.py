@@ -9,7 +9,7 @@ from collections import deque
 from pathlib import Path
 
 from rafter_core.log_event import LogEvent
-from rafter_storage.chores import Chore, DumpIndex, PrewriteSpare, RetireSegment
+from rafter_storage.chores import Chore, DumpIndex, PrewriteSpare, RemoveSpare, RetireSegment
 from rafter_storage.file_system import FileSystem
 from rafter_storage.recovery import SealedIndex
 from rafter_storage.segment import spare_number_of
@@ -37,6 +37,9 @@ class Housekeeper:
         self._segment_bytes = segment_bytes
         self._spares_max = spares_max
         self._spares: list[Path] = []
+        self._stale_spares: deque[Path] = deque()
+        self.stale_sequence = 0
+        """The files of the segments up to this one are being purged, and never used again."""
         self._last_number = 0
         self._retired: deque[tuple[int, int]] = deque()
         self._sealed: deque[SealedIndex] = deque()
@@ -54,7 +57,7 @@ class Housekeeper:
     def disk_bytes(self) -> int:
         """The bytes that spares and retired segments take on disk."""
         retired_bytes = sum(segment_bytes for _, segment_bytes in self._retired)
-        spares = len(self._spares)
+        spares = len(self._spares) + len(self._stale_spares)
         if self._prewriting is not None and self._prewriting.is_begun:
             spares += 1
         return retired_bytes + spares * self._segment_bytes
@@ -93,6 +96,17 @@ class Housekeeper:
             with contextlib.suppress(OSError):
                 self._files.unlink(self._spares.pop())
 
+    def begin_purge(self, sequence: int) -> None:
+        """Replace the spares by new files, and recycle no segment up to this one."""
+        self.stale_sequence = sequence
+        self._stale_spares.extend(self._spares)
+        self._spares.clear()
+
+    @property
+    def can_roll(self) -> bool:
+        """Whether a new segment can begin without waiting for disk space."""
+        return not self.is_disk_full and (bool(self._spares) or not self._spares_max)
+
     def take_spare(self) -> Path | None:
         """Return a spare, which then belongs to the caller; None if there is none."""
         return self._spares.pop() if self._spares else None
@@ -118,11 +132,14 @@ class Housekeeper:
             return None
         if self._retiring is not None:
             return self._retiring
+        if self._stale_spares:
+            return RemoveSpare(self._files, self._stale_spares[0])
         if self._retired:
             sequence, segment_bytes = self._retired[0]
             is_spare = (
                 segment_bytes == self._segment_bytes
                 and len(self._spares) < self._spares_max
+                and sequence > self.stale_sequence
                 and self._prewriting is None
                 and not self.is_disk_full
             )
@@ -165,8 +182,12 @@ class Housekeeper:
         if isinstance(chore, RetireSegment):
             self._retired.popleft()
             self._retiring = None
-            if chore.spare is not None:
+            if chore.spare is not None and chore.sequence > self.stale_sequence:
                 self._spares.append(chore.spare)
+            elif chore.spare is not None:
+                self._stale_spares.append(chore.spare)
+        elif isinstance(chore, RemoveSpare):
+            self._stale_spares.popleft()
         elif isinstance(chore, DumpIndex):
             if self._sealed and self._sealed[0] is chore.sealed:
                 self._sealed.popleft()

@@ -52,9 +52,12 @@ class LogAppender:
         self._sealed: deque[AppendPosition] = deque()
 
     @property
-    def must_shrink(self) -> bool:
-        """Whether the next job leaves the last segment for a small one."""
-        return self.is_dormant and self.position.header.segment_bytes > DORMANT_SEGMENT_BYTES
+    def must_roll(self) -> bool:
+        """Whether the next job leaves the last segment: for a small one, or to purge it."""
+        header = self.position.header
+        if self.is_dormant:
+            return header.segment_bytes > DORMANT_SEGMENT_BYTES
+        return header.sequence <= self._keeper.stale_sequence and self._keeper.can_roll
 
     def make_job(
         self,
@@ -78,7 +81,7 @@ class LogAppender:
         for draft in drafts:
             bytes_total += PREFIX_BYTES + ((len(draft.body) + 7) & ~7)
         roll = spare = None
-        if position.offset + bytes_total > position.header.segment_bytes or self.must_shrink:
+        if position.offset + bytes_total > position.header.segment_bytes or self.must_roll:
             roll = self.next_header(bytes_total)
             if roll.segment_bytes == self._segment_bytes:
                 spare = self._keeper.take_spare()

@@ -127,6 +127,10 @@ class SegmentManager:
         self._keeper = Housekeeper(files, self._directory, self._segment_bytes, spares_max)
         self._spares_max = spares_max
         self._empty_seconds = 0
+        # Whether records may have become obsolete since `begin_purge`.
+        self._has_new_garbage = True
+        # The segments up to this one are cleaned, however little garbage they have.
+        self._purged_sequence = 0
 
     # -- opening and closing
 
@@ -203,6 +207,7 @@ class SegmentManager:
         self._cleaner = Cleaner(self._reader)
         self._space = LogSpace(self._segment_bytes)
         self._is_opened = False
+        self._purged_sequence = self._keeper.stale_sequence = 0
         self.open()
         self._usable_writer()
 
@@ -359,11 +364,14 @@ class SegmentManager:
                 draft = self._state(change.group).begin_change(change)
                 if draft is not None:
                     drafts.append(draft)
+                    self._has_new_garbage = True
             if self._appender.is_dormant:
                 if drafts:
                     self._set_dormant(False)
                 else:
                     must_sync = True
+            elif not drafts and self._appender.must_roll:
+                must_sync = True
             first_sequence = self._oldest_needed() if is_idle else 0
             self._begun_jobs += 1
             return self._appender.make_job(
@@ -398,6 +406,8 @@ class SegmentManager:
                 self._space.invalidate_oldest()
                 if kind is RecordKind.COPY:
                     counters.copied_bytes += length
+                elif kind is RecordKind.RESET:
+                    self._has_new_garbage = True
                 elif kind is RecordKind.REMOVED:
                     del self._groups[state.group]
                     self.damaged.pop(state.group, None)
@@ -447,12 +457,27 @@ class SegmentManager:
 
     # -- cleaning
 
+    def begin_purge(self) -> None:
+        """Continue in new files, so that the records that are obsolete now can leave the disk.
+
+        The present files are deleted once they are not needed; `purge` brings that about.
+        """
+        if self._writer is None or self.damaged or self.is_disk_full:
+            return
+        if self._has_new_garbage and self._cleaner.is_cleanable(self._oldest_needed()):
+            self._has_new_garbage = False
+            self._keeper.begin_purge(self._appender.position.header.sequence)
+
+    def purge(self) -> None:
+        """Have the live records copied out of the files from before `begin_purge`."""
+        self._purged_sequence = self._keeper.stale_sequence
+
     @property
     def needs_cleaning(self) -> bool:
         """Whether an idle log should begin a job without writes, to free its oldest segment."""
         if not self._is_idle or self._writer is None:
             return False
-        if self._appender.must_shrink:
+        if self._appender.must_roll:
             return True
         return self._oldest_needed() > self._space.begun_first_sequence or self._must_clean()
 
@@ -464,11 +489,15 @@ class SegmentManager:
         return self._space.oldest_needed(self._groups.values(), self._index.sequence)
 
     def _must_clean(self) -> bool:
-        """Whether the log holds too much garbage, and copying can free its oldest segment."""
+        """Whether the oldest segment must go, for space or a purge, and copying can free it."""
         oldest = self._oldest_needed()
         return (
             oldest < self._index.sequence
-            and self._space.is_wasteful(oldest, self._appender.position.offset)
+            and (
+                oldest <= self._purged_sequence
+                or (oldest <= self._keeper.stale_sequence and self.is_disk_full)
+                or self._space.is_wasteful(oldest, self._appender.position.offset)
+            )
             and self._cleaner.is_cleanable(oldest)
             and not self.damaged
         )

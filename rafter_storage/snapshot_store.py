@@ -269,16 +269,18 @@ class SnapshotStore:
 
     # -- removing
 
-    def retire(self, group: int) -> SnapshotRemoval:
+    def retire(self, group: int, before: int = 0) -> SnapshotRemoval:
         """Drop all but the `retained` newest snapshots of a group. Run the removal elsewhere.
 
+        Of those `before` an index, none is retained unless it is the newest.
         Also drops damaged and kept snapshots that are not newer than the newest valid one.
         Snapshots with an open reader stay. Call this when the log's metadata names the newest
         snapshot durably. Run the removal on another thread. Raises `StorageError`.
         """
         snapshots = self._snapshots.get(group, [])
         read = {reader.info.path for reader in self._open_readers()}
-        retired = [info for info in snapshots[: -self._retained] if info.path not in read]
+        retained = min(self._retained, max(1, sum(info.index >= before for info in snapshots)))
+        retired = [info for info in snapshots[:-retained] if info.path not in read]
         newest_index = snapshots[-1].index if snapshots else 0
         superseded = [
             damaged

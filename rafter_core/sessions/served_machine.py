@@ -14,6 +14,11 @@ class ServedMachine:
         """The log's time: the latest timestamp of an applied entry. It never goes back."""
         raise NotImplementedError
 
+    @property
+    def session_count(self) -> int:
+        """The number of sessions that are remembered."""
+        raise NotImplementedError
+
     def forgets(self, session: int, now_ms: int) -> bool:
         """Return whether a session was evicted recently, or will be by this timestamp.
 

@@ -219,6 +219,9 @@ class SnapshotSection(Section, frozen=True):
     """Snapshot a group once its new entries reach both this size and that of its last snapshot."""
     log_entries: Annotated[int, Meta(ge=1, le=1 << 40)] = 1_000_000
     """Also snapshot a group after this many new entries."""
+    purge_seconds: Annotated[int, Meta(ge=0, le=1 << 32)] = 86_400
+    """Deleted data leaves the snapshots and the log within this time; 0 sets no limit. A group that
+    changes takes four snapshots in this time."""
     retained: Annotated[int, Meta(ge=1, le=16)] = 2
     """Snapshots kept per group. The log is compacted up to the oldest."""
     chunk_bytes: Annotated[int, Meta(ge=4096, le=1 << 20)] = 256 << 10

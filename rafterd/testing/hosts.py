@@ -113,6 +113,7 @@ class BareHost:
             elapsed_seconds=self.clock.seconds,
             random_bits=self._world.random_bits,
             make_flusher=make_flusher,
+            cpu_seconds=float,
         )
 
     def _loop_error(self, context: dict[str, Any]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
@@ -26,6 +26,7 @@ def scripted(
     groups: int = 1,
     *,
     moves_connections: bool = False,
+    settings: Mapping[str, int] | None = None,
 ) -> Iterator[Cluster]:
     """Run nodes until they take all commands."""
     world = World(seed)
@@ -34,7 +35,8 @@ def scripted(
             make_plan(world.draw, ()), nodes=nodes, replication=replication or nodes,
             groups=groups, shards=shards, moves_connections=moves_connections,
             starts_old=False, has_moves=False, buggify_chance=0.0, delay_seconds=(1e-4, 1e-3),
-            sync_seconds=(1e-4, 1e-3), settings={"storage.segment_bytes": 64 << 10},
+            sync_seconds=(1e-4, 1e-3),
+            settings={"storage.segment_bytes": 64 << 10, **(settings or {})},
         )  # fmt: skip
         cluster = Cluster(world, plan)
         for node in cluster.nodes.values():

@@ -58,6 +58,7 @@ class NodeConfig:
     compacts its log after `snapshot_after_bytes` of commands. Pending commands use at most
     `pending_bytes`; further calls wait for space. All groups together keep about `cache_bytes` of
     recent log entries in memory. Their log grows by preallocated files of `segment_bytes`.
+    Deleted data leaves the log and the snapshots within `purge_seconds`, unless that is 0.
 
     `socket` is where the node listens for `NodeClient` and `rafterd library`. Replicas of machines
     with a `digest` method are compared every `check_seconds`, or never if that is 0.
@@ -77,6 +78,7 @@ class NodeConfig:
     check_seconds: float = 60.0
     cache_bytes: int = 64 << 20
     segment_bytes: int = SEGMENT_BYTES
+    purge_seconds: int = 86_400
 
     def __post_init__(self) -> None:
         """Raise ValueError for an invalid setting."""
@@ -99,6 +101,8 @@ class NodeConfig:
             raise ValueError(f"cache_bytes = {self.cache_bytes}: must be 0 or more")
         if not SEGMENT_BYTES <= self.segment_bytes <= 1 << 30:
             raise ValueError(f"segment_bytes = {self.segment_bytes}: must be from 8 MiB to 1 GiB")
+        if not 0 <= self.purge_seconds <= 1 << 32:
+            raise ValueError(f"purge_seconds = {self.purge_seconds}: must be from 0 to {1 << 32}")
         if not self.check_seconds >= 0:
             raise ValueError(f"check_seconds = {self.check_seconds}: must be 0 or more")
 
@@ -138,7 +142,9 @@ class NodeConfig:
             ),
             raft=RaftSection(tick_milliseconds=round(1000 * self.tick_seconds)),
             storage=StorageSection(segment_bytes=self.segment_bytes),
-            snapshot=SnapshotSection(log_bytes=self.snapshot_after_bytes),
+            snapshot=SnapshotSection(
+                log_bytes=self.snapshot_after_bytes, purge_seconds=self.purge_seconds
+            ),
         )
 
 

@@ -435,6 +435,15 @@ class SessionMachine(ServedMachine):
 
     # Snapshots --------------------------------------------------------------------------------
 
+    @property
+    def skips_replay(self) -> bool:
+        """Whether the machine stores its state itself."""
+        return self._durable is not None
+
+    def expect_early_snapshot(self) -> None:
+        """Record that the log could stay instead of the next snapshot."""
+        self.is_snapshot_optional = True
+
     def prepare_snapshot(self) -> object:
         """Freeze the state, between two entries."""
         sessions = [

@@ -146,6 +146,7 @@ class Engine(RoundScheduler):
     def add(self, replica: Replica) -> None:
         """Run a replica from the next round on."""
         self.replicas[replica.group] = replica
+        replica.now_seconds = self._now_seconds
         self.mark(replica)
 
     def release(self, replica: Replica) -> None:

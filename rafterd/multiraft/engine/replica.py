@@ -21,10 +21,11 @@ from rafter_core import (
 from rafter_core.conf_change import decode
 from rafter_core.entries import new_tuple, payloads_bytes
 from rafter_core.log_event import LogEvent
-from rafter_core.slices import STEPS_PER_SLICE, Work
+from rafter_core.slices import STEPS_PER_SLICE, WAITING, Work
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError
 from rafterd.multiraft.counters import GroupCounter, GroupState
+from rafterd.multiraft.engine.snapshot_history import SnapshotHistory
 from rafterd.multiraft.placement import node_of, nodes_of, pack_nodes, replica_on
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -89,6 +90,10 @@ class ReplicaListener:
     def term_applied(self) -> None:
         """Record that this leader has applied all entries of the leaders before it."""
 
+    def advance_time(self) -> bool:
+        """As the leader, let idle sessions expire; return whether entries are on their way."""
+        return False
+
     def leadership_lost(self) -> None:
         """Forget reads and proposals that wait: they will not be confirmed here."""
         raise NotImplementedError
@@ -140,6 +145,7 @@ class Replica:
         "changes",
         "group",
         "hard_state",
+        "history",
         "installing_index",
         "is_active",
         "is_busy",
@@ -149,9 +155,11 @@ class Replica:
         "logged_bytes",
         "machine",
         "node",
+        "now_seconds",
         "on_leader",
         "own_reads",
         "readies_in_storage",
+        "replay_seconds",
         "slow_reads",
         "snapshot_index",
         "words",
@@ -193,6 +201,10 @@ class Replica:
         self.changes: deque[bytes] = deque(maxlen=CHANGES_REMEMBERED)
         self.snapshot_index = start.index
         self.logged_bytes = 0
+        self.replay_seconds = 0.0
+        """How long it took to apply the entries after the snapshot."""
+        self.now_seconds: Callable[[], float] = float
+        self.history = _history_from(start.index, machine)
         self._applied_term = start.term
         self._membership_index = start.membership_index
         self._proposals: deque[tuple[int, int, Proposal]] = deque()
@@ -263,20 +275,22 @@ class Replica:
         """The position up to which the state machine has applied the log."""
         return LogPosition(self.node.applied, self._applied_term, self._membership_index)
 
-    def snapshot_taken(self, index: int, bytes_covered: int) -> None:
+    def snapshot_taken(self, index: int, bytes_covered: int, seconds_covered: float = 0.0) -> None:
         """Count the log from a durable snapshot of this state machine on.
 
-        `bytes_covered` is what `logged_bytes` was at its index.
+        It covers what `logged_bytes` and `replay_seconds` were at its index.
         """
         self.snapshot_index = index
         self.logged_bytes -= bytes_covered
+        self.replay_seconds -= seconds_covered
 
     def snapshot_installed(self, position: LogPosition) -> None:
         """Resume after a snapshot has replaced the state."""
         self.installing_index = 0
         self._applied_term = position.term
         self._membership_index = position.membership_index
-        self.snapshot_taken(position.index, self.logged_bytes)
+        self.snapshot_taken(position.index, self.logged_bytes, self.replay_seconds)
+        self.history = _history_from(position.index, self.machine)
 
     @property
     def proposals_count(self) -> int:
@@ -347,7 +361,9 @@ class Replica:
                 self._backlog.append(committed)
                 self.is_busy = True
             else:
+                started_seconds = self.now_seconds()
                 count = self._apply(committed)
+                self.replay_seconds += self.now_seconds() - started_seconds
                 if count == len(committed):
                     self._all_applied(committed)
                 else:
@@ -509,15 +525,29 @@ class Replica:
         first = self._applied_count
         payload = committed[first].payload
         if self._is_begun or len(payload) > APPLIED_BYTES_MAX:
-            yield from self._apply_large(committed[first])
+            yield from self._timed(self._apply_large(committed[first]))
             self._applied_count += 1
         else:
+            started_seconds = self.now_seconds()
             self._applied_count = self._apply(committed, first)
+            self.replay_seconds += self.now_seconds() - started_seconds
             yield STEPS_PER_SLICE
         if self._applied_count == len(committed):
             self._applied_count = 0
             self._backlog.popleft()
             self._all_applied(committed)
+
+    def _timed(self, work: Work) -> Work:
+        """Add the slices of some work, and its waits for a thread, to `replay_seconds`."""
+        started_seconds = self.now_seconds()
+        for steps in work:
+            if steps == WAITING:
+                yield steps
+                continue
+            self.replay_seconds += self.now_seconds() - started_seconds
+            yield steps
+            started_seconds = self.now_seconds()
+        self.replay_seconds += self.now_seconds() - started_seconds
 
     def _apply_large(self, entry: Entry) -> Work:
         if entry.index <= self._machine_index:
@@ -617,3 +647,7 @@ class Replica:
         if route != self._route:
             self._route = route
             self.on_leader(self.group, *route)
+
+
+def _history_from(index: int, machine: StateMachine) -> SnapshotHistory:
+    return SnapshotHistory(index, index, used_bytes=getattr(machine, "used_bytes", None))

@@ -190,7 +190,8 @@ class GroupHost:
             counters=self._counters,
             generator=self._new_generator(),
             on_fatal=self.on_fatal,
-            buggify=self._surroundings.environment.buggify,
+            log=self.store,
+            environment=self._surroundings.environment,
         )
 
     def _make_router(

@@ -40,7 +40,7 @@ from rafter_core.entries import new_tuple
 from rafter_core.long_bytes import ChunkReader, chunks_of
 from rafter_core.sessions.batch import Batch, pack_after_chunks, pack_chunk, pack_payload
 from rafter_core.sessions.served_machine import ServedMachine
-from rafter_core.sessions.session import BatchStatus
+from rafter_core.sessions.session import EVICTIONS_PER_UPDATE_MAX, BatchStatus
 from rafter_transport.payload import pack_item
 from rafterd.multiraft.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler, never
@@ -326,6 +326,15 @@ class GroupService(ReplicaListener):
         self.is_term_applied = True
         if self._queue:
             self._scheduler.mark(self.replica)
+
+    def advance_time(self) -> bool:
+        """If idle, propose enough entries without batches to evict all expired sessions."""
+        if self._queue or self.in_flight or not self._may_propose():
+            return True
+        sessions = self._machine.session_count
+        for _ in range(0, sessions, EVICTIONS_PER_UPDATE_MAX):
+            self._propose([], [], [], set(), self.now_ms())
+        return sessions > 0
 
     def read_confirmed(self, context: bytes) -> None:
         """Answer the reads of one ReadIndex round."""

@@ -14,6 +14,7 @@ from rafter_storage.data_directory import snapshots_directory
 from rafter_storage.errors import Damage, SnapshotCorrupted, StorageError
 from rafter_storage.file_system import FileSystem
 from rafter_storage.group_log import GroupLog
+from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
 from rafter_transport.exchanger import Exchanger
@@ -25,11 +26,12 @@ from rafter_transport.registry import Registry
 from rafter_transport.tls import PeerTls
 from rafterd.multiraft.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.engine import Engine
-from rafterd.multiraft.engine.interfaces import Buggify, never
+from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.replica import LOG_START, LogPosition
-from rafterd.multiraft.settings import HostConfig, SnapshotSection
+from rafterd.multiraft.settings import SHARDS_MAX, HostConfig, SnapshotSection
 from rafterd.multiraft.snapshot.express_files import ExpressFiles
 from rafterd.multiraft.snapshot.sender import SnapshotSender, log_position, set_aside
+from rafterd.multiraft.snapshot.sweep import Sweeper
 from rafterd.multiraft.snapshot.taker import IMAGE_NAME, SnapshotTaker
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
@@ -163,12 +165,12 @@ class SnapshotService:
         generator: random.Random,
         on_fatal: Callable[[BaseException], None],
         throttle: Throttle | None,
-        buggify: Buggify = never,
+        log: SegmentManager,
+        environment: Environment,
     ) -> None:
         """Register as the engine's `SnapshotHandler`, and accept snapshots of other nodes."""
         self._loop = loop
         self._engine = engine
-        self._store = store
         self._counters = counters
         self._receiving: dict[int, memoryview] = {}
         self._on_fatal = on_fatal
@@ -185,7 +187,7 @@ class SnapshotService:
             loop=loop,
             counters=counters,
             on_fatal=on_fatal,
-            buggify=buggify,
+            buggify=environment.buggify,
         )
         self._express = sender.express = Express(
             hello=hello,
@@ -210,8 +212,11 @@ class SnapshotService:
             run=self._run,
             now_seconds=loop.time,
             counters=counters,
-            buggify=buggify,
+            buggify=environment.buggify,
+            cpu_seconds=environment.cpu_seconds,
         )
+        number = config.node.id * SHARDS_MAX + hello.shard
+        self._sweeper = Sweeper(self._taker, log, environment.wall_seconds(), number)
         self._working: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -221,6 +226,7 @@ class SnapshotService:
 
     def poll(self) -> None:
         """Request due snapshots and end useless transfers. Called several times a second."""
+        self._sweeper.poll(self._loop.time())
         self._taker.poll()
         self._snapshot_sender.poll()
         for remove in self._files.outdated():

@@ -1,9 +1,8 @@
-"""Snapshots of this shard's own groups: when a snapshot is due, how it is taken, what it replaces.
+"""Snapshots of this shard's own groups: how one is taken, and what it replaces.
 
-Every replica takes its own snapshots, leader or not. The next is due once the entries applied since
-the last have `snapshot.log_bytes`, or the size of the last snapshot, if that is more: so snapshots
-never write more than the log does. They are taken one after the other, by another thread that works
-half of the time at most, since it shares the interpreter with the event loop.
+Every replica takes its own snapshots, leader or not; `schedule.py` says when. They are taken one
+after the other, by another thread that works half of the time at most, since it shares the
+interpreter with the event loop.
 
 The order is: the snapshot is durable -> the log's metadata names it and the log is compacted,
 durably -> older snapshots are removed. The store retains some of them. The log is kept back to the
@@ -15,9 +14,10 @@ import asyncio
 import logging
 import threading
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple
 
 from rafter_core.log_event import LogEvent
@@ -33,6 +33,7 @@ from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.interfaces import Buggify, never
 from rafterd.multiraft.engine.replica import LogPosition, Replica
 from rafterd.multiraft.settings import SnapshotSection
+from rafterd.multiraft.snapshot.schedule import SnapshotSchedule
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
@@ -45,6 +46,10 @@ RETRY_SECONDS = 10.0
 LARGE_BYTES = 16 << 20
 INTERVAL_SECONDS = 3.0
 """The least time between the starts of large snapshots, which compete with the log for the disk."""
+
+REVIEW_SECONDS: Final = 0.5
+DURATION_SHARE: Final = 0.25
+"""A snapshot costs its CPU time, but at least this share of its duration, for the disk."""
 
 WORK_SECONDS = 0.0005
 PAUSE_SECONDS_MAX = 0.05
@@ -63,10 +68,13 @@ class SnapshotAbandoned(Exception):
 
 
 class _StartedSnapshot(NamedTuple):
-    """A snapshot whose state is frozen, and the payload bytes that the log had at that time."""
+    """A snapshot whose state is frozen, and the measures of its replica at that time."""
 
     position: LogPosition
     covered_bytes: int
+    covered_seconds: float
+    used_bytes: int | None
+    prepare_seconds: float
     writer: SnapshotWriter
     image: Generator[bytes, None, None]
 
@@ -83,11 +91,20 @@ class SnapshotTaker:
     now_seconds: Callable[[], float]
     counters: memoryview
     buggify: Buggify = never
+    cpu_seconds: Callable[[], float] = float
+    """Returns the CPU time of the calling thread."""
 
     def __post_init__(self) -> None:
         self.is_delayed: Callable[[int, int], bool] = lambda _group, _index: False
         """Whether the owner takes over the compaction of a group's log up to an index."""
+        self.schedule = SnapshotSchedule(self.engine.replicas, self.store, self.limits)
         self._requested: set[int] = set()
+        # What to do instead of a regular snapshot, for one of these groups at most.
+        self._early: dict[int, Callable[[Replica], Awaitable[object]]] = {}
+        # Whether a regular snapshot of that group was requested meanwhile.
+        self._is_regular_next = False
+        self._changed: dict[int, None] = {}
+        self._next_review_seconds = 0.0
         self._retry_at_seconds: dict[int, float] = {}
         self._next_full_check_seconds = 0.0
         self._is_closed = False
@@ -105,25 +122,59 @@ class SnapshotTaker:
     def poll(self) -> None:
         """Request a snapshot of each group that needs one. Called several times a second.
 
-        Sleeping groups are checked less often: they need a snapshot only if the last has failed, or
-        has proved damaged.
+        Sleeping groups are checked less often. What was planned for them is still on time.
         """
         now_seconds = self.now_seconds()
         replicas: Iterable[Replica] = self.engine.active
-        if now_seconds >= self._next_full_check_seconds:
+        is_full_check = now_seconds >= self._next_full_check_seconds
+        if is_full_check:
             self._next_full_check_seconds = now_seconds + RETRY_SECONDS
             replicas = self.engine.replicas.values()
         for replica in replicas:
             group = replica.group
-            if now_seconds >= self._retry_at_seconds.get(group, 0.0) and self._is_due(replica):
+            if now_seconds < self._retry_at_seconds.get(group, 0.0) or group in self._requested:
+                continue
+            if self._is_due(replica):
                 self.request(group)
+            elif replica.logged_bytes:
+                self._changed[group] = None
+        schedule = self.schedule
+        if is_full_check or now_seconds >= self._next_review_seconds:
+            self._next_review_seconds = now_seconds + REVIEW_SECONDS
+            schedule.review(self._changed, now_seconds, with_sizes=is_full_check)
+            self._changed = {}
+        if not self._early and now_seconds >= schedule.rest_until_seconds:
+            self.request_due(now_seconds)
+
+    def request_due(self, now_seconds: float) -> bool:
+        """Queue the schedule's next early snapshot; return False if there is none."""
+        group = self.schedule.take_due(now_seconds)
+        return group is not None and self.request_early(group, partial(self.take, is_early=True))
 
     def request(self, group: int) -> bool:
-        """Queue a snapshot of a group; return False if one is already queued."""
+        """Queue a regular snapshot of a group; return False if one is already queued."""
+        if group in self._early:
+            self._is_regular_next = True
         if self._is_closed or group in self._requested or not self._worker.push(group):
             return False
         self._requested.add(group)
         return True
+
+    def request_early(self, group: int, action: Callable[[Replica], Awaitable[object]]) -> bool:
+        """Queue an action that may call `take` and `expire`; return False if it must wait."""
+        if self._early or not self.request(group):
+            return False
+        self._early[group], self._is_regular_next = action, False
+        return True
+
+    @property
+    def has_early_request(self) -> bool:
+        """Whether an action of `request_early` is queued or running."""
+        return bool(self._early)
+
+    def is_lent(self, group: int) -> bool:
+        """Return whether a group's snapshots are suspended."""
+        return group in self._lent
 
     def lend(self, group: int) -> None:
         """Suspend snapshots of a group until `take_back`, and abort the one in progress.
@@ -139,7 +190,7 @@ class SnapshotTaker:
 
     def compactable_index(self, group: int) -> int:
         """Return up to where neither a retained snapshot nor a transfer needs a group's log."""
-        index = self.store.compactable_index(group)
+        index = self.schedule.retained_index(group)
         read_index = self.store.oldest_read_index(group)
         return index if read_index is None or self.engine.is_disk_full else min(index, read_index)
 
@@ -157,14 +208,9 @@ class SnapshotTaker:
             # The snapshot at that index has proved damaged. A follower that lags needs another
             # one, and the log of an idle group does not grow until the next would be due.
             return True
-        limits = self.limits
-        log_bytes = limits.log_bytes
-        if newest is not None:
-            log_bytes = max(log_bytes, newest.manifest.size_bytes)
-        entries = replica.node.applied - newest_index
-        return entries > 0 and (
-            entries >= limits.log_entries
-            or replica.logged_bytes >= log_bytes
+        newest_bytes = 0 if newest is None else newest.manifest.size_bytes
+        return replica.node.applied > newest_index and (
+            self.schedule.is_log_long(replica, newest_index, newest_bytes)
             or self.buggify("taker.early_snapshot")
         )
 
@@ -172,10 +218,12 @@ class SnapshotTaker:
         for group in groups:
             replica = self.engine.replicas.get(group)
             if replica is not None and not self._is_closed:
-                await self._take(replica)
+                await self._early.get(group, self.take)(replica)
             self._requested.discard(group)
+            if self._early.pop(group, None) and self._is_regular_next:
+                self.request(group)
 
-    def _begin(self, replica: Replica) -> _StartedSnapshot | None:
+    def _begin(self, replica: Replica, is_early: bool) -> _StartedSnapshot | None:
         """Freeze the state, unless a snapshot of the leader is about to replace it."""
         group, position = replica.group, replica.applied
         if replica.is_installing or position.index < replica.snapshot_index or group in self._lent:
@@ -195,25 +243,35 @@ class SnapshotTaker:
             )
             return None
         self._disturbed.discard(group)
-        image = replica.machine.save_snapshot(replica.machine.prepare_snapshot())
-        return _StartedSnapshot(position, replica.logged_bytes, writer, image)
+        machine, started_seconds = replica.machine, self.cpu_seconds()
+        if is_early and hasattr(machine, "expect_early_snapshot"):
+            machine.expect_early_snapshot()
+        image = machine.save_snapshot(machine.prepare_snapshot())
+        return _StartedSnapshot(
+            position,
+            replica.logged_bytes,
+            replica.replay_seconds,
+            getattr(machine, "used_bytes", None),
+            self.cpu_seconds() - started_seconds,
+            writer,
+            image,
+        )
 
-    async def _take(self, replica: Replica) -> None:
-        """Take one snapshot, of a state between two entries."""
+    async def take(self, replica: Replica, *, is_early: bool = False) -> bool:
+        """Take one snapshot, of a state between two entries; return whether it is in use."""
         settled: asyncio.Future[_StartedSnapshot | None] = (
             asyncio.get_running_loop().create_future()
         )
 
         def begin() -> None:
             if not settled.done():
-                settled.set_result(None if replica.is_condemned else self._begin(replica))
+                settled.set_result(None if replica.is_condemned else self._begin(replica, is_early))
 
         replica.call_between_entries(begin)
         begun = await settled
         if begun is None:
-            return
-        group = replica.group
-        position, covered_bytes, writer, image = begun
+            return False
+        group, position, writer = replica.group, begun.position, begun.writer
 
         def is_useless() -> bool:
             # An installed snapshot has replaced the state, perhaps in part of the snapshot already.
@@ -227,29 +285,56 @@ class SnapshotTaker:
         def is_given_up() -> bool:
             return is_useless() or group in self._disturbed
 
-        started_seconds = self.now_seconds()
+        started_seconds, cpu_seconds = self.now_seconds(), 0.0
+
+        def write() -> SnapshotInfo:
+            nonlocal cpu_seconds
+            before = self.cpu_seconds()
+            try:
+                return _write(writer, begun.image, is_given_up)
+            finally:
+                cpu_seconds = self.cpu_seconds() - before
+
         try:
-            info = await self.run(lambda: _write(writer, image, is_given_up))
+            info = await self.run(write)
         except Exception as error:  # noqa: BLE001 - it costs a snapshot, and not the shard
             await self.run(writer.abort)
             self._failed(group, position.index, SnapshotAbandoned() if is_given_up() else error)
-            return
+            return False
+        finally:
+            now_seconds = self.now_seconds()
+            least_seconds = DURATION_SHARE * (now_seconds - started_seconds)
+            cost_seconds = begun.prepare_seconds + max(cpu_seconds, least_seconds)
+            self.schedule.attempted(replica, cost_seconds, now_seconds, is_early=is_early)
         self.store.admit(writer)
         self.counters[Counter.SNAPSHOTS_TAKEN_TOTAL] += 1
         self._disk_full_groups.discard(group)
         if info.manifest.size_bytes >= LARGE_BYTES:
             self._retry_at_seconds[group] = started_seconds + INTERVAL_SECONDS
-        seconds = round(self.now_seconds() - started_seconds, 1)
+        seconds = round(now_seconds - started_seconds, 1)
         logger.info(
             LogEvent(
                 "snapshot taken",
                 group=group, index=position.index, bytes=info.manifest.size_bytes, seconds=seconds,
             )
         )  # fmt: skip
-        if not is_useless():
-            replica.snapshot_taken(position.index, covered_bytes)
+        if is_useless():
+            return False
+        replica.snapshot_taken(position.index, begun.covered_bytes, begun.covered_seconds)
+        replica.history.used_bytes = begun.used_bytes
+        self.schedule.taken(replica, begun.covered_bytes, is_early=is_early)
+        await record_snapshot(self._cut(info), engine=self.engine, store=self.store, run=self.run)
+        return True
+
+    async def expire(self, replica: Replica, index: int) -> None:
+        """Remove the snapshots before an index, and the log up to it, unless they are in use."""
+        newest = self.store.newest(replica.group)
+        if newest is None or replica.is_condemned or replica.is_installing or self._is_closed:
+            return
+        if 0 < index <= newest.index == replica.snapshot_index:
+            replica.history.expired_index = index
             await record_snapshot(
-                self._cut(info), engine=self.engine, store=self.store, run=self.run
+                self._cut(newest), engine=self.engine, store=self.store, run=self.run, before=index
             )
 
     def _failed(self, group: int, index: int, error: Exception) -> None:
@@ -281,11 +366,11 @@ class SnapshotTaker:
 
 
 async def record_snapshot(
-    change: GroupChange, *, engine: Engine, store: SnapshotStore, run: Run
+    change: GroupChange, *, engine: Engine, store: SnapshotStore, run: Run, before: int = 0
 ) -> None:
     """Let the log name a snapshot, durably, and then remove the snapshots that it replaces.
 
-    Does not return if the engine stops. Raises nothing.
+    These include all `before` an index. Does not return if the engine stops. Raises nothing.
     """
     assert change.snapshot is not None
     group = change.group
@@ -298,7 +383,7 @@ async def record_snapshot(
         # A newer snapshot has arrived. Nothing is removed before the log names that one.
         return
     try:
-        removal = store.retire(group)
+        removal = store.retire(group, before)
         if removal.paths:
             await run(removal.run)
     except StorageError as error:
