@@ -12,6 +12,7 @@ def test_the_table_of_the_readme_equals_that_of_the_performance_page() -> None:
     assert [*page] == [
         "rates",
         "cpu",
+        "overload",
         "costs",
         "dataset",
         "member-memory",

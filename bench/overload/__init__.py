@@ -1,0 +1,1 @@
+"""Goodput and latency at and past the capacity of a server."""
