@@ -13,6 +13,7 @@ from typing import Any, Self
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.snapshot_transfer import export_snapshot
 from rafterd.library.api.calls import ByteBudget, Call, in_time
+from rafterd.library.api.certificate_watch import CertificateWatch
 from rafterd.library.api.config import NodeConfig, check_group, check_node_id, initial_members
 from rafterd.library.api.errors import (
     GroupError,
@@ -99,6 +100,9 @@ class Node:
         resources.push_async_callback(close_storage)
         storage = await asyncio.shield(opening)
         tls = await loop.run_in_executor(None, peer_tls, config)
+        self._certificates = CertificateWatch(self._environment.wall_seconds)
+        resources.callback(self._certificates.close)
+        await self._certificates.load(self.config.tls)
         self._runtime = Runtime(
             self.config, storage, tls, self._environment, self._notices, self.lives
         )
@@ -328,6 +332,7 @@ class Node:
         if tls is None:
             raise NotExecuted("this node does not use TLS")
         tls.use(await self.runtime.loop.run_in_executor(None, tls.read))
+        await self._certificates.load(self.config.tls)
 
     def _operations(self, number: int) -> Operations:
         self.check_loop()
@@ -412,6 +417,8 @@ class Node:
         found["groups_led"] = sum(replica.is_leader for replica in replicas)
         found["calls_waiting"] = len(runtime.calls)
         found["undeclared_exceptions_total"] = runtime.errors_total
+        if expiry := self._certificates.expiry:
+            found["certificate_expiry_timestamp_seconds"] = min(expiry.values())
         return found
 
 
