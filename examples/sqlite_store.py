@@ -10,6 +10,8 @@ import json
 import os
 import sqlite3
 import sys
+import threading
+from contextlib import closing
 from pathlib import Path
 
 from rafterd import Node, NodeConfig
@@ -43,11 +45,39 @@ def refuse(*_):
     raise ValueError("the result would differ between nodes")
 
 
+class Copy:
+    """A `Capture`: its read transaction keeps one state, while commands continue."""
+
+    def __init__(self, path):
+        self.path = path.with_suffix(".copy")
+        self.lock = threading.Lock()
+        self.source = sqlite3.connect(path, check_same_thread=False, isolation_level=None)
+        self.source.execute("BEGIN")
+        self.source.execute("SELECT position FROM applied").fetchall()
+
+    def chunks(self):
+        self.path.unlink(missing_ok=True)  # a crash may have left it
+        try:
+            with self.lock, closing(self.source), closing(sqlite3.connect(self.path)) as target:
+                target.executescript("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")
+                self.source.backup(target)
+            with self.path.open("rb") as file:
+                while chunk := file.read(256 << 10):
+                    yield chunk
+        finally:
+            self.path.unlink(missing_ok=True)
+
+    def close(self):
+        with self.lock:
+            self.source.close()
+
+
 class Database:
     """Executes SQL statements. A command is the JSON of a statement and its parameters."""
 
     def __init__(self, path):
         self.path = path
+        self.copy = None
         self.connection = self.connect()
 
     def connect(self):
@@ -129,7 +159,8 @@ class Database:
         self.restore([])
 
     def snapshot(self):
-        yield self.connection.serialize()
+        self.copy = Copy(self.path)
+        return self.copy
 
     def restore(self, chunks):
         received = self.path.with_suffix(".received")
@@ -137,11 +168,13 @@ class Database:
             file.writelines(chunks)
             file.flush()
             os.fsync(file.fileno())
-        self.connection.close()
+        self.close()
         received.replace(self.path)  # a crash leaves the old state or the new one, whole
         self.connection = self.connect()
 
     def close(self):
+        if self.copy:  # only the last connection removes the WAL, which no other file may inherit
+            self.copy.close()
         self.connection.close()
 
 

@@ -102,6 +102,14 @@ class Session:
         """Keep the results of the next batch. The list is shared and must not change."""
         self._keep(sequence, results, _size(results), NOT_KEPT in results)
 
+    def record_unmeasured(self, sequence: int, results: list[Any]) -> None:
+        """Like `record`, for results that are filled in later, or that differ between replicas.
+
+        Their size must not decide whether a batch runs, so only their number is limited.
+        """
+        self._keep(sequence, results, 0, False)
+        self._long_bytes[sequence] = 0
+
     def record_incrementally(self, sequence: int, results: list[Any]) -> Work:
         """Like `record`, in slices, for results with very many values."""
         size_bytes, slice_bytes, is_cut = 0, 0, False

@@ -115,9 +115,24 @@ def test_a_bad_statement_gets_an_error_and_affects_no_other(tmp_path, bad):
     commands = [create, ["INSERT INTO t VALUES (1, 0)"], bad, ["INSERT INTO t VALUES (2, 0)"]]
     results = database.apply_at(9, [json.dumps(command) for command in commands])
     assert [*map(type, results)] == [list, list, str, list]
-    database.restore([*database.snapshot()])
+    database.restore(database.snapshot().chunks())
     assert (database.applied_index(), database.query(["SELECT x FROM t"])) == (9, [[1], [2]])
     database.close()
+
+
+def test_the_database_streams_one_state_while_commands_continue(tmp_path):
+    database = runpy.run_path(str(EXAMPLES / "sqlite_store.py"))["Database"](tmp_path / "db")
+    database.apply_at(1, ['["CREATE TABLE t AS SELECT zeroblob(2000000) AS x"]'])
+    capture = database.snapshot()
+    database.apply_at(2, ['["DELETE FROM t"]'])
+    chunks = [*capture.chunks()]
+    capture.close()
+    assert max(map(len, chunks)) < 300_000
+    database.snapshot()  # which the leader's overtakes
+    database.restore(chunks)
+    assert (database.applied_index(), database.query(["SELECT count(*) FROM t"])) == (1, [[1]])
+    database.close()
+    assert [path.name for path in tmp_path.iterdir()] == ["db"]
 
 
 def test_raw_nodes_replicate_a_list(tmp_path):

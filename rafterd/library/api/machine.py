@@ -56,7 +56,8 @@ class Machine(Protocol):
         """Return the whole state, in chunks of up to some 100 KiB.
 
         An iterable is read to its end before the next command is applied. If that takes more than a
-        few milliseconds, return a `Capture`.
+        few milliseconds, return a `Capture`. A large generator of a threaded or on-disk machine is
+        written to disk as it is read.
         """
 
     def restore(self, chunks: Iterable[bytes]) -> None:

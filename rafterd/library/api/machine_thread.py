@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 from rafter_core.slices import WAITING
 from rafter_core.state_machine import Update
+from rafterd.library.api.machine_image import Write
 from rafterd.library.api.session_machine import SessionMachine
 from rafterd.multiraft.routing.group_service import GroupService
 from rafterd.multiraft.routing.requests import ReplyStatus, Request
@@ -84,9 +85,13 @@ class ThreadedMachine(SessionMachine):
         """Do as `plan`, after the entry that is being applied."""
         return self._call(partial(self.plan, programs))
 
-    def prepare_snapshot(self) -> object:
+    def stream_snapshot(self, write: Write) -> object:
+        """See `SessionMachine`. `write` is called on the machine's thread."""
+        return self.prepare_snapshot(write)
+
+    def prepare_snapshot(self, write: Write | None = None) -> object:
         """Have the state captured before the next entry."""
-        return self.thread.submit(super().prepare_snapshot)
+        return self.thread.submit(partial(super().prepare_snapshot, write))
 
     def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
         """See `SessionMachine`. It blocks."""

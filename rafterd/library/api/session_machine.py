@@ -42,7 +42,8 @@ from rafter_core.sessions.session import BatchStatus, Session, Sessions
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError, Damage
 from rafterd.library.api.errors import ProgramRefused
-from rafterd.library.api.machine import Capture, DurableMachine, Machine, Observer, is_capture
+from rafterd.library.api.machine import DurableMachine, Machine, Observer
+from rafterd.library.api.machine_image import MachineImage, Write
 from rafterd.library.api.observer import MachineObserver
 from rafterd.library.api.values import ValueRefused, pack_value, unpack_value
 from rafterd.library.api.verifier import Digests, Verifier
@@ -104,27 +105,6 @@ class Wanted(NamedTuple):
 
     address: str
     role: str
-
-
-class _Prepared(NamedTuple):
-    """A prepared snapshot: this adapter's state, and the user's machine's."""
-
-    header: bytes
-    state: Capture | list[bytes]
-
-
-class _FailedCapture:
-    """Replaces the capture when the machine's `snapshot` has raised."""
-
-    def __init__(self, error: Exception) -> None:
-        self._error = error
-
-    def chunks(self) -> Iterable[bytes]:
-        """Re-raise the machine's exception."""
-        raise self._error
-
-    def close(self) -> None:
-        """Do nothing: nothing is held."""
 
 
 def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
@@ -256,7 +236,7 @@ class SessionMachine(ServedMachine):
                 written = unpack_commands(blob)
                 results: list[Any] = [None] * len(written)
                 # Kept now and filled below: the machine gets all commands of an entry in one call.
-                session.record(sequence, results)
+                session.record_unmeasured(sequence, results)
                 for position, command in enumerate(written):
                     if command[0] == COMMAND:
                         commands.append(command[1])
@@ -444,8 +424,12 @@ class SessionMachine(ServedMachine):
         """Record that the log could stay instead of the next snapshot."""
         self.is_snapshot_optional = True
 
-    def prepare_snapshot(self) -> object:
-        """Freeze the state, between two entries."""
+    def stream_snapshot(self, write: Write) -> object:
+        """Do as `prepare_snapshot`. A machine in memory never makes the loop wait for the disk."""
+        return self.prepare_snapshot(None if self._durable is None else write)
+
+    def prepare_snapshot(self, write: Write | None = None) -> object:
+        """Freeze the state, between two entries. The start of a large one may go to `write`."""
         sessions = [
             [
                 identity,
@@ -465,6 +449,7 @@ class SessionMachine(ServedMachine):
                 wanted, sessions, forgotten,
             ]
         )  # fmt: skip
+        image = MachineImage(_with_length(header))
         is_demanded = self.is_snapshot_demanded
         self.observer.needs_exact_snapshot = self.is_snapshot_optional and not is_demanded
         self.is_snapshot_optional = self.is_snapshot_demanded = False
@@ -472,23 +457,22 @@ class SessionMachine(ServedMachine):
             if self.verifier and self.verifier.expected and not is_demanded:
                 raise RuntimeError("the calls that ran again at the start are not verified yet")
             with contained():
-                state = self.machine.snapshot()
-                if is_capture(state):
-                    return _Prepared(header, state)
-                return _Prepared(header, [*map(_copied, state)])
+                image.take(self.machine.snapshot(), write)
         except Exception as error:  # noqa: BLE001 - it costs a snapshot, and not the node
-            return _Prepared(header, _FailedCapture(error))
+            image.error = error
+        return image
 
     def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
         """Yield the length-prefixed header, then the chunks of the application's machine.
 
         The machine's exceptions propagate, and are kept in `snapshot_failure`.
         """
-        assert isinstance(prepared, _Prepared), "that was not prepared here"
+        assert isinstance(prepared, MachineImage), "that was not prepared here"
+        if prepared.write_error is not None:
+            raise prepared.write_error
         try:
-            yield _with_length(prepared.header)
             with contained():
-                yield from _chunks(prepared.state)
+                yield from prepared.rest()
         except Exception as error:
             self.snapshots_failed += 1
             if not isinstance(error, SnapshotAbandoned):
@@ -523,7 +507,7 @@ class SessionMachine(ServedMachine):
         for identity, last_sequence, acknowledged_below, last_timestamp_ms, results in sessions:
             session = Session(last_sequence - len(results), acknowledged_below, last_timestamp_ms)
             for sequence, kept in enumerate(results, session.last_sequence + 1):
-                session.record(sequence, kept)
+                session.record_unmeasured(sequence, kept)
             self._sessions.restore(identity, session)
         self._sessions.restore_forgotten(forgotten)
         self._check_initial_members()
@@ -547,22 +531,6 @@ class SessionMachine(ServedMachine):
         for chunk in self.save_snapshot(prepared):
             digest = xxh3_64_intdigest(chunk, seed=digest)
         return digest
-
-
-def _copied(chunk: object) -> bytes:
-    """Return a chunk of a snapshot as bytes, which the machine cannot change any more."""
-    if not isinstance(chunk, bytes | bytearray | memoryview):
-        raise TypeError(f"a chunk of a snapshot is bytes, not {type(chunk).__name__}")
-    return bytes(chunk)
-
-
-def _chunks(state: Capture | list[bytes]) -> Generator[bytes, None, None]:
-    """Yield the machine's snapshot data, then free it."""
-    try:
-        yield from map(_copied, state.chunks()) if is_capture(state) else state
-    finally:
-        if is_capture(state):
-            state.close()
 
 
 def _reason(error: BaseException) -> str:

@@ -246,7 +246,13 @@ class SnapshotTaker:
         machine, started_seconds = replica.machine, self.cpu_seconds()
         if is_early and hasattr(machine, "expect_early_snapshot"):
             machine.expect_early_snapshot()
-        image = machine.save_snapshot(machine.prepare_snapshot())
+        if hasattr(machine, "stream_snapshot"):
+            # It may write the beginning itself, until `save_snapshot` first yields or raises.
+            is_given_up = partial(self._is_given_up, replica, position.index)
+            prepared = machine.stream_snapshot(partial(_write_chunk, writer, is_given_up))
+        else:
+            prepared = machine.prepare_snapshot()
+        image = machine.save_snapshot(prepared)
         return _StartedSnapshot(
             position,
             replica.logged_bytes,
@@ -272,19 +278,7 @@ class SnapshotTaker:
         if begun is None:
             return False
         group, position, writer = replica.group, begun.position, begun.writer
-
-        def is_useless() -> bool:
-            # An installed snapshot has replaced the state, perhaps in part of the snapshot already.
-            return (
-                self._is_closed
-                or replica.is_condemned
-                or replica.is_installing
-                or replica.snapshot_index > position.index
-            )
-
-        def is_given_up() -> bool:
-            return is_useless() or group in self._disturbed
-
+        is_given_up = partial(self._is_given_up, replica, position.index)
         started_seconds, cpu_seconds = self.now_seconds(), 0.0
 
         def write() -> SnapshotInfo:
@@ -318,7 +312,7 @@ class SnapshotTaker:
                 group=group, index=position.index, bytes=info.manifest.size_bytes, seconds=seconds,
             )
         )  # fmt: skip
-        if is_useless():
+        if self._is_useless(replica, position.index):
             return False
         replica.snapshot_taken(position.index, begun.covered_bytes, begun.covered_seconds)
         replica.history.used_bytes = begun.used_bytes
@@ -336,6 +330,14 @@ class SnapshotTaker:
             await record_snapshot(
                 self._cut(newest), engine=self.engine, store=self.store, run=self.run, before=index
             )
+
+    def _is_useless(self, replica: Replica, index: int) -> bool:
+        # An installed snapshot has replaced the state, perhaps in part of the snapshot already.
+        is_replaced = replica.is_installing or replica.snapshot_index > index
+        return self._is_closed or replica.is_condemned or is_replaced
+
+    def _is_given_up(self, replica: Replica, index: int) -> bool:
+        return self._is_useless(replica, index) or replica.group in self._disturbed
 
     def _failed(self, group: int, index: int, error: Exception) -> None:
         if isinstance(error, SnapshotAbandoned):
@@ -398,13 +400,17 @@ def _write(
     # The state machine keeps its state frozen until the snapshot is closed.
     with closing(image):
         for chunk in paced(image):
-            # Check after producing the chunk: the state may have been replaced meanwhile.
-            if is_given_up():
-                raise SnapshotAbandoned
-            writer.write(IMAGE_NAME, chunk)
+            _write_chunk(writer, is_given_up, chunk)
     # An empty snapshot has a file, too.
     writer.write(IMAGE_NAME, b"")
     return writer.finish()
+
+
+def _write_chunk(writer: SnapshotWriter, is_given_up: Callable[[], bool], chunk: bytes) -> None:
+    # Check after producing the chunk: the state may have been replaced meanwhile.
+    if is_given_up():
+        raise SnapshotAbandoned
+    writer.write(IMAGE_NAME, chunk)
 
 
 def paced(chunks: Iterable[bytes]) -> Iterator[bytes]:

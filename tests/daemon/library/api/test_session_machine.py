@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgpack
@@ -188,3 +189,29 @@ def test_a_failing_query_is_harmless() -> None:
 def test_commands_that_no_router_sends_are_refused(command: list[bytes], is_write: bool) -> None:
     with pytest.raises(BatchError):
         check_commands([command], is_write)
+
+
+def test_replicas_agree_on_the_next_batch_however_large_the_kept_results_are() -> None:
+    class Wordy(Counter):
+        def apply(self, commands: Any) -> list[Any]:
+            return [bytes(int(command)) for command in commands]
+
+    machine, restored, log = make(Wordy()), make(Wordy()), Log()
+    machine.update([log.write((7, 1, add(*[13 << 20] * 5)))])
+    restored.recover_from_snapshot(machine.save_snapshot(machine.prepare_snapshot()))
+    update = log.write((7, 2, add(0)))
+    assert results(restored, update) == results(machine, update) == [(BatchStatus.RUN, [b""])]
+
+
+def test_a_capture_is_closed_even_if_its_snapshot_ends_after_the_header() -> None:
+    closed = []
+
+    class Captured(Counter):
+        def snapshot(self) -> Any:
+            return SimpleNamespace(chunks=list, close=lambda: closed.append(True))
+
+    machine = make(Captured())
+    image = machine.save_snapshot(machine.prepare_snapshot())
+    next(image)
+    image.close()
+    assert closed == [True]
